@@ -22,9 +22,10 @@ from alder.catalog.definitions import Definition
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection, Snapshot
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import unsupported
 from alder.contract.interfaces import NodeDirectory
 from alder.contract.plan_classes import PlanClass
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import leaf_pb2, query_pb2
 
 logger = logging.getLogger(__name__)
@@ -67,11 +68,10 @@ class Accelerator:
         """Raises AlderError(UNSUPPORTED) if the view has no partial aggregates to store."""
         prepared = await self._prepared(view, left_s)
         if not any(_fragments(prepared).values()):
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 f"the view {view.name} can't be accelerated: acceleration stores the partial "
                 "aggregates that leaves compute for one collection, and this view has no such "
-                "aggregates; use EXPLAIN on a SELECT from the view to see what leaves compute",
+                "aggregates; use EXPLAIN on a SELECT from the view to see what leaves compute"
             )
 
     async def keep(self, view: Definition, left_s: float) -> Progress:

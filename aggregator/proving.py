@@ -5,6 +5,7 @@ from typing import TypeVar
 
 from aggregator.execution.queries import Queries
 from aggregator.gather.routing import Route
+from alder.common_errors import invalid
 from alder.contract.interfaces import NodeDirectory, VerifyClient
 from alder.errors import AlderError, Reason
 from alder.v1 import proof_pb2
@@ -68,8 +69,7 @@ class VerifyRouter:
                     best = scatter.router.fittest(Route(collection), shard.shard, shard.leaves)
                     return sorted(shard.leaves, key=lambda leaf: leaf not in best)
         where = f" on {request.leaf}" if request.leaf else ""
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"{request.collection} has no shard {request.shard}{where}, or the collection was "
-            "replaced; the shard map may have changed, so run the verification again",
+            "replaced; the shard map may have changed, so run the verification again"
         )

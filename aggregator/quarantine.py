@@ -14,8 +14,9 @@ from aggregator.gather.leaf_calls import LeafCall, gather
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.catalog.shards import ReplicaState
+from alder.common_errors import invalid, unavailable
 from alder.contract.interfaces import QUARANTINE_RECORDS_MAX, NodeDirectory
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, quarantine_pb2
 
 Record = common_pb2.QuarantinedRecord
@@ -52,10 +53,9 @@ class Quarantine:
         Raises AlderError: INVALID_ARGUMENT for dropped records, UNAVAILABLE if no tailer runs.
         """
         if request.dropped:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 "records that were dropped from quarantine can't be redriven; append the "
-                "documents again",
+                "documents again"
             )
         # List the records of all replicas, so that an interrupted redrive can be repeated.
         positions = list(map(_position, await self._page(self.collection, request)))
@@ -63,10 +63,7 @@ class Quarantine:
             return quarantine_pb2.RedriveResponse()
         tailers = self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
         if not tailers:
-            raise AlderError(
-                Reason.UNAVAILABLE,
-                "records can't be redriven because no tailer is running; start one",
-            )
+            raise unavailable("records can't be redriven because no tailer is running; start one")
         asked = quarantine_pb2.TailerRedriveRequest(
             collection=self.collection.name,
             collection_id=self.collection.collection_id,
@@ -167,10 +164,9 @@ class Quarantine:
 
 
 def _leaf_not_ready(leaf: str, why: str, command: str = "alder status") -> AlderError:
-    return AlderError(
-        Reason.UNAVAILABLE,
+    return unavailable(
         f"records must be dropped from all replicas together, but leaf {leaf} is not ready "
-        f"({why}); see `{command}`, and try again later",
+        f"({why}); see `{command}`, and try again later"
     )
 
 

@@ -31,6 +31,7 @@ from aggregator.statement.syntax import check_size
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import invalid
 from alder.contract.arrow_ipc import SMALL_BYTES, stream_pieces, to_bytes
 from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient, NodeDirectory, QueryService
@@ -246,10 +247,7 @@ class Aggregator:
     def _query_id(self, request: query_pb2.ExecuteRequest) -> str:
         given = request.query_id
         if not _QUERY_ID.fullmatch(given):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                "invalid query_id; use at most 64 letters, digits, '-' and '_'",
-            )
+            raise invalid("invalid query_id; use at most 64 letters, digits, '-' and '_'")
         return given if given and given not in self._running else self._new_query_id()
 
     def _command(self, request: query_pb2.ExecuteRequest) -> Command | None:

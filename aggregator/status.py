@@ -12,6 +12,7 @@ from aggregator.statement.names import Names
 from alder.auth.model import Right
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
+from alder.common_errors import unavailable
 from alder.contract.cluster import ClusterClient
 from alder.contract.health import LOG_PART, problem_of
 from alder.contract.interfaces import LogClient, NodeDirectory
@@ -173,7 +174,7 @@ def _replica_problems(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[
     """Returns a problem for each collection in which one replica accepts no rows but others do."""
     reports = (one for tailer in tailers for one in tailer.partitions if one.replica_error)
     return [
-        problem_of(name, "a replica", AlderError(Reason.UNAVAILABLE, why))
+        problem_of(name, "a replica", unavailable(why))
         for name, why in {one.collection: one.replica_error for one in reports}.items()
     ]
 

@@ -29,6 +29,21 @@ def conflict(message: str) -> AlderError:
     return AlderError(Reason.CONFLICT, message)
 
 
+def unsupported(message: str) -> AlderError:
+    """The error for a valid request that Alder does not support."""
+    return AlderError(Reason.UNSUPPORTED, message)
+
+
+def forbidden(message: str) -> AlderError:
+    """The error for a request that the caller is not allowed to make."""
+    return AlderError(Reason.FORBIDDEN, message)
+
+
+def corrupt(message: str) -> AlderError:
+    """The error for damaged data."""
+    return AlderError(Reason.CORRUPT, message)
+
+
 @contextmanager
 def ignoring(*reasons: Reason) -> Iterator[None]:
     """Suppresses an AlderError that has one of these reasons."""

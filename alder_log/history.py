@@ -11,7 +11,7 @@ from bisect import bisect_right
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unsupported
 
 META_FORMAT: Final = 1
 """The format version of the stored partition histories and producer entries.
@@ -138,8 +138,7 @@ class History:
 def check_format(data: bytes) -> None:
     """Raises AlderError(UNSUPPORTED) if a stored history or producer has an unknown format."""
     if data[0] != META_FORMAT:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"the log has entries in format {data[0]}, but this version reads format "
-            f"{META_FORMAT}; run the version that wrote them",
+            f"{META_FORMAT}; run the version that wrote them"
         )

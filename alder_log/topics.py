@@ -9,8 +9,8 @@ import uuid
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from alder.common_errors import invalid
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt, invalid
+from alder.errors import AlderError
 from alder.runtime.signal import Signal
 from alder_log.block import partition_prefix
 from alder_log.history import Bounds, History
@@ -46,7 +46,7 @@ class TopicSpec:
             return cls(fields["name"], topic_id, fields["partitions"], fields["retention_ms"])
         except (ValueError, KeyError) as error:
             message = f"the stored metadata of a log topic can't be read: {error}"
-            raise AlderError(Reason.CORRUPT, message) from error
+            raise corrupt(message) from error
 
 
 class Partition:

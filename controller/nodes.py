@@ -4,8 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from alder.catalog.model import Node, Snapshot
-from alder.common_errors import conflict, invalid, over_limit
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict, invalid, over_limit, unsupported
 from alder.v1 import catalog_pb2, cluster_pb2
 from controller.changes import CatalogState, Change, PutCollection, PutNode, RemoveNode
 from controller.collections.requests import TEXT_CHARACTERS_MAX
@@ -21,10 +20,9 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
     if max(map(len, (node.node_id, node.address, node.zone))) > TEXT_CHARACTERS_MAX:
         raise over_limit("the id, the address or the zone of the node is too long")
     if not node.protocol and node.live and has_replicas(snapshot):
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"{node.node_id} runs a release that does not support replicas; upgrade it, because "
-            "this cluster uses replicas",
+            "this cluster uses replicas"
         )
     known = snapshot.nodes.get(node.node_id)
     if known is None:
@@ -85,9 +83,8 @@ def has_replicas(snapshot: Snapshot) -> bool:
 def check_upgraded(snapshot: Snapshot) -> None:
     """Raises AlderError(UNSUPPORTED) if a live node runs a release without replica support."""
     if old := [name for name, one in snapshot.nodes.items() if one.live and not one.protocol]:
-        raise AlderError(
-            Reason.UNSUPPORTED,
-            f"{min(old)} runs a release that does not support replicas; upgrade all nodes first",
+        raise unsupported(
+            f"{min(old)} runs a release that does not support replicas; upgrade all nodes first"
         )
 
 

@@ -19,11 +19,10 @@ from alder.catalog.model import (
     next_name,
 )
 from alder.cluster.source_history import SourceHistory
-from alder.common_errors import invalid
+from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_reach import missing_in_log
 from alder.contract.log_validator import LogValidator
-from alder.errors import AlderError, Reason
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller.access.service import Access
@@ -257,9 +256,8 @@ class Controller:
         """
         self._catalog.check_open()
         if self._guard is None:
-            raise AlderError(
-                Reason.UNSUPPORTED,
-                "this controller does not keep the log, so it can't start a new log generation",
+            raise unsupported(
+                "this controller does not keep the log, so it can't start a new log generation"
             )
         async with self._defining:
             collection = self._collection(self._catalog.state, request.collection)

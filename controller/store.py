@@ -25,8 +25,7 @@ from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.origins import Origins
 from alder.cluster.jobs import Job
-from alder.common_errors import conflict, unavailable
-from alder.errors import AlderError, Reason
+from alder.common_errors import conflict, corrupt, unavailable, unsupported
 from alder.runtime.store.failures import gone
 from alder.v1 import access_pb2, catalog_pb2, cluster_pb2
 from controller.changes import (
@@ -214,10 +213,9 @@ class CatalogStore:
         execute = self._connection.execute
         (version,) = execute("PRAGMA user_version").fetchone()
         if version not in (0, 2, 3, CATALOG_FORMAT):
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 f"{self._path} is stored in format {version}, but this version reads formats up "
-                f"to {CATALOG_FORMAT}; run the version that wrote it, or else {self._advice}",
+                f"to {CATALOG_FORMAT}; run the version that wrote it, or else {self._advice}"
             )
         execute("PRAGMA journal_mode = PERSIST")
         execute("PRAGMA synchronous = FULL")
@@ -302,7 +300,7 @@ class CatalogStore:
                     "directory, the disk's space and the limit of open files"
                 ) from error
             message = f"the catalog {self._path} is damaged; {self._advice} ({error})"
-            raise AlderError(Reason.CORRUPT, message) from error
+            raise corrupt(message) from error
 
 
 def _check_header(path: Path) -> None:

@@ -22,7 +22,8 @@ from aggregator.statement.scope import Bindings, Ctes, Scope
 from aggregator.statement.security import reads_clock
 from aggregator.statement.syntax import Parser
 from alder.catalog import paths
-from alder.errors import AlderError, Reason
+from alder.common_errors import unsupported
+from alder.errors import AlderError
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,9 +57,7 @@ def _check_tables(node: tree.Node, bindings: Bindings) -> None:
     gathered = {reference.table for reference in bindings.references}
     shows = any(one.get("type") == "SHOW_REF" and not one.get("query") for one in tree.walk(node))
     if shows or not gathered.issuperset(tables_read.tables(node)):
-        raise AlderError(
-            Reason.UNSUPPORTED, "a subquery can't read a table in this place; move it into a WITH"
-        )
+        raise unsupported("a subquery can't read a table in this place; move it into a WITH")
 
 
 class Binder:
@@ -87,7 +86,7 @@ class Binder:
                 right, _ = self.query(node["right"], parent, inner)
                 return {**node, "left": left, "right": right}, columns
             case other:
-                raise AlderError(Reason.UNSUPPORTED, f"{other} is not supported in a query")
+                raise unsupported(f"{other} is not supported in a query")
 
     def _with(self, node: tree.Node, parent: Scope | None, ctes: Ctes) -> tuple[tree.Node, Ctes]:
         entries = []

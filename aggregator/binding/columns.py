@@ -12,6 +12,7 @@ from aggregator.binding.select_list import Bind, Item, default_name, expand
 from aggregator.statement import tree
 from aggregator.statement.scope import Bindings, Scope
 from aggregator.statement.syntax import Parser
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 
 COLUMN: Final = "BOUND_COLUMN"
@@ -32,9 +33,8 @@ _CHOOSING_CLASSES: Final = frozenset(
 def refuse(scope: Scope) -> None:
     """Raises AlderError(UNSUPPORTED) for a `*` or COLUMNS without a meaning over collections."""
     if _over_collections(scope):
-        raise AlderError(
-            Reason.UNSUPPORTED,
-            "* and COLUMNS(…) of a collection are not supported here; name the columns",
+        raise unsupported(
+            "* and COLUMNS(…) of a collection are not supported here; name the columns"
         )
 
 
@@ -62,10 +62,7 @@ class Columns:
                 return [("", node)]
             return [(str(node["alias"] or default_name(node, self.parser)), unpacked)]
         if len(stars) > 1:
-            raise AlderError(
-                Reason.UNSUPPORTED,
-                "several different COLUMNS(…) in one expression are not supported",
-            )
+            raise unsupported("several different COLUMNS(…) in one expression are not supported")
         (star,) = stars.values()
         return [
             (self._name(node, column), _replaced(unpacked, column)) for column in self._chosen(star)
@@ -135,10 +132,9 @@ class Columns:
     def _candidates(self, star: tree.Node) -> list[Item]:
         candidates = expand({**star, "columns": False}, self.scope, self.bindings, self.bind)
         if any(column.name is None for column in candidates):
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 "COLUMNS(…) of a table whose columns are known only when it runs is not supported "
-                "beside a collection; name the columns",
+                "beside a collection; name the columns"
             )
         return candidates
 
@@ -194,10 +190,9 @@ def _check_choice(choice: tree.Node) -> None:
         if kind == "LAMBDA":
             allowed = not any(one.get("type") == "LAMBDA" for one in tree.walk(part["expr"]))
         if kind and not allowed:
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 "COLUMNS(…) takes a regular expression, a list of names or a lambda that compares "
-                "names",
+                "names"
             )
 
 

@@ -17,6 +17,7 @@ from aggregator.statement.scope import Bindings, Reference, Scope, Source
 from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
 from alder.catalog.field_types import quote
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 
 _UNNAMED: Final = "unnamed_subquery"
@@ -59,7 +60,7 @@ class Sources:
             case "EMPTY":
                 return node
             case other:
-                raise AlderError(Reason.UNSUPPORTED, f"{other} is not supported after FROM")
+                raise unsupported(f"{other} is not supported after FROM")
 
     def _base_table(self, node: tree.Node, scope: Scope) -> tree.Node:
         name = node["table_name"]
@@ -94,9 +95,8 @@ class Sources:
     def _show(self, node: tree.Node, scope: Scope) -> tree.Node:
         """SUMMARIZE and DESCRIBE of a query; the latter reads nothing."""
         if node.get("query") is None:
-            raise AlderError(
-                Reason.UNSUPPORTED,
-                "SHOW is not answered inside a query; SHOW TABLES is a statement of its own",
+            raise unsupported(
+                "SHOW is not answered inside a query; SHOW TABLES is a statement of its own"
             )
         begin = len(self.bindings.references)
         inner, _ = self.query(node["query"], scope, scope.ctes)
@@ -208,10 +208,9 @@ def _in_common(left: list[Source], right: list[Source]) -> list[str]:
         for source in sources:
             names = column_names(source)
             if names is None:
-                raise AlderError(
-                    Reason.UNSUPPORTED,
+                raise unsupported(
                     "NATURAL JOIN of a table whose columns are known only when it runs is not "
-                    "supported; use USING",
+                    "supported; use USING"
                 )
             for name in names:
                 side.setdefault(name.lower(), name)

@@ -23,6 +23,7 @@ from aggregator.functions.allowed import DISTANCE, WITHIN_BOX, WITHIN_POLYGON, W
 from aggregator.statement import tree
 from aggregator.statement.names import Field
 from aggregator.statement.syntax import Parser
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.sql.geo_points import (
     EARTH,
@@ -64,9 +65,8 @@ def expanded(call: tree.Node, typed: Typed, parser: Parser) -> tree.Node:
     point_arguments = len(arguments) - len(_AFTER_THE_POINT[name])
     if point_arguments not in {1, 2}:
         rest = ", ".join(_AFTER_THE_POINT[name])
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"{name} takes a point, which is lat, lon or a list [lon, lat], and then {rest}",
+        raise invalid(
+            f"{name} takes a point, which is lat, lon or a list [lon, lat], and then {rest}"
         )
     named = _point(name, arguments[:point_arguments], typed, parser)
     after = arguments[point_arguments:]
@@ -112,9 +112,8 @@ def _constant(name: str, argument: tree.Node) -> float:
     except ValueError:
         value = math.nan
     if not math.isfinite(value):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"{name} takes numbers after the point: literals or parameters, in degrees and metres",
+        raise invalid(
+            f"{name} takes numbers after the point: literals or parameters, in degrees and metres"
         )
     return value
 
@@ -122,19 +121,17 @@ def _constant(name: str, argument: tree.Node) -> float:
 def _text(argument: tree.Node) -> str:
     found = tree.literal(argument)
     if found is None or found[0] != "STRING":
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"{WITHIN_POLYGON} takes a point and a text 'POLYGON((lon lat, lon lat, ...))'",
+        raise invalid(
+            f"{WITHIN_POLYGON} takes a point and a text 'POLYGON((lon lat, lon lat, ...))'"
         )
     return found[1]
 
 
 def _checked(box: Box) -> Box:
     if not box.is_on_earth:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"{WITHIN_BOX} takes south, west, north, east in degrees: latitudes from -90 to 90, "
-            "south first; longitudes from -180 to 180, where a box with west > east crosses 180",
+            "south first; longitudes from -180 to 180, where a box with west > east crosses 180"
         )
     return box
 
@@ -166,10 +163,9 @@ def _in_box(box: Box) -> str:
 
 def _in_radius(lat: float, lon: float, metres: float) -> str:
     if abs(lat) > LATITUDE_MAX or abs(lon) > LONGITUDE_MAX or metres < 0:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"{WITHIN_RADIUS} takes a latitude from -90 to 90, a longitude from -180 to 180 and a "
-            "distance in metres that is not negative",
+            "distance in metres that is not negative"
         )
     center = f"{_decimal(lat)}::DOUBLE", f"{_decimal(lon)}::DOUBLE"
     return f"{_in_box(box_around(lat, lon, metres))} AND {_distance(*center)} <= {_decimal(metres)}"
@@ -216,10 +212,9 @@ def _in_polygon(rings: Sequence[wkt.Ring]) -> str:
     lons, lats = [lon for lon, _ in corners], [lat for _, lat in corners]
     box = Box(min(lats), min(lons), max(lats), max(lons))
     if not box.is_on_earth:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             "a polygon has longitudes from -180 to 180, which come first, and latitudes from -90 "
-            "to 90; write one that crosses 180 as two",
+            "to 90; write one that crosses 180 as two"
         )
     crossed = [
         _crosses(*sorted(edge, key=lambda corner: corner[1]))

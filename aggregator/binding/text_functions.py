@@ -24,6 +24,7 @@ from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings
 from aggregator.statement.syntax import Parser
 from alder.catalog.field_types import NULL_TYPE
+from alder.common_errors import invalid, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql import text_search
 from alder.v1 import leaf_pb2
@@ -62,10 +63,9 @@ def _parsed(call: tree.Node, parser: Parser) -> tuple[tree.Node, Query]:
     arguments = tree.arguments(call)
     found = tree.literal(arguments[1]) if len(arguments) == 2 else None
     if found is None or found[0] != "STRING":
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             "match takes a text and a query, which is a literal or a parameter: "
-            "match(message, 'timeout OR \"connection reset\"')",
+            "match(message, 'timeout OR \"connection reset\"')"
         )
     return arguments[0], parse(found[1], parser.words)
 
@@ -105,13 +105,12 @@ def scored(
     field.
     """
     if tree.arguments(call):
-        raise AlderError(Reason.INVALID_ARGUMENT, "score() has no arguments")
+        raise invalid("score() has no arguments")
     parts = [_scored(call, typed, bindings, parser) for call in calls]
     if not parts:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             "score() tells how well a row meets the match(...) in the WHERE of its SELECT, "
-            "and there is none",
+            "and there is none"
         )
     return reduce(partial(tree.operator, "+"), parts)
 
@@ -123,10 +122,9 @@ def _scored(call: tree.Node, typed: Typed, bindings: Bindings, parser: Parser) -
     if found is not None and found[1].sql_type == NULL_TYPE:
         return tree.cast(tree.constant("INTEGER", "0"), "DOUBLE")
     if found is None or sql_type != "VARCHAR":
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             "score() counts words over a collection, so each match(...) in the WHERE must be "
-            "over a field that holds text",
+            "over a field that holds text"
         )
     asked = statistics(found[0].collection, found[1].path, query)
     missing = [one for one in asked if one not in bindings.statistics]

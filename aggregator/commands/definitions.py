@@ -12,6 +12,7 @@ from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import reader_after
 from aggregator.execution.model import Run
 from alder.catalog.definitions import Version
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.token_reader import TokenReader
 from alder.sql.tokens import Token, statements
@@ -111,10 +112,7 @@ def select_text(reader: TokenReader) -> str:
     reader.expect("AS")
     found = statements(reader.rest())
     if len(found) != 1:
-        raise AlderError(
-            Reason.UNSUPPORTED,
-            f"a view or saved query must be one SELECT, not {len(found)} statements",
-        )
+        raise unsupported(f"a view or saved query must be one SELECT, not {len(found)} statements")
     return found[0]
 
 

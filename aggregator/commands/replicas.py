@@ -9,6 +9,7 @@ from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import reader_after
 from aggregator.execution.model import Run
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1 import cluster_pb2
@@ -29,10 +30,9 @@ class SetReplicas:
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the collection's name and its new replica count."""
         if server.cluster is None:
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 "a standalone server has only one replica of each shard; start a cluster for "
-                "more replicas",
+                "more replicas"
             )
         name = (await server.queries.collection(self.name)).name
         request = cluster_pb2.SetReplicasRequest(collection=name, replicas=self.replicas)

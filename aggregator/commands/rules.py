@@ -14,7 +14,7 @@ from aggregator.statement import privileges
 from aggregator.statement.table_name import TableName
 from alder.auth.model import ALL, Identity, Right
 from alder.catalog.model import Snapshot
-from alder.errors import AlderError, Reason
+from alder.common_errors import forbidden
 from alder.rpc.caller import note_names
 
 
@@ -49,8 +49,7 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return [(Right.OPERATE, name), (Right.QUERY, name)]  # Findings show values.
         case ShowQuarantined() | Release():
             return [(Right.OPERATE, ALL)]
-    raise AlderError(
-        Reason.FORBIDDEN,
+    raise forbidden(
         f"the command {type(command).__name__} is refused because Alder defines no required "
-        "privilege for it; report this as a bug",
+        "privilege for it; report this as a bug"
     )

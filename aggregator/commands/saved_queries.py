@@ -19,6 +19,7 @@ from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Parameter, Version, no_version
 from alder.catalog.model import Snapshot
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY, note_names
 from alder.sql.tokens import Token
@@ -74,7 +75,7 @@ class CreateQuery:
             wrong = [f"the parameter {name} is declared twice" for name in twice]
             wrong += [f"${name} is not a parameter of {self.creation.name}" for name in unknown]
             wrong += [f"the SELECT does not use ${name}" for name in unused]
-            raise AlderError(Reason.INVALID_ARGUMENT, "; ".join(wrong))
+            raise invalid("; ".join(wrong))
 
     async def _checked(self, run: Run, server: Server, version: Version) -> Version:
         request = await server.queries.with_parser(lambda parser: example_request(parser, version))
@@ -194,9 +195,8 @@ def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
     Raises AlderError if the request has both a name and SQL text.
     """
     if request.sql:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            "a request must not have both SQL text and the name of a saved query; send only one",
+        raise invalid(
+            "a request must not have both SQL text and the name of a saved query; send only one"
         )
     wanted = request.saved_query
     return Execute(wanted.name, wanted.version or None, parameters=tuple(request.parameters))
@@ -319,17 +319,13 @@ def _bound(
         name = one.name
         if not name:
             if unnamed == len(names):
-                raise AlderError(
-                    Reason.INVALID_ARGUMENT, f"too many values are given for {signature}"
-                )
+                raise invalid(f"too many values are given for {signature}")
             name = names[unnamed]
             unnamed += 1
         if name not in names:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"there is no parameter {name!r} in {signature}"
-            )
+            raise invalid(f"there is no parameter {name!r} in {signature}")
         if name in values:
-            raise AlderError(Reason.INVALID_ARGUMENT, f"two values are given for {name!r}")
+            raise invalid(f"two values are given for {name!r}")
         values[name] = query_pb2.Parameter()
         values[name].CopyFrom(one)
         values[name].name = name
@@ -338,10 +334,9 @@ def _bound(
             values[entry.name] = _default(parser, entry.default_sql, entry.name)
     missing = [name for name in names if name not in values]
     if missing:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"no value is given for {', '.join(missing)}, which has no default; pass a value for "
-            f"each such parameter of {signature}",
+            f"each such parameter of {signature}"
         )
     return [values[name] for name in names]
 

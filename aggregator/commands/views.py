@@ -14,6 +14,7 @@ from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Version
 from alder.catalog.field_types import quote
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1 import catalog_pb2
@@ -37,28 +38,23 @@ class CreateView:
         run.sql = self.sql
         statement = await server.queries.statement(self.sql)
         if statement.statement.parameters:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                "a view can't have parameters; use CREATE QUERY instead",
-            )
+            raise invalid("a view can't have parameters; use CREATE QUERY instead")
         version, schema = await server.queries.bound(run, Version(0, self.sql, self.columns))
         self._check_names(schema.names)
         return await self.creation.define(run, server, version)
 
     def _check_names(self, selected: Sequence[str]) -> None:
         if len(self.columns) > len(selected):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"the view {self.creation.name} names {len(self.columns)} columns, but its SELECT "
-                f"has {len(selected)}",
+                f"has {len(selected)}"
             )
         names = [*self.columns, *selected[len(self.columns) :]]
         twice = [name for name, count in Counter(map(str.lower, names)).items() if count > 1]
         if twice:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"the view {self.creation.name} would have several columns named {twice[0]}; give "
-                "them different names with AS",
+                "them different names with AS"
             )
 
 

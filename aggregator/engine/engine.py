@@ -25,6 +25,7 @@ from aggregator.engine.copies import Copies
 from aggregator.engine.results import collected
 from aggregator.engine.tables import with_tables
 from alder.catalog.field_types import quote
+from alder.common_errors import over_limit
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.fragment_answer import FixedRows
 from alder.errors import AlderError, Reason
@@ -306,7 +307,7 @@ def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError
         (why for kind, why in _REASONS if isinstance(error, kind)), Reason.INVALID_ARGUMENT
     )
     if TOO_LARGE in str(error):
-        return AlderError(Reason.LIMIT, TOO_LARGE)
+        return over_limit(TOO_LARGE)
     if reason is Reason.LIMIT:
         what = "disk space" if "max_temp_directory_size" in str(error) else "memory"
         return AlderError(

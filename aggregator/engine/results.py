@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import over_limit
 
 
 def collected(
@@ -59,9 +59,8 @@ def _bounded(batches: Iterable[pa.RecordBatch], size_bytes_max: int) -> Iterator
     for batch in batches:
         size_bytes += batch.nbytes
         if size_bytes > size_bytes_max:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 f"the result has more than {size_bytes_max >> 20} MiB, the server's limit; filter "
-                "more, aggregate, or add a LIMIT",
+                "more, aggregate, or add a LIMIT"
             )
         yield batch

@@ -18,6 +18,7 @@ from typing import Final
 from aggregator.statement.table_name import POSITION, AsOf
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import EVERY_COLLECTION, PartitionKey, PositionVector, vectors_of_text
+from alder.common_errors import invalid
 from alder.contract.interfaces import LogClient
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
@@ -87,11 +88,10 @@ def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) 
     """
     found = vectors.get(collection.name, vectors.get(EVERY_COLLECTION))
     if found is None:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"positions are given for {', '.join(sorted(vectors))}, but the query also reads "
             f"{collection.name}; add {collection.name}=... to the positions, separated by a "
-            "semicolon",
+            "semicolon"
         )
     known = {
         (source.name, entry.partition)
@@ -100,10 +100,9 @@ def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) 
     }
     for key, offset in sorted(found.offsets.items()):
         if offset and key not in known:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"{collection.name} has no partition {key[0]}/{key[1]}; take the positions from a "
-                "result or a position token of this collection",
+                "result or a position token of this collection"
             )
     return found
 
@@ -135,10 +134,9 @@ def _microseconds(text: str) -> int:
     try:
         moment = datetime.fromisoformat(text.strip())
     except ValueError as error:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"{text[:80]!r} is not a valid time; write AS OF TIMESTAMP '2026-01-31 "
-            "12:00:00.123456', in UTC or with an offset such as +02:00",
+            "12:00:00.123456', in UTC or with an offset such as +02:00"
         ) from error
     zoned = moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)
     return (zoned - _EPOCH) // timedelta(microseconds=1)

@@ -13,7 +13,7 @@ from aggregator.statement import privileges, views
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.catalog.model import Collection
-from alder.errors import AlderError, Reason
+from alder.common_errors import forbidden
 from alder.rpc.caller import IDENTITY, note_names
 
 
@@ -34,9 +34,7 @@ class Authorized:
         """
         allowed = self.collections
         if allowed is not None and any(one.name not in allowed for one in collections):
-            raise AlderError(
-                Reason.FORBIDDEN, "a collection was replaced during the query; try again"
-            )
+            raise forbidden("a collection was replaced during the query; try again")
 
 
 async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authorized:

@@ -19,10 +19,11 @@ from aggregator.gather.leaf_calls import gather
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.catalog.sources import Source
+from alder.common_errors import unavailable
 from alder.contract.arrow_ipc import from_bytes
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.contract.lag import lag_us
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import log_pb2, tailer_pb2
 
 
@@ -120,10 +121,9 @@ async def log_lags_us(
         )
         records = (await log.read(read, timeout_s=timeout_s)).records
         if not records:
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"the log of {collection.name} returned no record at the offset that a shard has "
-                "reached, so the lag can't be measured; try again",
+                "reached, so the lag can't be measured; try again"
             )
         appended_us: int = from_bytes(records).column("timestamp_us")[0].as_py()
         return float(max(now_us - appended_us, 0))

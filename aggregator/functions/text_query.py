@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 
 CHARACTERS_MAX: Final = 4_096
@@ -76,16 +77,14 @@ class _Token:
 def parse(text: str, tokeniser: Tokeniser) -> Query:
     """Parses a text query. Raises AlderError: SYNTAX, LIMIT."""
     if len(text) > CHARACTERS_MAX:
-        raise AlderError(
-            Reason.LIMIT,
-            f"a text query may have at most {CHARACTERS_MAX} characters, not {len(text)}",
+        raise over_limit(
+            f"a text query may have at most {CHARACTERS_MAX} characters, not {len(text)}"
         )
     tokens = list(_tokens(text))
     texts = [token.text for token in tokens if token.kind == "words"]
     if len(texts) > PARTS_MAX:
-        raise AlderError(
-            Reason.LIMIT,
-            f"a text query may have at most {PARTS_MAX} words and phrases, not {len(texts)}",
+        raise over_limit(
+            f"a text query may have at most {PARTS_MAX} words and phrases, not {len(texts)}"
         )
     return _Parser(text, tokens, tokeniser(texts)).query()
 
@@ -146,9 +145,7 @@ class _Parser:
 
     def _part(self, depth: int) -> Query:
         if depth > DEPTH_MAX:
-            raise AlderError(
-                Reason.LIMIT, f"a text query may be nested at most {DEPTH_MAX} levels deep"
-            )
+            raise over_limit(f"a text query may be nested at most {DEPTH_MAX} levels deep")
         kind = self._kind()
         token = self._tokens[self._place] if kind else None
         self._place += 1

@@ -13,6 +13,7 @@ from typing import Final
 import numpy as np
 import shapely
 
+from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 
 CHARACTERS_MAX: Final = 1 << 16
@@ -27,18 +28,15 @@ Ring = tuple[Corner, ...]
 def rings(text: str) -> list[Ring]:
     """Returns the rings of a polygon or multipolygon. Raises AlderError: SYNTAX, LIMIT."""
     if len(text) > CHARACTERS_MAX:
-        raise AlderError(
-            Reason.LIMIT,
-            f"a WKT shape may have at most {CHARACTERS_MAX} characters; simplify the shape",
+        raise over_limit(
+            f"a WKT shape may have at most {CHARACTERS_MAX} characters; simplify the shape"
         )
     with np.errstate(all="ignore"):
         shape = shapely.from_wkt(text, on_invalid="fix")
     if not isinstance(shape, shapely.Polygon | shapely.MultiPolygon) or shape.is_empty:
         raise _malformed(text, "it is not of the form POLYGON((lon lat, lon lat, ...))")
     if shapely.get_num_coordinates(shape) > CORNERS_MAX:
-        raise AlderError(
-            Reason.LIMIT, f"a polygon may have at most {CORNERS_MAX} corners; simplify it"
-        )
+        raise over_limit(f"a polygon may have at most {CORNERS_MAX} corners; simplify it")
     polygons = shape.geoms if isinstance(shape, shapely.MultiPolygon) else (shape,)
     return [_ring(text, ring) for one in polygons for ring in (one.exterior, *one.interiors)]
 

@@ -17,6 +17,7 @@ from typing import Final
 from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.catalog.slots import SLOTS
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 
 WAIT_SHARE: Final = 0.5
@@ -61,7 +62,7 @@ class LeafHangs(LeafError):
     """
 
     def __init__(self, collection: Collection, leaf: str, shards: list[int]) -> None:
-        error = AlderError(Reason.UNAVAILABLE, "the leaf is unresponsive or overloaded")
+        error = unavailable("the leaf is unresponsive or overloaded")
         super().__init__(error, collection, leaf, shards, answered=False)
 
 
@@ -145,10 +146,9 @@ class Coverage:
             listed = "; ".join(
                 f"shard {one.shard} on {one.leaf}: {one.why}" for one in missing.values()
             )
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"policy {self.policy} not met: only {100 * share:.1f} % of {collection.name} is "
-                f"available; these shards are missing: {listed}",
+                f"available; these shards are missing: {listed}"
             )
         return covered
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.catalog.positions import PositionVector, cut
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 
 ATTEMPTS_MAX: Final = 5
@@ -49,9 +50,7 @@ def check_answers(asked: Iterable[int], answered: Iterable[int]) -> None:
         if missing
         else f"unexpected responses from shards {extra}"
     )
-    raise AlderError(
-        Reason.UNAVAILABLE, f"the result would be incomplete: {what}; try again in a moment"
-    )
+    raise unavailable(f"the result would be incomplete: {what}; try again in a moment")
 
 
 def behind(wanted: PositionVector, positions: Mapping[int, PositionVector]) -> list[Behind]:

@@ -27,9 +27,10 @@ from aggregator.protection.running import Progress
 from aggregator.reads.plan import State
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
+from alder.common_errors import over_limit, unavailable
 from alder.contract.fragment_answer import Take
 from alder.contract.interfaces import NodeDirectory
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 
 LATE_SHARE: Final = 1 / 3
@@ -55,10 +56,9 @@ class Budget:
         self.left_bytes -= size_bytes
         self.progress.size_bytes_gathered += size_bytes
         if self.left_bytes < 0:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 "the query gathers more data than the server allows; "
-                "filter more, aggregate, or read fewer columns",
+                "filter more, aggregate, or read fewer columns"
             )
 
 
@@ -293,9 +293,8 @@ def _check_freshness(
     if not all(
         PositionVector.from_proto(one.positions).reaches(reported[one.shard]) for one in scans
     ):
-        raise AlderError(
-            Reason.UNAVAILABLE,
-            "the replica that received the hedged request is behind the original replica",
+        raise unavailable(
+            "the replica that received the hedged request is behind the original replica"
         )
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from aggregator.reads.join_reduction import Reduction
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 
 STRATEGIES: Final = ("auto", "gather", "reduce", "broadcast", "colocated")
 SMALL_ROWS: Final = 20_000
@@ -49,9 +49,7 @@ class Size:
 def check_strategy(name: str) -> None:
     """Raises AlderError(INVALID_ARGUMENT) for an unknown join strategy. "" means auto."""
     if name and name not in STRATEGIES:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, f"unknown join strategy {name!r}; use {', '.join(STRATEGIES)}"
-        )
+        raise invalid(f"unknown join strategy {name!r}; use {', '.join(STRATEGIES)}")
 
 
 def worth_counting(bounds: Mapping[str, int], forced: str) -> bool:

@@ -41,8 +41,8 @@ from aggregator.values.reader import Reader
 from alder.catalog.definitions import Version
 from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
+from alder.common_errors import unsupported
 from alder.contract.plan_classes import PlanClass
-from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
 from alder.v1 import query_pb2
 
@@ -186,9 +186,8 @@ class PlanCache:
         PIVOT without IN.
         """
         if parsed.open_pivot is not None:
-            raise AlderError(
-                Reason.UNSUPPORTED,
-                "PIVOT without IN is not supported in DIFF; list the values with ON … IN (…)",
+            raise unsupported(
+                "PIVOT without IN is not supported in DIFF; list the values with ON … IN (…)"
             )
         given = parameters.literals(parsed.statement, values)
         nodes = {name: parameters.as_node(value) for name, value in given.items()}

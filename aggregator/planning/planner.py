@@ -27,8 +27,8 @@ from aggregator.reads.plan import Plan, Read
 from aggregator.statement import barriers, security, tree
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
+from alder.common_errors import invalid
 from alder.contract.plan_classes import CODES, PlanClass, label_of
-from alder.errors import AlderError, Reason
 
 _FIXED: Final = frozenset({"CONSTANT", "COMPARISON", "CONJUNCTION", "OPERATOR"})
 
@@ -57,9 +57,8 @@ class Planner:
         AlderError(INVALID_ARGUMENT) if the wanted class can't run the statement.
         """
         if wanted_class and wanted_class not in CODES.values():
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"unknown plan class {wanted_class!r}; use a (partials), b (rows) or e (gather)",
+            raise invalid(
+                f"unknown plan class {wanted_class!r}; use a (partials), b (rows) or e (gather)"
             )
         plan = None
         if wanted_class in {"", PlanClass.PARTIALS}:
@@ -71,10 +70,9 @@ class Planner:
         if plan is None and wanted_class == PlanClass.GATHER:
             plan = self._gather_rows(bound)
         if plan is None:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"this statement can't run as {label_of(wanted_class)}, the requested plan "
-                "class; request no plan class, so that Alder chooses one",
+                "class; request no plan class, so that Alder chooses one"
             )
         return plan
 

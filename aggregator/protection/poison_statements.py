@@ -18,6 +18,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Kind, tokens
 
@@ -123,10 +124,9 @@ class PoisonStatements:
     def release(self, statement: str) -> None:
         """Lets a statement run again. Raises AlderError(INVALID_ARGUMENT) if it is not refused."""
         if statement not in {suspect.statement for suspect in self.refused()}:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"statement {statement!r} is not quarantined here; SHOW QUARANTINED STATEMENTS "
-                "lists the statements that can be released",
+                "lists the statements that can be released"
             )
         del self._suspects[statement]
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from alder.auth.model import Right
+from alder.common_errors import invalid
 from alder.contract.interfaces import QueryService
 from alder.errors import AlderError, Reason, without_secrets
 from alder.rpc.caller import IDENTITY
@@ -143,9 +144,8 @@ class Running:
         """Cancels a query. Raises AlderError(INVALID_ARGUMENT) if it is not running here."""
         query = self._queries.get(query_id)
         if query is None or not _is_visible(query.user):
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
-                f"query {query_id!r} is not running here; SHOW QUERIES lists the running queries",
+            raise invalid(
+                f"query {query_id!r} is not running here; SHOW QUERIES lists the running queries"
             )
         query.cancel()
 

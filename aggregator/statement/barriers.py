@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from aggregator.statement import tree
-from alder.errors import AlderError, Reason
+from alder.common_errors import forbidden
 
 # Extra keys in syntax tree nodes. DuckDB ignores keys that it does not know.
 _BARRIER: Final = "barrier"
@@ -87,10 +87,9 @@ def check_names(queries: Sequence[tree.Node]) -> None:
     """
     found = _PLAN_NAME.search(json.dumps(queries))
     if found is not None:
-        raise AlderError(
-            Reason.FORBIDDEN,
+        raise forbidden(
             f"the name {found[1]} is reserved in queries of a view that uses its publisher's "
-            "privileges; choose another name",
+            "privileges; choose another name"
         )
 
 
@@ -103,14 +102,12 @@ def check_functions(queries: Sequence[tree.Node]) -> None:
     for part in (part for query in queries for part in tree.walk(query)):
         name = str(part.get("function_name")).lower()
         if name == "alias":
-            raise AlderError(
-                Reason.FORBIDDEN,
+            raise forbidden(
                 "alias() is not allowed in queries of a view that uses its publisher's "
-                "privileges; write the name as a string",
+                "privileges; write the name as a string"
             )
         if name == "bitstring_agg" and len(part["arguments"]) < 2:
-            raise AlderError(
-                Reason.FORBIDDEN,
+            raise forbidden(
                 "bitstring_agg needs explicit bounds in queries of a view that uses its "
-                "publisher's privileges; write bitstring_agg(VALUE, MIN, MAX)",
+                "publisher's privileges; write bitstring_agg(VALUE, MIN, MAX)"
             )

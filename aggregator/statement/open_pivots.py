@@ -14,7 +14,7 @@ from itertools import pairwise
 from typing import Final
 
 from aggregator.statement import tables_read, tree
-from alder.errors import AlderError, Reason
+from alder.common_errors import over_limit, unsupported
 from alder.sql.tokens import Kind, Token, tokens
 
 VALUES_MAX: Final = 1_000
@@ -76,9 +76,8 @@ def with_values(query: tree.Node, pivot: OpenPivot, values: Sequence[str | None]
     """Fills in the values of a PIVOT. Raises AlderError(LIMIT) if there are too many."""
     found = sorted({value for value in values if value is not None}, key=str.encode)
     if len(values) > VALUES_MAX:
-        raise AlderError(
-            Reason.LIMIT,
-            f"PIVOT would create more than {VALUES_MAX} columns; list the values with ON … IN (…)",
+        raise over_limit(
+            f"PIVOT would create more than {VALUES_MAX} columns; list the values with ON … IN (…)"
         )
     pivots = list(pivot.node["pivots"])
     (expression,) = pivots[pivot.place]["pivot_expressions"]
@@ -128,10 +127,9 @@ def _after(ctes: list[tree.Node], pivot: OpenPivot) -> OpenPivot:
 
 def _check_not_recursive(pivot: OpenPivot, cte: str) -> None:
     if cte.lower() in map(str.lower, tables_read.tables(pivot.values_query)):
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"a PIVOT without IN can't read the recursive CTE {cte} from within that CTE; list "
-            "the values with ON … IN (…)",
+            "the values with ON … IN (…)"
         )
 
 

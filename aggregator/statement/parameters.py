@@ -10,6 +10,7 @@ from typing import Final
 
 from aggregator.statement import memberships, tree
 from aggregator.statement.syntax import SQL_BYTES_MAX, Statement
+from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
 
@@ -30,17 +31,15 @@ def literals(statement: Statement, parameters: Sequence[query_pb2.Parameter]) ->
     values = _by_name(parameters)
     missing = in_order(statement.parameters - values.keys())
     if missing:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"the statement has {_count(len(statement.parameters))}, but no value is given for "
-            f"{', '.join('$' + name for name in missing)}",
+            f"{', '.join('$' + name for name in missing)}"
         )
     unused = in_order(values.keys() - statement.parameters)
     if unused:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"the statement has {_count(len(statement.parameters))}, so the value given for "
-            f"{', '.join('$' + name for name in unused)} is not used",
+            f"{', '.join('$' + name for name in unused)} is not used"
         )
     return {name: _literal(parameter) for name, parameter in values.items()}
 
@@ -116,7 +115,7 @@ def _by_name(parameters: Sequence[query_pb2.Parameter]) -> dict[str, query_pb2.P
             position += 1
             name = str(position)
         if name in values:
-            raise AlderError(Reason.INVALID_ARGUMENT, f"two values are given for ${name}")
+            raise invalid(f"two values are given for ${name}")
         values[name] = parameter
     return values
 
@@ -154,17 +153,14 @@ def _literal(parameter: query_pb2.Parameter) -> Value:
             return _decimal(parameter.decimal_value)
         case "list_value":
             if parameter.list_value.ByteSize() > SQL_BYTES_MAX:
-                raise AlderError(
-                    Reason.LIMIT,
+                raise over_limit(
                     f"a list parameter is longer than {SQL_BYTES_MAX} bytes; append its values to "
-                    "a collection and join with that collection",
+                    "a collection and join with that collection"
                 )
             elements = map(_literal, parameter.list_value.elements)
             return tree.function(memberships.LIST, *map(as_node, elements))
         case _:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, "a parameter has no value; set null_value for NULL"
-            )
+            raise invalid("a parameter has no value; set null_value for NULL")
 
 
 def timestamp_literal(moment_us: int, type_name: str = "TIMESTAMP") -> tree.Node:
@@ -186,6 +182,6 @@ def timestamp_literal(moment_us: int, type_name: str = "TIMESTAMP") -> tree.Node
 
 def _decimal(text: str) -> Value:
     if not _NUMBER.match(text):
-        raise AlderError(Reason.INVALID_ARGUMENT, f"the parameter {text!r} is not a number")
+        raise invalid(f"the parameter {text!r} is not a number")
     integer = text.lstrip("+-").isdecimal()
     return "INTEGER" if integer else "NUMERIC", text.removeprefix("+")

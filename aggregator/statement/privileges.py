@@ -14,7 +14,8 @@ from aggregator.statement.table_name import TableName
 from alder.auth.model import Identity, Right
 from alder.catalog.definitions import Definition, Version, unpinned
 from alder.catalog.model import Snapshot
-from alder.errors import AlderError, Reason
+from alder.common_errors import forbidden
+from alder.errors import AlderError
 
 
 def resolved(name: str, snapshot: Snapshot) -> str:
@@ -77,10 +78,9 @@ def _publisher(
 ) -> Identity:
     publisher = version.publisher and snapshot.access.privileges_of(version.publisher)
     if not publisher or not may_query(publisher, tables, snapshot):
-        raise AlderError(
-            Reason.FORBIDDEN,
+        raise forbidden(
             f"neither you nor the publisher of {name} may query everything that {name} reads; a "
-            f"user who has these privileges must publish {name} again with CREATE OR REPLACE",
+            f"user who has these privileges must publish {name} again with CREATE OR REPLACE"
         )
     return publisher
 
@@ -91,10 +91,9 @@ def needs_own_privileges(what: str, name: str) -> AlderError:
     The user reads the view or saved query ``name`` with its publisher's privileges, and the feature
     ``what`` would reveal data that is hidden from the user.
     """
-    return AlderError(
-        Reason.FORBIDDEN,
+    return forbidden(
         f"{what} needs the query privilege on everything that {name} reads; ask an operator to "
-        "grant you that privilege",
+        "grant you that privilege"
     )
 
 

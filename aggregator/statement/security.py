@@ -17,7 +17,8 @@ from aggregator.statement import tree
 from aggregator.statement.parameters import timestamp_literal
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.table_name import is_default_schema
-from alder.errors import AlderError, Reason
+from alder.common_errors import forbidden, unsupported
+from alder.errors import AlderError
 from alder.sql.refused_functions import is_refused
 
 TABLE_FUNCTIONS: Final = frozenset({"unnest", "range", "generate_series", "json_each", "json_tree"})
@@ -73,32 +74,22 @@ class Catalog:
             if part.get("class") == "WINDOW":
                 self._check_function(part)
             if part.get("export_state"):
-                raise AlderError(
-                    Reason.FORBIDDEN, "EXPORT_STATE is not available to queries; remove it"
-                )
+                raise forbidden("EXPORT_STATE is not available to queries; remove it")
 
     def _check_function(self, part: tree.Node) -> None:
         name = str(part["function_name"]).lower()
         path = part.get("qualified_name", {}).get("path", [name])
         if len(path) > 1 and path[0].lower() in _SCHEMAS:
-            raise AlderError(
-                Reason.FORBIDDEN, f"call {name} by its plain name, not by {'.'.join(path)}"
-            )
+            raise forbidden(f"call {name} by its plain name, not by {'.'.join(path)}")
         if part.get("is_operator") and "." in name:
             # DuckDB prints the schema of OPERATOR("...".+) without quotes, which would allow SQL
             # injection.
-            raise AlderError(
-                Reason.FORBIDDEN,
-                "an operator can't be qualified with a schema; remove the schema name",
-            )
+            raise forbidden("an operator can't be qualified with a schema; remove the schema name")
         if name in self.scalars or part.get("is_operator") or name in TABLE_FUNCTIONS:
             return
         if is_refused(name):
             raise _forbidden(name)
-        raise AlderError(
-            Reason.UNSUPPORTED,
-            f"there is no function {name} here; check the spelling",
-        )
+        raise unsupported(f"there is no function {name} here; check the spelling")
 
 
 def with_fixed_clock(node: tree.Node, now_us: int) -> tree.Node:
@@ -145,20 +136,16 @@ def _check_table_function(call: tree.Node) -> None:
 def _check_table(part: tree.Node) -> None:
     path = part["qualified_name"]["path"]
     if not is_default_schema(path[:-1]):
-        raise AlderError(
-            Reason.FORBIDDEN,
-            f"{'.'.join(path)} is not a collection; the only schema is main, and may be left out",
+        raise forbidden(
+            f"{'.'.join(path)} is not a collection; the only schema is main, and may be left out"
         )
     if part["at_clause"] is not None:
-        raise AlderError(
-            Reason.UNSUPPORTED,
-            "AT (…) after a collection is not supported; use AS OF to read an earlier state",
+        raise unsupported(
+            "AT (…) after a collection is not supported; use AS OF to read an earlier state"
         )
 
 
 def _forbidden(name: str) -> AlderError:
-    return AlderError(
-        Reason.FORBIDDEN,
-        f"{name} is not allowed: queries can read only collections, not files, settings or "
-        "catalogs",
+    return forbidden(
+        f"{name} is not allowed: queries can read only collections, not files, settings or catalogs"
     )

@@ -13,6 +13,7 @@ from typing import Any, Final
 import duckdb
 
 from aggregator.statement import tree
+from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
@@ -62,10 +63,9 @@ class Parser:
             raise _not_one_statement(len(statements))
         statement = statements[0]
         if sum(1 for _ in tree.walk(statement["node"])) > NODES_MAX:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 f"the statement has more than {NODES_MAX} syntax nodes; pass long lists as "
-                "parameters or join with a collection",
+                "parameters or join with a collection"
             )
         names = frozenset(entry["key"] for entry in statement["named_param_map"])
         return Statement(sql, statement["node"], names)
@@ -153,18 +153,16 @@ class Parser:
 def check_size(sql: str) -> None:
     """Raises AlderError(LIMIT) for a statement that is too long."""
     if len(sql.encode("utf-8", "surrogatepass")) > SQL_BYTES_MAX:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"the statement is longer than {SQL_BYTES_MAX} bytes; "
-            "pass long lists as parameters or join with a collection",
+            "pass long lists as parameters or join with a collection"
         )
 
 
 def too_deep() -> AlderError:
     """The error for a statement that is nested too deeply."""
-    return AlderError(
-        Reason.LIMIT,
-        f"the statement is nested too deeply; at most {EXPRESSION_DEPTH_MAX} levels are allowed",
+    return over_limit(
+        f"the statement is nested too deeply; at most {EXPRESSION_DEPTH_MAX} levels are allowed"
     )
 
 
@@ -176,15 +174,13 @@ def _refusal(sql: str, parsed: tree.Node) -> AlderError:
         try:
             statements = duckdb.extract_statements(sql)
         except duckdb.Error:
-            return AlderError(Reason.UNSUPPORTED, "this statement is not supported; write a SELECT")
+            return unsupported("this statement is not supported; write a SELECT")
         if len(statements) > 1:
             return _not_one_statement(len(statements))
         kind = _kind(statements[0]) if statements else "this"
         first = re.match(r"\s*(\w+)", sql)
         name = first[1].upper() if kind in {"MULTI", "INVALID"} and first else kind
-        return AlderError(
-            Reason.UNSUPPORTED, f"{name} statements are not supported; write a SELECT"
-        )
+        return unsupported(f"{name} statements are not supported; write a SELECT")
     place = ""
     if "position" in parsed:
         line, column = _line_and_column(sql, int(parsed["position"]))
@@ -203,9 +199,7 @@ def _kind(statement: duckdb.Statement) -> str:
 def _not_one_statement(count: int) -> AlderError:
     if count == 0:
         return AlderError(Reason.SYNTAX, "there is no statement; write one SELECT")
-    return AlderError(
-        Reason.UNSUPPORTED, f"the request has {count} statements; send one SELECT at a time"
-    )
+    return unsupported(f"the request has {count} statements; send one SELECT at a time")
 
 
 def _line_and_column(sql: str, position_bytes: int) -> tuple[int, int]:

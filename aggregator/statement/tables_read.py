@@ -8,6 +8,7 @@ from aggregator.statement import tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.table_name import AsOf, TableName
 from alder.catalog.model import Collection
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
 
@@ -73,10 +74,9 @@ def _collection_of(table: TableName, catalog: Mapping[str, Collection]) -> Colle
             raise unknown_collection(table.name, catalog)
         found = alike[0]
     if table.version is not None:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"{found.name} is a collection, and only views have versions; write {found.name} AS "
-            "OF POSITION '...' to read an earlier state",
+            "OF POSITION '...' to read an earlier state"
         )
     return found
 
@@ -94,9 +94,8 @@ def _mapped(
             if entry["key"].lower().isascii() and not entry["key"].isascii():
                 # DuckDB folds case only for ASCII, so it would look up one of its own tables
                 # instead of this CTE.
-                raise AlderError(
-                    Reason.UNSUPPORTED,
-                    f"the CTE name {entry['key']} is not supported; write it in ASCII",
+                raise unsupported(
+                    f"the CTE name {entry['key']} is not supported; write it in ASCII"
                 )
             value = entry["value"]
             inner_query = _mapped(value["query_node"], ctes, change)
@@ -119,9 +118,8 @@ def _is_cte(written: str, ctes: frozenset[str]) -> bool:
         return True
     name = TableName.decode(written)
     if name.name != written and name.name.lower() in ctes:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"{name.name} is a CTE, which can't have a version or an AS OF; write AS OF after the "
-            "tables inside it, or at the end of the statement",
+            "tables inside it, or at the end of the statement"
         )
     return False

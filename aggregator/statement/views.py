@@ -20,7 +20,7 @@ from aggregator.statement.syntax import NODES_MAX, Statement
 from aggregator.statement.table_name import TableName
 from alder.catalog.definitions import Definition, Version, no_version
 from alder.catalog.model import Snapshot
-from alder.errors import AlderError, Reason
+from alder.common_errors import over_limit, unsupported
 
 Parse = Callable[[str], Statement]
 """Parses and checks the text of a view."""
@@ -81,10 +81,9 @@ def view_of(name: str, snapshot: Snapshot) -> Definition | None:
         views = [entry.name for entry in snapshot.definitions.values() if entry.is_view]
         raise tables_read.unknown_collection(name, [*snapshot.collections, *views])
     if not known.is_view:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"{known.name} is a saved query and can't be used as a table; write EXECUTE "
-            f"{known.name}(...)",
+            f"{known.name}(...)"
         )
     return known
 
@@ -130,9 +129,8 @@ def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
     sql = "\0".join(texts)
     node = expansion.expanded(statement.node, _prefix(sql))
     if sum(1 for _ in tree.walk(node)) > NODES_MAX:
-        raise AlderError(
-            Reason.LIMIT,
-            f"the statement and its views have more than {NODES_MAX} syntax nodes; use fewer views",
+        raise over_limit(
+            f"the statement and its views have more than {NODES_MAX} syntax nodes; use fewer views"
         )
     return replace(statement, sql=sql, node=node)
 

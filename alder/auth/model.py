@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Final
 
+from alder.common_errors import forbidden
 from alder.errors import AlderError, Reason
 
 ALL: Final = "*"
@@ -61,9 +62,8 @@ class Identity:
     def require(self, right: Right, name: str = ALL) -> None:
         """Raises AlderError(FORBIDDEN) unless the caller has the privilege on ``name``."""
         if not self.may(right, name):
-            raise AlderError(
-                Reason.FORBIDDEN,
-                f"{self.user} lacks the privilege {right} on {name!r}; ask an operator to grant it",
+            raise forbidden(
+                f"{self.user} lacks the privilege {right} on {name!r}; ask an operator to grant it"
             )
 
 

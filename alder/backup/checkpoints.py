@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from alder.backup.pieces import read_ahead
-from alder.common_errors import unavailable
+from alder.common_errors import corrupt, unavailable
 from alder.contract.checkpoints import CheckpointClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
@@ -214,10 +214,9 @@ async def checked_chunk(
     request = ReadChunkRequest(node_id=node_id, checkpoint_id=checkpoint_id, sha256=chunk.sha256)
     data = (await nodes.read_chunk(request, READ_S_MAX)).data
     if (await asyncio.to_thread(hashlib.sha256, data)).hexdigest() != chunk.sha256:
-        raise AlderError(
-            Reason.CORRUPT,
+        raise corrupt(
             f"the checksum of its file {path} changed during the copy; check the node's disk, and "
-            "run alder verify",
+            "run alder verify"
         )
     return data
 

@@ -10,7 +10,7 @@ import orjson
 from google.protobuf import json_format
 
 from alder.backup.checkpoints import CHECKPOINTS
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt, unsupported
 from alder.v1.backup_pb2 import BackupManifest, CheckpointPart, FileChunk
 
 BACKUP_FORMAT: Final = 1
@@ -35,10 +35,9 @@ def decode(data: bytes, where: str) -> BackupManifest:
     try:
         stored = orjson.loads(data)
         if stored["format"] > BACKUP_FORMAT:
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 f"{where} has format version {stored['format']}, but this version of Alder reads "
-                f"only up to {BACKUP_FORMAT}; use the version that wrote it",
+                f"only up to {BACKUP_FORMAT}; use the version that wrote it"
             )
         if stored["sha256"] != _checksum(stored["backup"]):
             raise ValueError("its checksum is wrong")
@@ -46,9 +45,7 @@ def decode(data: bytes, where: str) -> BackupManifest:
         json_format.ParseDict(stored["backup"], manifest, ignore_unknown_fields=True)
         _check_names(manifest)
     except (ValueError, KeyError, TypeError, json_format.ParseError) as error:
-        raise AlderError(
-            Reason.CORRUPT, f"{where} is damaged ({error}); use another backup"
-        ) from error
+        raise corrupt(f"{where} is damaged ({error}); use another backup") from error
     return manifest
 
 

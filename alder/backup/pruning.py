@@ -14,6 +14,7 @@ from alder.backup.shard_checkpoints import SHARDS, ShardName
 from alder.backup.store import CHUNKS, MANIFESTS, BackupStore, ids_of
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.shards import ReplicaState
+from alder.common_errors import corrupt
 from alder.errors import AlderError, Reason
 
 KEPT: Final = 2
@@ -110,10 +111,9 @@ class Pruner:
                 raise
             if folder != MANIFESTS:
                 return _Summary()
-            raise AlderError(
-                Reason.CORRUPT,
+            raise corrupt(
                 f"can't prune: the manifest of backup {backup_id} is damaged, so its chunks are "
                 f"unknown; replace {self._store.location}/{folder}/{backup_id}.json with an "
-                "intact copy, or delete it",
+                "intact copy, or delete it"
             ) from error
         return _Summary(found.revision, frozenset(one.sha256 for one in chunks_of(found.parts)))

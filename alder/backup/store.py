@@ -13,8 +13,7 @@ from typing import Final
 from alder.backup import manifest
 from alder.backup.checkpoints import chunk_of
 from alder.backup.objects import objects_at
-from alder.common_errors import invalid
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt, invalid
 from alder.v1.backup_pb2 import BackupManifest, FileChunk
 
 CHUNKS: Final = "chunks"
@@ -85,14 +84,11 @@ class BackupStore:
         try:
             data = self.objects.get(key)
         except FileNotFoundError as error:
-            raise AlderError(
-                Reason.CORRUPT, f"{self.location}/{key} is missing; {advice}"
-            ) from error
+            raise corrupt(f"{self.location}/{key} is missing; {advice}") from error
         if chunk_of(data) != chunk:
-            raise AlderError(
-                Reason.CORRUPT,
+            raise corrupt(
                 f"{self.location}/{key} is damaged; delete it, so that no later backup relies on "
-                f"it, and {advice}",
+                f"it, and {advice}"
             )
         return data
 

@@ -5,7 +5,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 
 SQL_TYPE_KEY: Final = b"alder.type"
 """Metadata key under which each field of a result has its SQL type."""
@@ -105,9 +105,7 @@ def from_bytes(data: bytes | memoryview) -> pa.Table:
             table = reader.read_all()
         table.validate(full=True)
     except (pa.ArrowException, OSError) as error:
-        raise AlderError(
-            Reason.CORRUPT, f"the rows are not a valid Arrow stream: {error}"
-        ) from error
+        raise corrupt(f"the rows are not a valid Arrow stream: {error}") from error
     return table
 
 

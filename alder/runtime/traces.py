@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.runtime.logs.queries import TRACEPARENT
 from alder.v1 import query_pb2
@@ -137,8 +138,7 @@ def _check_extra() -> None:
     try:
         import opentelemetry.exporter.otlp.proto.grpc  # noqa: F401
     except ImportError as error:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             "ALDER_TRACES is on, but OpenTelemetry is missing; install Alder with the extra "
-            "`traces`, or unset the variable",
+            "`traces`, or unset the variable"
         ) from error

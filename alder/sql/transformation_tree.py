@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Any, Final
 
-from alder.common_errors import over_limit
+from alder.common_errors import forbidden, over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.sql.refused_functions import is_refused
@@ -185,9 +185,7 @@ def _check_expression(part: Node) -> None:
 def _check_function(part: Node) -> None:
     name = str(part["function_name"]).lower()
     if len(part["qualified_name"]["path"]) > 1 or part["export_state"]:
-        raise AlderError(
-            Reason.FORBIDDEN, f"call {name} by its plain name, without a schema or EXPORT_STATE"
-        )
+        raise forbidden(f"call {name} by its plain name, without a schema or EXPORT_STATE")
     if name != _UNNEST and name not in _functions():
         raise _impure(name)
 
@@ -225,8 +223,7 @@ def unsupported(why: str) -> AlderError:
 
 
 def _impure(name: str) -> AlderError:
-    return AlderError(
-        Reason.FORBIDDEN,
+    return forbidden(
         f"{name} is not available to a transformation, which may call scalar functions whose "
-        "result depends on their arguments alone",
+        "result depends on their arguments alone"
     )

@@ -8,7 +8,7 @@ import struct
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unsupported
 from alder_log.block import partition_prefix
 from alder_log.history import Bounds, History
 from alder_log.place import Recovered, StoredTopic
@@ -61,11 +61,10 @@ class State:
         Raises AlderError(UNSUPPORTED, CORRUPT).
         """
         if self._entries and self.number(FORMAT) != STATE_FORMAT:
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 f"the state topic of the log is not in format {STATE_FORMAT}, the format that "
                 "this version reads; run the version that wrote it, or use another prefix in the "
-                "setting log",
+                "setting log"
             )
         topics = [self._stored(topic) for topic in self.topics() if exists(topic)]
         return Recovered(topics, self._under(PRODUCER), self.number(TIMESTAMP), is_copy=False)

@@ -1,4 +1,4 @@
-"""`alder serve`: every tier on one machine, with embedded defaults."""
+"""`alder serve`: runs a complete server, with all tiers, on one machine."""
 
 from dataclasses import replace
 from functools import partial

@@ -15,6 +15,7 @@ from google.protobuf import text_format
 
 from alder.auth.model import ALL, Identity, Principal, Right
 from alder.catalog.model import Snapshot
+from alder.common_errors import forbidden
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import GUARDED_CALL, IDENTITY
 from alder.v1 import access_pb2, catalog_pb2
@@ -93,7 +94,7 @@ class Call:
                         f"{self.identity.user} lacks privileges on the collection that {name!r} "
                         "refers to"
                     )
-                    raise AlderError(Reason.FORBIDDEN, message) from None
+                    raise forbidden(message) from None
         if isinstance(request, catalog_pb2.DefineRequest):
             by = access_pb2.Publisher(user=self.identity.user, claimed_roles=self._claimed_roles())
             request.definition.publisher.CopyFrom(by)

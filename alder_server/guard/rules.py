@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from alder.auth.model import ADMIN, Identity, Right
 from alder.catalog.definitions import unpinned
-from alder.errors import AlderError, Reason
+from alder.common_errors import forbidden
 from alder.v1 import catalog_pb2, cluster_pb2
 from alder_server.guard import visible
 
@@ -51,16 +51,15 @@ def _any_right(caller: Identity, name: str, _: object) -> None:
 
 
 def _node(*_: object) -> None:
-    raise AlderError(
-        Reason.FORBIDDEN,
+    raise forbidden(
         "only nodes of the cluster may make this call; if the caller is a node, check "
-        "secret_file or node_certificate in [auth] on both the caller and this node",
+        "secret_file or node_certificate in [auth] on both the caller and this node"
     )
 
 
 def _require_admin(caller: Identity, what: str) -> None:
     if not caller.is_admin:
-        raise AlderError(Reason.FORBIDDEN, f"{caller.user} needs the role {ADMIN} to {what}")
+        raise forbidden(f"{caller.user} needs the role {ADMIN} to {what}")
 
 
 def _manage(caller: Identity, *_: object) -> None:

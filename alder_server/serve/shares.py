@@ -1,4 +1,4 @@
-"""The default number of query processes, and each process's share of the server's budgets."""
+"""Chooses the default number of query processes, and divides memory and threads among them."""
 
 import os
 import sys
@@ -24,14 +24,18 @@ def usable_cores(quota: Path = Path("/sys/fs/cgroup/cpu.max")) -> int:
 
 
 def default_query_processes() -> int:
-    """Zero outside Linux, because only Linux spreads a port's connections over processes."""
+    """Returns the default number of query processes for this machine.
+
+    It is 0 outside Linux, because only Linux spreads a port's connections over processes.
+    """
     return query_processes_for(usable_cores()) if sys.platform == "linux" else 0
 
 
 def query_processes_for(cores: int) -> int:
-    """Plans two cores for the writer process and two for each query process.
+    """Returns how many query processes to run on a machine with ``cores`` cores.
 
-    Even a small machine gets one, so that queries don't wait for the interpreter lock of ingest.
+    It allows two cores for the writer process and two for each query process. Even a small machine
+    gets one query process, so that queries don't compete with ingest for the interpreter lock.
     """
     return max(1, min(cores // 2 - 1, PROCESSES_DEFAULT_MAX))
 

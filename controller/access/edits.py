@@ -32,7 +32,7 @@ def create_token(
 ) -> None:
     """Adds the token, and creates its user if necessary."""
     if not 0 <= request.lifetime_us <= PERIOD_US_MAX:
-        raise invalid("the lifetime of a token must be above 0 and at most 1,000 years")
+        raise invalid("the lifetime of a token can't be negative or above 1,000 years")
     _check_count(request.note, NAME_CHARACTERS_MAX, "characters in a note")
     change_user(access, access_pb2.ChangeUserRequest(user=request.user, assigned=request.roles))
     access.salt_seed = access.salt_seed or secrets.token_bytes(32)

@@ -11,7 +11,7 @@ from typing import Final
 
 from alder.catalog.definitions import Definition, Version, no_version, unpinned
 from alder.catalog.model import Snapshot, check_collection_name
-from alder.common_errors import conflict, invalid, over_limit
+from alder.common_errors import conflict, forbidden, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
 from alder.v1 import catalog_pb2
@@ -140,10 +140,9 @@ def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[C
     # Authorization sets the publisher in every request from a user, so only nodes can omit it.
     # Users are rejected because a forged binding could change which rows another user's view shows.
     if sent.publisher is not None:
-        raise AlderError(
-            Reason.FORBIDDEN,
+        raise forbidden(
             "only nodes may bind the names of an existing version (resolve them to fields); to "
-            "change a definition, use CREATE OR REPLACE",
+            "change a definition, use CREATE OR REPLACE"
         )
     known = snapshot.definitions.get(request.name)
     stored = None if known is None else known.version(sent.number)

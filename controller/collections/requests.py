@@ -20,7 +20,7 @@ from alder.catalog.model import (
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.catalog.slots import SLOTS
 from alder.catalog.sources import Source, SourcePartition
-from alder.common_errors import invalid, over_limit
+from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
 from alder.v1 import catalog_pb2
@@ -105,17 +105,15 @@ def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
 def check_transformed(kept: CollectionSettings) -> None:
     """Raises AlderError(UNSUPPORTED) if the transformation conflicts with other settings."""
     if kept.envelope and kept.transform_sql:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             "a transformation can't be combined with an envelope; leave the transformation out "
-            "and use a view",
+            "and use a view"
         )
     if kept.merge and kept.ordinal_bits:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             "--merge can't be combined with a transformation that makes several documents of a "
             "record, because the patches of one record can't be rejected atomically; leave "
-            "--merge out, or unnest in a view",
+            "--merge out, or unnest in a view"
         )
 
 

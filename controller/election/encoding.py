@@ -12,7 +12,8 @@ from google.protobuf.message import Message
 from alder.catalog.model import Snapshot
 from alder.catalog.snapshot_messages import SnapshotEncoder
 from alder.cluster.jobs import Job
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt, unsupported
+from alder.errors import AlderError
 from alder.v1.election_pb2 import StoredCatalog
 from controller.changes import CatalogState
 
@@ -42,20 +43,18 @@ def decode(kind: type[_Message], data: bytes, url: str) -> _Message:
     if not body or checksum != xxhash.xxh3_64_digest(body):
         raise damaged(url, "its checksum does not match")
     if not _FIRST <= body[0] <= SHARED_FORMAT:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"the catalog {url} is stored in format {body[0]}, but this version reads formats up "
-            f"to {SHARED_FORMAT}; run the version that wrote it",
+            f"to {SHARED_FORMAT}; run the version that wrote it"
         )
     return kind.FromString(zstandard.decompress(body[1:]))
 
 
 def damaged(url: str, why: str) -> AlderError:
     """The error for a damaged catalog in the shared store."""
-    return AlderError(
-        Reason.CORRUPT,
+    return corrupt(
         f"the catalog {url} is damaged ({why}); stop all controllers, and see 'Put a catalog "
-        "back' in the manual",
+        "back' in the manual"
     )
 
 

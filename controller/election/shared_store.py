@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
-from alder.common_errors import ignoring
-from alder.errors import AlderError, Reason
+from alder.common_errors import ignoring, unsupported
+from alder.errors import Reason
 
 VALUE_BYTES_MAX: Final = 512 << 10
 """The maximum size of one stored value. It is well below etcd's request limit of 1.5 MiB."""
@@ -72,10 +72,9 @@ async def check_conditions(store: SharedStore) -> None:
     winners += await store.swap(key, first, b"late") is not None
     created_twice = await store.swap(key, None, b"second") is not None
     if first is None or winners != 1 or created_twice:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"{store.url} does not obey conditional writes (If-Match, If-None-Match), so two "
-            "controllers could lead at once; keep the catalog in a store that does, or in etcd",
+            "controllers could lead at once; keep the catalog in a store that does, or in etcd"
         )
     await store.delete(key)
 

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from alder.catalog.positions import PositionVector
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
 from alder.v1 import backup_pb2
 from leaf.calls.readiness import Readiness
 from leaf.node import replica_directory
@@ -67,10 +67,9 @@ class CheckpointCalls:
             with self.shards.using([key]) as held:
                 shard, collection = held.get(key), self.shards.collection(key)
                 if shard is None or collection is None:
-                    raise self.shards.refusal([key]) or AlderError(
-                        Reason.UNAVAILABLE,
+                    raise self.shards.refusal([key]) or unavailable(
                         f"shard {key[1]} of {collection.name if collection else 'a collection'} is "
-                        "not open; try again, and see alder status if this lasts",
+                        "not open; try again, and see alder status if this lasts"
                     )
                 if complete:
                     check_complete(held)

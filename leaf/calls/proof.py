@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 import numpy as np
 
 from alder.catalog.positions import PositionVector
-from alder.errors import AlderError, Reason
+from alder.common_errors import over_limit
 from alder.v1 import common_pb2, proof_pb2
 from leaf.calls.readiness import Readiness
 from leaf.engine.duckdb_pool import Cancellation
@@ -111,9 +111,8 @@ class VerifyCalls:
         """
         at = PositionVector.from_proto(request.at)
         if len(request.conditions) > CONDITIONS_MAX:
-            raise AlderError(
-                Reason.LIMIT,
-                f"a request may have at most {CONDITIONS_MAX} conditions; send fewer at once",
+            raise over_limit(
+                f"a request may have at most {CONDITIONS_MAX} conditions; send fewer at once"
             )
 
         def answer(
@@ -260,9 +259,8 @@ def _stored_rows(view: ShardView, report: RangeReport) -> list[proof_pb2.StoredR
         at(victim).killers.extend(view.streams.format_ids(np.asarray([killer])))
     rows = [*found.values(), *map(_quarantined, report.quarantined)]
     if len(rows) > ROWS_MAX:
-        raise AlderError(
-            Reason.LIMIT,
-            f"a response may list at most {ROWS_MAX} rows; request shorter offset ranges",
+        raise over_limit(
+            f"a response may list at most {ROWS_MAX} rows; request shorter offset ranges"
         )
     return sorted(rows, key=lambda row: (row.source, row.partition, row.offset, row.ordinal))
 

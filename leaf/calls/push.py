@@ -11,8 +11,9 @@ from concurrent.futures import Executor
 from dataclasses import dataclass, field
 
 from alder.catalog.schema import first_seen_of
+from alder.common_errors import unavailable
 from alder.contract.push import PushFields
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.runtime.latency import LATENCIES, Timed
 from alder.v1 import leaf_pb2
 from leaf.calls.activity import Activity
@@ -106,9 +107,8 @@ class PushCalls:
         if not await self.readiness.wait_for(
             lambda: self.maintenance.has_tail_space(keys), self.settings.room_wait_s
         ):
-            raise AlderError(
-                Reason.UNAVAILABLE,
-                f"{self.node_id} can't seal rows as fast as they arrive; push again later",
+            raise unavailable(
+                f"{self.node_id} can't seal rows as fast as they arrive; push again later"
             )
 
 

@@ -5,8 +5,8 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Final
 
+from alder.common_errors import over_limit, unavailable
 from alder.contract.interfaces import QUARANTINE_RECORDS_MAX
-from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, quarantine_pb2
 from leaf.calls.readiness import Readiness
 from leaf.node.open_shards import Shards
@@ -82,19 +82,16 @@ class QuarantineCalls:
         """
         limit = QUARANTINE_RECORDS_MAX
         if len(request.records) > limit:
-            raise AlderError(
-                Reason.LIMIT, f"a request may drop at most {limit} records; name fewer at once"
-            )
+            raise over_limit(f"a request may drop at most {limit} records; name fewer at once")
         wanted = list(map(position_of, request.records))
         # Include replicas that do not serve yet, or the records would reappear after a move.
         numbers = [key[1] for key in self._shards.owned() if key[0] == request.collection_id]
         keys = await self._readiness.wait_for_shards(request.collection_id, numbers)
         with self._shards.using(keys) as shards:
             if len(shards) < len(keys):
-                raise self._shards.refusal(keys) or AlderError(
-                    Reason.UNAVAILABLE,
+                raise self._shards.refusal(keys) or unavailable(
                     "a shard of the collection is being copied; drop the records again once "
-                    "`alder jobs list` shows that the copy is done",
+                    "`alder jobs list` shows that the copy is done"
                 )
             check_complete(shards)
             dropped: set[Position] = set()

@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.common_errors import unavailable
 from alder.contract.push import PushFields
 from alder.errors import AlderError, Reason
 from alder.runtime.signal import Signal
@@ -48,7 +49,7 @@ class Readiness:
     def check_open(self) -> None:
         """Raises AlderError(UNAVAILABLE) if the leaf is stopping."""
         if self._closing:
-            raise AlderError(Reason.UNAVAILABLE, f"{self._node_id} is stopping; try again")
+            raise unavailable(f"{self._node_id} is stopping; try again")
 
     def collection(self, name: str, collection_id: int) -> Collection | None:
         """The collection with this name, or None if it is missing or has another id."""
@@ -104,10 +105,9 @@ class Readiness:
         """Waits until the shards have reached a cut. Raises AlderError(UNAVAILABLE)."""
         wait_s = min(timeout_s or self._settings.catch_up_wait_s, self._settings.catch_up_wait_s)
         if not await self.wait_for(lambda: self.have_reached(keys, cut), wait_s):
-            raise AlderError(
-                Reason.UNAVAILABLE,
+            raise unavailable(
                 f"a shard on {self._node_id} has not caught up with the requested position; try "
-                "again",
+                "again"
             )
 
     async def wait_for(self, condition: Callable[[], bool], wait_s: float) -> bool:

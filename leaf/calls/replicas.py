@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from alder.common_errors import unavailable
 from alder.contract.health import State, state_of
-from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import store_failure
 from alder.v1.leaf_pb2 import ReplicaReport, ReplicasRequest, ReplicasResponse
 from leaf.calls.activity import Activity
@@ -45,9 +45,8 @@ class ReplicaCalls:
         if not await wait_for(
             lambda: shards.revision >= request.revision, self.settings.follow_wait_s
         ):
-            raise AlderError(
-                Reason.UNAVAILABLE,
-                f"the leaf has not applied catalog revision {request.revision} yet; try again",
+            raise unavailable(
+                f"the leaf has not applied catalog revision {request.revision} yet; try again"
             )
         progress = self.copier.progress
         if request.wait_ms and (building := progress.keys() & self._keys(request)):

@@ -16,6 +16,7 @@ import duckdb
 import pyarrow as pa
 
 from alder.catalog.field_types import quote
+from alder.common_errors import forbidden, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
@@ -169,8 +170,8 @@ class Engine:
         except duckdb.Error as error:
             raise query_error(error) from error
         except pa.ArrowException as error:
-            raise AlderError(
-                Reason.LIMIT, f"the query result is too large ({error}); read fewer rows or columns"
+            raise over_limit(
+                f"the query result is too large ({error}); read fewer rows or columns"
             ) from error
         finally:
             connection.rows.table = _NOTHING
@@ -221,9 +222,7 @@ def _result(
     kept = plain and not inputs and len(sql) <= _KEPT_SQL_MAX
     relation = connection.relation(sql) if kept else connection.duckdb.sql(sql)
     if relation is None:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, "the SQL of a fragment must be a SELECT statement"
-        )
+        raise invalid("the SQL of a fragment must be a SELECT statement")
     result: pa.Table = relation.to_arrow_table()
     if not plain:
         for name in reversed(tables):
@@ -236,18 +235,17 @@ def query_error(error: duckdb.Error) -> AlderError:
     kind, separator, rest = str(error).partition(": ")
     sentence = " ".join((rest if separator else kind).split("\n\nLINE")[0].split())
     if TOO_LARGE in sentence:
-        return AlderError(Reason.LIMIT, TOO_LARGE)
+        return over_limit(TOO_LARGE)
     if isinstance(error, duckdb.InterruptException):
         return AlderError(Reason.DEADLINE, "the query was cancelled or its deadline passed")
     if isinstance(error, duckdb.OutOfMemoryException):
-        return AlderError(
-            Reason.LIMIT,
-            f"the query needs more memory than a leaf allows; read fewer rows ({sentence})",
+        return over_limit(
+            f"the query needs more memory than a leaf allows; read fewer rows ({sentence})"
         )
     if isinstance(error, duckdb.PermissionException):
-        return AlderError(Reason.FORBIDDEN, sentence)
+        return forbidden(sentence)
     if isinstance(error, (duckdb.DataError, duckdb.TypeMismatchException, duckdb.BinderException)):
         return AlderError(Reason.WRONG_TYPE, sentence)
     if isinstance(error, (duckdb.InternalException, duckdb.FatalException)):
         return AlderError(Reason.INTERNAL, f"the query engine failed: {sentence}")
-    return AlderError(Reason.INVALID_ARGUMENT, sentence)
+    return invalid(sentence)

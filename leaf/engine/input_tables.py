@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from alder.catalog.field_types import quote
+from alder.common_errors import invalid, over_limit
 from alder.contract.arrow_ipc import from_bytes
-from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import ROWS, EngineInput
 from leaf.engine.projection import TABLE, engine_names
@@ -31,18 +31,16 @@ def engine_inputs(fragment: leaf_pb2.Fragment, bytes_max: int) -> tuple[EngineIn
     for entry in (*fragment.inputs, *map(_keys, enumerate(fragment.key_filters))):
         left_bytes -= len(entry.rows)
         if left_bytes < 0:
-            raise AlderError(
-                Reason.LIMIT,
+            raise over_limit(
                 f"the tables that are sent to leaves with this query exceed {bytes_max >> 20} "
-                "MiB; filter more or read fewer columns",
+                "MiB; filter more or read fewer columns"
             )
         rows = from_bytes(entry.rows)
         names = [column.name for column in entry.columns]
         if entry.name in taken or rows.column_names != names or not names:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT,
+            raise invalid(
                 f"the fragment's input table {entry.name!r} has a duplicate name or the wrong "
-                "columns",
+                "columns"
             )
         taken.add(entry.name)
         known_as = engine_names(len(names))

@@ -15,7 +15,7 @@ from typing import Final
 
 from alder.catalog.field_types import NULL_TYPE, column_name, quote, value_expression
 from alder.catalog.paths import CAUSES, SYSTEM_FIELDS, json_pointer, split
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
 from leaf.snapshot.selection import ORDINAL, ColumnNeeds
 
@@ -158,7 +158,7 @@ def pointer_literal(path: str) -> str:
     try:
         pointer = json_pointer(split(path)).replace("'", "''")
     except ValueError as error:
-        raise AlderError(Reason.INVALID_ARGUMENT, str(error)) from error
+        raise invalid(str(error)) from error
     return f"'{pointer}'"
 
 

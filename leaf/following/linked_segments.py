@@ -11,7 +11,8 @@ import weakref
 from pathlib import Path
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
+from alder.errors import AlderError
 from alder.runtime.store.links import link_files
 from alder.runtime.store.options import StoreMemory
 from alder.runtime.store.rocksdb import Store
@@ -77,7 +78,7 @@ class LinkedSegments:
                 found[name] = Segment(blocks), blocks
                 same = SegmentName.of(found[name][0]) == name
             if not same:
-                raise AlderError(Reason.UNAVAILABLE, f"the replica {shard} was replaced; try again")
+                raise unavailable(f"the replica {shard} was replaced; try again")
             found[name][1].move_to(store)
         return found
 

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from leaf.format.frame import framed, unframed
 from leaf.format.pages import decode_values, encode_values
 
@@ -78,7 +78,7 @@ def decode_terms(data: bytes, what: str) -> pa.Array:
     try:
         return decode_values(payload[1:], _KINDS[bytes(payload[:1])], TERMS_MAX)
     except (LookupError, ValueError, struct.error, pa.ArrowException) as error:
-        raise AlderError(Reason.CORRUPT, f"{what} can't be decoded: {error}") from error
+        raise corrupt(f"{what} can't be decoded: {error}") from error
 
 
 def _sorted(encoded: pa.DictionaryArray) -> Encoded:

@@ -21,7 +21,7 @@ import pyarrow.compute as pc
 
 from alder.catalog.field_types import arrow_type, split_column_name
 from alder.catalog.paths import child
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from leaf.format.page_lookup import Value
 
 _SPACE: Final = re.compile(r"[ \t\n\r]*")
@@ -108,7 +108,7 @@ class Template:
                 for part in orjson.loads(text)
             ]
         except (ValueError, TypeError, LookupError) as error:
-            raise AlderError(Reason.CORRUPT, f"{what} can't be read: {error}") from error
+            raise corrupt(f"{what} can't be read: {error}") from error
         return cls(tuple(parts))
 
     def render(self, columns: Mapping[str, pa.Array], rows: int) -> pa.Array:

@@ -13,7 +13,8 @@ from typing import Final
 import zstandard
 from zlib_ng.zlib_ng import crc32
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt, unsupported
+from alder.errors import AlderError
 
 FRAME_FORMAT: Final = 5
 """The newest frame version.
@@ -67,12 +68,10 @@ def unframed(data: bytes, what: str) -> bytes:
         return bytes(body)
     try:
         if zstandard.frame_content_size(body) != size_bytes:
-            raise AlderError(
-                Reason.CORRUPT, f"{what} can't be decompressed: its size does not match its header"
-            )
+            raise corrupt(f"{what} can't be decompressed: its size does not match its header")
         return _CONTEXTS.decompressor.decompress(body)
     except zstandard.ZstdError as error:
-        raise AlderError(Reason.CORRUPT, f"{what} can't be decompressed: {error}") from error
+        raise corrupt(f"{what} can't be decompressed: {error}") from error
 
 
 def check_frame(data: bytes, what: str) -> None:
@@ -84,10 +83,9 @@ def check_frame(data: bytes, what: str) -> None:
         raise _corrupt(what)
     version, _, checksum = _HEADER.unpack_from(data)
     if version not in (_UNTYPED, FRAME_FORMAT):
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"{what} is stored in format {version}, but this version of Alder supports format "
-            f"{FRAME_FORMAT}; run the version that wrote it",
+            f"{FRAME_FORMAT}; run the version that wrote it"
         )
     body = memoryview(data)[_HEADER.size :]
     if crc32(body, crc32(data[: _HEADER.size - 4])) != checksum:
@@ -105,8 +103,7 @@ def _with_head(version: int, payload: bytes, body: bytes) -> bytes:
 
 
 def _corrupt(what: str) -> AlderError:
-    return AlderError(
-        Reason.CORRUPT,
+    return corrupt(
         f"{what} is damaged on disk; the leaf will rebuild the replica if the source still has "
-        "its records",
+        "its records"
     )

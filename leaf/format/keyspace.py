@@ -15,7 +15,7 @@ import numpy as np
 import orjson
 
 from alder.catalog.positions import PositionVector
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from alder.runtime.store.options import FamilyOptions
 from alder.v1 import common_pb2
 from leaf.rows.retention import StepStart
@@ -219,10 +219,7 @@ def encode_counters(counters: Counters) -> bytes:
 def decode_counters(data: bytes) -> Counters:
     """Decodes a shard's stored counters. Raises AlderError(CORRUPT)."""
     if len(data) != _COUNTERS.size:
-        raise AlderError(
-            Reason.CORRUPT,
-            "the shard's stored counters are corrupt: the value has the wrong length",
-        )
+        raise corrupt("the shard's stored counters are corrupt: the value has the wrong length")
     block_next, rows_born, quarantined, tombstone_next, digest, late = _COUNTERS.unpack(data)
     return Counters(
         block_next, rows_born, quarantined, tombstone_next, int.from_bytes(digest, "big"), late
@@ -267,7 +264,7 @@ def encode_tombstones(block: TombstoneBlock) -> bytes:
 def decode_tombstones(data: bytes) -> TombstoneBlock:
     """Decodes a stored block of tombstones. Raises AlderError(CORRUPT)."""
     if len(data) % 32:
-        raise AlderError(Reason.CORRUPT, "a stored block of tombstones is corrupt: it is truncated")
+        raise corrupt("a stored block of tombstones is corrupt: it is truncated")
     return TombstoneBlock(*np.frombuffer(data, dtype=">i8").astype(np.int64).reshape(4, -1))
 
 
@@ -302,4 +299,4 @@ def _reading(what: str) -> Iterator[None]:
     try:
         yield
     except (ValueError, TypeError, KeyError, struct.error) as error:
-        raise AlderError(Reason.CORRUPT, f"{what} can't be read: {error}") from error
+        raise corrupt(f"{what} can't be read: {error}") from error

@@ -15,8 +15,9 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.common_errors import corrupt
 from alder.contract.arrow_ipc import from_bytes, to_bytes
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from leaf.format.buffers import list_offsets, offsets_buffer, string_array, validity
 from leaf.format.frame import framed, unframed
 from leaf.format.integers import (
@@ -141,7 +142,7 @@ def decoding(what: str) -> Iterator[None]:
 
 def undecodable(what: str, error: Exception) -> AlderError:
     """Builds the AlderError(CORRUPT) for an exception that was raised while decoding a block."""
-    return AlderError(Reason.CORRUPT, f"{what} can't be decoded: {error}")
+    return corrupt(f"{what} can't be decoded: {error}")
 
 
 def encode_values(values: pa.Array) -> bytes:

@@ -24,7 +24,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from leaf.format.buffers import validity
 from leaf.format.frame import framed, framed_plain, unframed
 from leaf.format.integers import from_planes, planes_of
@@ -257,7 +257,7 @@ def hash_entries(data: bytes, what: str) -> tuple[NDArray[np.int64], NDArray[np.
         hashes = (highs << LOW_BITS) | lows
         return hashes, _unpacked_rows(payload[middle + count :], count, half_bytes), kept
     except (ValueError, struct.error) as error:
-        raise AlderError(Reason.CORRUPT, f"{what} can't be decoded: {error}") from error
+        raise corrupt(f"{what} can't be decoded: {error}") from error
 
 
 def _packed_hashes(hashes: NDArray[np.int64], kept: int) -> bytes:

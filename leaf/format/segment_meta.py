@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import orjson
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import unsupported
 from leaf.format.frame import framed, unframed
 from leaf.format.zonemap import Zone
 
@@ -137,10 +137,9 @@ def parts_of(suffix: bytes) -> tuple[int, int, int]:
         column, part, page = _SUFFIX.unpack(suffix)
         if part in _PARTS:
             return column, part, page
-    raise AlderError(
-        Reason.UNSUPPORTED,
+    raise unsupported(
         f"a segment contains a block ({suffix.hex()}) of a kind that this version of Alder does "
-        "not know; run the version that wrote it",
+        "not know; run the version that wrote it"
     )
 
 
@@ -174,10 +173,9 @@ def decode_meta(data: bytes, what: str) -> SegmentMeta:
             tuple(fields["cluster_by"]),
         )
     except (orjson.JSONDecodeError, AttributeError, TypeError, KeyError, ValueError) as error:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"{what} is intact, but this version of Alder can't interpret it ({error}); run the "
-            "version that wrote it",
+            "version that wrote it"
         ) from error
 
 

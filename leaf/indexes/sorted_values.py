@@ -23,7 +23,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from leaf.format import keyspace
 from leaf.format.frame import framed, unframed
 from leaf.format.pages import PAGE_ROWS, integers_of, is_integral
@@ -123,9 +123,8 @@ class SortedPairs:
         def load(data: bytes, what: str) -> Keys:
             payload = unframed(data, what)
             if len(payload) != 8 * self._pages:
-                raise AlderError(
-                    Reason.CORRUPT,
-                    f"{what} is corrupt: the page directory does not match the page count",
+                raise corrupt(
+                    f"{what} is corrupt: the page directory does not match the page count"
                 )
             return np.frombuffer(payload, dtype="<i8")
 
@@ -273,4 +272,4 @@ def decode_pairs(data: bytes, what: str) -> Pairs:
             distances = np.frombuffer(payload, f"<u{width}", count, _HEADER.size)
             keys = (distances.astype(np.uint64) + np.uint64(base % (1 << 64))).view(np.int64)
             return keys, np.frombuffer(payload, "<u4", count, middle)
-    raise AlderError(Reason.CORRUPT, f"{what} can't be decoded: invalid header or length")
+    raise corrupt(f"{what} can't be decoded: invalid header or length")

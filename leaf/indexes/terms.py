@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from leaf.format import dictionary, keyspace, postings
 from leaf.format.postings import ROWS_PER_PAGE
 from leaf.format.segment_meta import (
@@ -171,9 +171,8 @@ class _TermIndex:
 
     def _page(self, page: int) -> NDArray[np.uint32]:
         if page >= self._pages:
-            raise AlderError(
-                Reason.CORRUPT,
-                f"{self._blocks.what()} is corrupt: it lists more entries than its pages hold",
+            raise corrupt(
+                f"{self._blocks.what()} is corrupt: it lists more entries than its pages hold"
             )
         return self._blocks.decoded(
             TERM_PAGE,

@@ -23,8 +23,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.common_errors import corrupt
 from alder.contract.arrow_ipc import from_bytes, to_bytes
-from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.sql import text_search
 from leaf.format import keyspace
@@ -257,9 +257,7 @@ class _TextIndex:
         def load(data: bytes, what: str) -> Rows:
             found = _unpacked(unframed(data, what), rows, what)
             if found.max(initial=0) >= self._blocks.rows:
-                raise AlderError(
-                    Reason.CORRUPT, f"{what} is corrupt: it refers to rows that do not exist"
-                )
+                raise corrupt(f"{what} is corrupt: it refers to rows that do not exist")
             return found
 
         return self._blocks.decoded(TEXT_PAGE, page, load, lambda found: found.nbytes)
@@ -268,13 +266,11 @@ class _TextIndex:
 def _decoded_top(data: bytes, what: str) -> _Top:
     table = from_bytes(unframed(data, what))
     if table.schema != _TOP:
-        raise AlderError(
-            Reason.CORRUPT, f"{what} is corrupt: its word dictionary has the wrong schema"
-        )
+        raise corrupt(f"{what} is corrupt: its word dictionary has the wrong schema")
     found, ends = (table.column(name).combine_chunks() for name in _TOP.names)
     numbers = np.asarray(ends)
     if ends.null_count or found.null_count or (np.diff(numbers.astype(np.int64)) <= 0).any():
-        raise AlderError(Reason.CORRUPT, f"{what} is corrupt: its word dictionary is inconsistent")
+        raise corrupt(f"{what} is corrupt: its word dictionary is inconsistent")
     return _Top(found, numbers)
 
 
@@ -287,7 +283,7 @@ def _packed(rows: Rows) -> bytes:
 def _unpacked(payload: bytes, rows: int, what: str) -> Rows:
     """The inverse of :func:`_packed`. Raises AlderError(CORRUPT) if the row count is wrong."""
     if len(payload) != rows * _ROW_BYTES:
-        raise AlderError(Reason.CORRUPT, f"{what} is corrupt: a page has the wrong number of rows")
+        raise corrupt(f"{what} is corrupt: a page has the wrong number of rows")
     planes = np.frombuffer(payload, np.uint8).reshape(_ROW_BYTES, -1)
     differences = np.ascontiguousarray(planes.T).view("<u4").reshape(-1)
     return np.cumsum(differences, dtype=np.uint32)

@@ -13,6 +13,7 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.memory_allocator import give_back_memory
@@ -97,7 +98,7 @@ class Maintenance:
     def check_disk_space(self) -> None:
         """Raises AlderError(UNAVAILABLE) while the disk has too little free space for pushes."""
         if self._disk_problem:
-            raise AlderError(Reason.UNAVAILABLE, self._disk_problem)
+            raise unavailable(self._disk_problem)
 
     def _look_at_disk(self) -> str:
         try:

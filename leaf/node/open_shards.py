@@ -25,6 +25,7 @@ from typing import Protocol, TypeVar
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.origins import Origins
 from alder.cluster.source_history import History, WholeHistory
+from alder.common_errors import corrupt
 from alder.contract.health import State
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
@@ -292,10 +293,9 @@ class Shards:
                 state=State.DAMAGED,
             ) from error
         if missing:
-            raise AlderError(
-                Reason.CORRUPT,
+            raise corrupt(
                 f"a shard of {collection.name} is damaged ({error.message}), and can't be built "
-                f"again, {beyond_repair(path, missing)}",
+                f"again, {beyond_repair(path, missing)}"
             ) from error
         logger.error("the replica %s is built again from the log: %s", path, error)
 

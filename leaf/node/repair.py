@@ -17,6 +17,7 @@ from functools import partial
 from typing import Final
 
 from alder.cluster.source_history import History
+from alder.common_errors import corrupt
 from alder.contract.health import State, problem_of
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
@@ -102,7 +103,7 @@ class Repair:
         if shard is None:
             return self.shards.refusal([key])
         if key in self._unrepairable:
-            return AlderError(Reason.CORRUPT, self._unrepairable[key])
+            return corrupt(self._unrepairable[key])
         return _refilling(key[1], shard) if shard.missing else None
 
     def _ended(self, key: ShardKey, task: asyncio.Task[None]) -> None:

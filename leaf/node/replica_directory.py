@@ -16,6 +16,7 @@ from typing import Final
 
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey
+from alder.common_errors import unavailable
 from alder.contract.health import State
 from alder.errors import AlderError, Reason
 
@@ -37,10 +38,9 @@ def noted_origin(path: Path) -> str:
     except FileNotFoundError:
         return ""
     except OSError as error:
-        raise AlderError(
-            Reason.UNAVAILABLE,
+        raise unavailable(
             f"the shard in {path} can't be opened at the moment, and is left unchanged; check its "
-            f"disk ({error})",
+            f"disk ({error})"
         ) from error
 
 

@@ -15,9 +15,10 @@ from alder.backup.objects import make_directory, sync
 from alder.catalog.model import Collection
 from alder.catalog.origins import Origins
 from alder.catalog.positions import PositionVector
+from alder.common_errors import unsupported
 from alder.contract.health import State, state_of
 from alder.contract.interfaces import MakeDocumentColumns
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.runtime.store.options import StoreMemory
 from leaf.node import replica_directory
 from leaf.node.placement import Placement, ShardKey
@@ -171,9 +172,8 @@ class ReplicaStores:
         documents = None
         if collection.builds_on_earlier:
             if self._documents is None:
-                raise AlderError(
-                    Reason.UNSUPPORTED,
-                    "this leaf was started without a document decoder, so it can't apply patches",
+                raise unsupported(
+                    "this leaf was started without a document decoder, so it can't apply patches"
                 )
             documents = partial(self._documents, collection)
         origin = self.origins.of(collection.collection_id)

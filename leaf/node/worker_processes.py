@@ -27,7 +27,7 @@ from typing import Final, ParamSpec, TypeVar
 import pyarrow as pa
 
 from alder.catalog.index_settings import IndexSetting
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
 from alder.runtime.lanes import stopped
 from leaf.node.worker_pools import low_priority_pool, merge_pool, seal_pool
 from leaf.segment.builder import SealedSegment, seal
@@ -74,11 +74,9 @@ class WorkerProcesses:
             return await loop.run_in_executor(executor, _seal_file, path, cluster_by, indexes)
         except BrokenExecutor as error:
             self._own_pool = None
-            raise AlderError(
-                Reason.UNAVAILABLE, "the seal worker process died; it will be restarted"
-            ) from error
+            raise unavailable("the seal worker process died; it will be restarted") from error
         except OSError as error:
-            raise AlderError(Reason.UNAVAILABLE, f"rows can't be sealed now: {error}") from error
+            raise unavailable(f"rows can't be sealed now: {error}") from error
         finally:
             await loop.run_in_executor(threads, partial(path.unlink, missing_ok=True))
 
@@ -118,7 +116,7 @@ class WorkerProcesses:
                 await asyncio.to_thread(pool.shutdown)
                 raise
         except BrokenExecutor as error:
-            raise AlderError(Reason.UNAVAILABLE, "the worker process died; try again") from error
+            raise unavailable("the worker process died; try again") from error
         finally:
             pool.shutdown(wait=False)
 
@@ -150,9 +148,8 @@ class WorkerProcesses:
                     path.unlink()
                     raise
         except OSError as error:
-            raise AlderError(
-                Reason.UNAVAILABLE,
-                f"rows can't be written to a temporary file for sealing: {error}",
+            raise unavailable(
+                f"rows can't be written to a temporary file for sealing: {error}"
             ) from error
         return path
 
@@ -172,18 +169,13 @@ class _ProcessCompute:
 
     def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         if self.stopping.is_set():
-            raise AlderError(
-                Reason.UNAVAILABLE,
-                "the leaf is stopping; the merge will be repeated after a restart",
-            )
+            raise unavailable("the leaf is stopping; the merge will be repeated after a restart")
         if not self.wanted():
-            raise AlderError(Reason.UNAVAILABLE, "the shard is being closed; its merge was aborted")
+            raise unavailable("the shard is being closed; its merge was aborted")
         try:
             return self.executor.submit(function, *args, **kwargs).result()
         except BrokenExecutor as error:
-            raise AlderError(
-                Reason.UNAVAILABLE, "the merge worker process died; it will be restarted"
-            ) from error
+            raise unavailable("the merge worker process died; it will be restarted") from error
 
 
 def _do_nothing() -> None:

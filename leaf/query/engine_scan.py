@@ -17,6 +17,7 @@ from typing import Final
 import pyarrow as pa
 
 from alder.catalog.schema import Schema
+from alder.common_errors import over_limit
 from alder.contract.fragment_answer import FixedRows
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
@@ -294,10 +295,9 @@ def _check_watched(plan: Projection, physical: pa.Table) -> None:
 
 def _check_size(size_bytes: int, tools: FragmentTools) -> None:
     if size_bytes > tools.scan_bytes_max:
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"the query reads more than {tools.scan_bytes_max >> 20} MiB on one leaf; "
-            "name fewer columns or filter more",
+            "name fewer columns or filter more"
         )
 
 

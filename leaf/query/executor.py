@@ -21,7 +21,7 @@ import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.engine.input_tables import engine_inputs
@@ -128,9 +128,7 @@ def _result(job: _Job) -> FragmentResult:
             return looked_up
     plan = projection(fragment.columns, context.fields, context.keyed)
     if plan.needs.causes and any(shard.changes is None for shard in shards):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, "only rows that changed between two cuts have causes"
-        )
+        raise invalid("only rows that changed between two cuts have causes")
     name = fingerprint(fragment, context.keyed)
     kept = _take_stored_partials(job, name, plan)
     if kept:

@@ -21,7 +21,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from alder.sql import geo_points, text_search
 from alder.v1 import leaf_pb2
 from leaf.format.pages import PAGE_ROWS
@@ -107,9 +107,7 @@ def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
         try:
             values = tuple(orjson.loads(value) for value in term.values_json)
         except orjson.JSONDecodeError as error:
-            raise AlderError(
-                Reason.INVALID_ARGUMENT, f"a condition on {term.path!r} has a value that is no JSON"
-            ) from error
+            raise invalid(f"a condition on {term.path!r} has a value that is no JSON") from error
         if term.operator in _SEVERAL:
             values = tuple(value for value in values if value is not None)
         scalars = all(isinstance(value, Scalar) for value in values)

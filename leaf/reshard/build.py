@@ -19,6 +19,7 @@ from typing import Final
 from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.catalog.schema import Schema
+from alder.common_errors import invalid
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store
@@ -100,10 +101,9 @@ def _stream_records(
 
 def _check_parents(parents: Sequence[Parent], slots: range) -> None:
     if sorted(slot for parent in parents for slot in parent.inherited) != list(slots):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"the checkpoints do not cover each of the slots {slots.start} to {slots.stop - 1} "
-            "exactly once",
+            "exactly once"
         )
     if any(parent.view.log_time.missing(parent.ends) is not None for parent in parents):
         raise too_far_apart("one shard's history does not reach back to the other's positions")

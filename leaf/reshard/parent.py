@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from alder.catalog.positions import PositionVector
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.rows.row_ids import PLACE_BITS, RowIds, Streams, cut_ends, places_of, streams_of
@@ -117,10 +118,9 @@ class Parent:
 
 def too_far_apart(why: str) -> AlderError:
     """The error for a shard merge that can't roll one shard back to the other's positions."""
-    return AlderError(
-        Reason.UNAVAILABLE,
+    return unavailable(
         f"the checkpoints of the shards to merge are too far apart: {why}; retrying with newer "
-        "ones; if this persists, pause the collection's sources until the merge is done",
+        "ones; if this persists, pause the collection's sources until the merge is done"
     )
 
 

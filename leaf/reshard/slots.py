@@ -10,8 +10,8 @@ import pyarrow as pa
 
 from alder.catalog.model import Collection
 from alder.catalog.slots import slots_of_keys, slots_of_offsets
+from alder.common_errors import unsupported
 from alder.contract.interfaces import DocumentColumns, MakeDocumentColumns
-from alder.errors import AlderError, Reason
 from leaf.reshard.parent import Slots
 from leaf.rows.row_ids import RowIds, Streams, streams_of
 
@@ -47,10 +47,9 @@ class SlotFinder:
     @cached_property
     def _documents(self) -> DocumentColumns:
         if self._make_documents is None:
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 "this leaf was started without a document decoder, so it can't compute the slots "
-                "of rows",
+                "of rows"
             )
         return self._make_documents(self._collection, ())
 

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from leaf.rows.row_ids import PLACE_BITS
 
 _VERSION: Final = struct.Struct(">qqq")
@@ -69,7 +69,7 @@ def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
     array = pa.array(entries, pa.binary())
     lengths = pc.fill_null(pc.binary_length(array), 0).to_numpy()
     if (lengths % _VERSION.size).any():
-        raise AlderError(Reason.CORRUPT, "an entry of the shard's key-to-row map is truncated")
+        raise corrupt("an entry of the shard's key-to-row map is truncated")
     single = lengths == _VERSION.size
     lasts = np.zeros((len(entries), 3), dtype=np.int64)
     lasts[single] = np.frombuffer(
@@ -87,7 +87,7 @@ def all_versions(entries: Sequence[bytes]) -> tuple[Versions, NDArray[np.int64]]
     """
     counts, rests = np.divmod(np.fromiter(map(len, entries), np.int64), _VERSION.size)
     if rests.any():
-        raise AlderError(Reason.CORRUPT, "an entry of the shard's key-to-row map is truncated")
+        raise corrupt("an entry of the shard's key-to-row map is truncated")
     versions = np.frombuffer(b"".join(entries), dtype=">i8").astype(np.int64).reshape(-1, 3)
     return versions, np.repeat(np.arange(len(entries)), counts)
 

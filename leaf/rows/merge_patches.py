@@ -26,8 +26,8 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.common_errors import corrupt
 from alder.contract.interfaces import DocumentColumns
-from alder.errors import AlderError, Reason
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
 
@@ -159,7 +159,7 @@ class KeyDocument:
         if value is None:
             return cls()
         if len(value) < _NUMBER.size:
-            raise AlderError(Reason.CORRUPT, "a document stored for merge patches is truncated")
+            raise corrupt("a document stored for merge patches is truncated")
         return cls(_NUMBER.unpack_from(value)[0], value[_NUMBER.size :] or None)
 
     def value(self) -> bytes:

@@ -17,8 +17,9 @@ from numpy.typing import NDArray
 
 from alder.catalog.field_types import arrow_type, split_column_name
 from alder.catalog.schema import FirstSeen, Schema
+from alder.common_errors import invalid, over_limit
 from alder.contract.arrow_ipc import from_bytes
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.push_acceptance import PushHeader
 
@@ -142,9 +143,7 @@ def parse_rows(
     if table.num_rows == 0:
         return None
     if table.num_rows > rows_max:
-        raise AlderError(
-            Reason.LIMIT, f"a push may have at most {rows_max} rows; push fewer rows at once"
-        )
+        raise over_limit(f"a push may have at most {rows_max} rows; push fewer rows at once")
     required = ["_offset", "_time", "_log_time", "_doc", *(["_key"] if keyed else [])]
     required += [ORDINALS] * bool(ordinal_bits)
     names = table.column_names
@@ -249,7 +248,7 @@ def _cast(column: pa.ChunkedArray, expected: pa.DataType) -> pa.ChunkedArray:
 
 
 def _refused(why: str) -> AlderError:
-    return AlderError(Reason.INVALID_ARGUMENT, f"the pushed rows are refused: {why}")
+    return invalid(f"the pushed rows are refused: {why}")
 
 
 def is_deletion(table: pa.Table) -> NDArray[np.bool_]:

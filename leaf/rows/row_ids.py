@@ -24,7 +24,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.positions import PartitionKey, PositionVector
-from alder.errors import AlderError, Reason
+from alder.common_errors import over_limit
 
 RowIds = NDArray[np.int64]
 PLACE_BITS: Final = 46
@@ -90,10 +90,9 @@ def check_row_ids_fit(stream: int, to_offset: int, ordinal_bits: int) -> None:
     """Raises AlderError(LIMIT) if a partition's index or an offset is too large for a row id."""
     offset_max = PLACE_MAX >> ordinal_bits
     if not (0 <= stream <= STREAM_MAX and 0 <= to_offset <= offset_max):
-        raise AlderError(
-            Reason.LIMIT,
+        raise over_limit(
             f"a shard supports at most {STREAM_MAX + 1} source partitions, and offsets up to "
-            f"{offset_max}; spread the source over more collections",
+            f"{offset_max}; spread the source over more collections"
         )
 
 

@@ -10,7 +10,8 @@ from typing import Final, TypeVar, cast
 
 import pyarrow as pa
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
+from alder.errors import AlderError
 from alder.runtime.store.rocksdb import Store
 from leaf.format import dictionary, keyspace
 from leaf.format.segment_meta import TERMS, ColumnMeta, suffix
@@ -55,7 +56,7 @@ class SegmentBlocks:
         """Reads a block that must exist. Raises AlderError(CORRUPT)."""
         data = self.stored(family, key)
         if data is None:
-            raise AlderError(Reason.CORRUPT, f"{self.what('a block')} is missing")
+            raise corrupt(f"{self.what('a block')} is missing")
         return data
 
     def columns(self, keys: Sequence[bytes]) -> list[bytes]:
@@ -68,7 +69,7 @@ class SegmentBlocks:
             raise self._unread(error) from error
         blocks = [data for data in found if data is not None]
         if len(blocks) != len(keys):
-            raise AlderError(Reason.CORRUPT, f"{self.what('a block')} is missing")
+            raise corrupt(f"{self.what('a block')} is missing")
         return blocks
 
     def get_cached(self, key: bytes) -> object | None:

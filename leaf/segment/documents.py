@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from leaf.format.document_templates import Template
 from leaf.format.page_lookup import Value
 from leaf.format.segment_meta import TEMPLATES, SegmentMeta
@@ -165,9 +165,7 @@ class DocumentReader:
         templates = [Template.decode(text, self._what()) for text in terms.to_pylist()]
         for name in {name for template in templates for name in template.columns}:
             if name not in self._columns:
-                raise AlderError(
-                    Reason.CORRUPT, f"{self._what()} refers to the missing column {name!r}"
-                )
+                raise corrupt(f"{self._what()} refers to the missing column {name!r}")
         return templates
 
     def _made(self, rows: Rows, values: Values) -> pa.Array:
@@ -203,7 +201,7 @@ class DocumentReader:
 
     def _template(self, number: int) -> Template:
         if not 0 <= number < len(self._templates):
-            raise AlderError(Reason.CORRUPT, f"{self._what()} is missing")
+            raise corrupt(f"{self._what()} is missing")
         return self._templates[number]
 
     @contextmanager
@@ -212,9 +210,7 @@ class DocumentReader:
         try:
             yield
         except (pa.ArrowException, ValueError, TypeError) as error:
-            raise AlderError(
-                Reason.CORRUPT, f"{self._what()} can't be filled in: {error}"
-            ) from error
+            raise corrupt(f"{self._what()} can't be filled in: {error}") from error
 
     def _what(self) -> str:
         return self._blocks.what("the template of a document")

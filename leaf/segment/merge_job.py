@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from alder.catalog.index_settings import IndexSetting
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from alder.runtime.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.frame import payload_bytes
@@ -247,7 +247,7 @@ class _Merge:
     def _block(self, segment: int, key: bytes) -> bytes:
         data = self._store.get(keyspace.COLUMNS, keyspace.number_key(segment) + key)
         if data is None:
-            raise AlderError(Reason.CORRUPT, f"{self._what} is missing")
+            raise corrupt(f"{self._what} is missing")
         return data
 
 

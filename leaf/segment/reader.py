@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt
 from leaf.format import keyspace
 from leaf.format.postings import TermPostings, term_postings
 from leaf.format.segment_meta import META_SUFFIX, TEMPLATES, Index, decode_meta
@@ -211,10 +211,7 @@ class Segment:
         blocks = IndexBlocks(self.blocks, name, meta, self.rows)
         terms, offsets = blocks.terms(), term_offsets(blocks).astype(np.int64)
         if len(offsets) != len(terms) + 1 or offsets[-1] > self.rows:
-            raise AlderError(
-                Reason.CORRUPT,
-                f"{blocks.what()} is corrupt: it does not match the column's dictionary",
-            )
+            raise corrupt(f"{blocks.what()} is corrupt: it does not match the column's dictionary")
         return terms, np.diff(offsets)
 
     def postings(self, name: str) -> tuple[pa.Array, TermPostings]:

@@ -17,6 +17,7 @@ from google.protobuf.message import DecodeError
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.catalog.schema import Schema
+from alder.common_errors import corrupt, unavailable, unsupported
 from alder.errors import AlderError, Reason
 from alder.runtime.store.options import StoreMemory
 from alder.runtime.store.rocksdb import Store, prefix_end
@@ -95,9 +96,8 @@ def open_replica(
         # A decoding failure that was caused by lack of memory is not damage.
         if isinstance(error, AlderError) and not isinstance(error.__cause__, MemoryError):
             raise
-        raise AlderError(
-            Reason.UNAVAILABLE,
-            f"the shard {name} can't be opened at the moment, and is left unchanged: {error!r}",
+        raise unavailable(
+            f"the shard {name} can't be opened at the moment, and is left unchanged: {error!r}"
         ) from error
 
 
@@ -190,7 +190,7 @@ def outline(store: Store) -> tuple[Manifest, PositionVector, dict[PartitionKey, 
 def _initialised(store: Store) -> Recovered:
     for family in keyspace.FAMILIES:
         if next(iter(store.scan(family)), None) is not None:
-            raise AlderError(Reason.CORRUPT, "the shard's store has data, but no format version")
+            raise corrupt("the shard's store has data, but no format version")
     empty = Recovered((), Counters(), Manifest(), Schema(), (), (), Tombstones())
     batch = store.batch()
     batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.LEAF_FORMAT)
@@ -203,17 +203,16 @@ def _initialised(store: Store) -> Recovered:
 def _check_format(store: Store) -> None:
     found = required_record(store, keyspace.FORMAT_KEY)
     if found != keyspace.LEAF_FORMAT:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"the shard is stored in format {found.decode(errors='replace')}, but this version of "
-            f"Alder supports format {keyspace.LEAF_FORMAT.decode()}; run the version that wrote it",
+            f"Alder supports format {keyspace.LEAF_FORMAT.decode()}; run the version that wrote it"
         )
 
 
 def required_record(store: Store, key: bytes) -> bytes:
     value = store.get(keyspace.META, key)
     if value is None:
-        raise AlderError(Reason.CORRUPT, f"the shard's metadata record {key.decode()!r} is missing")
+        raise corrupt(f"the shard's metadata record {key.decode()!r} is missing")
     return value
 
 
@@ -221,7 +220,7 @@ def _schema(store: Store) -> Schema:
     try:
         stored = common_pb2.Schema.FromString(store.get(keyspace.META, keyspace.SCHEMA_KEY) or b"")
     except DecodeError as error:
-        raise AlderError(Reason.CORRUPT, f"the shard's schema can't be read: {error}") from error
+        raise corrupt(f"the shard's schema can't be read: {error}") from error
     return Schema.from_proto(stored)
 
 
@@ -230,7 +229,7 @@ def _streams(store: Store) -> tuple[StreamRecord, ...]:
     found = list(store.scan(keyspace.META, prefix, prefix_end(prefix)))
     expected = [keyspace.stream_key(stream) for stream in range(len(found))]
     if [key for key, _ in found] != expected:
-        raise AlderError(Reason.CORRUPT, "the stored position of a partition is missing")
+        raise corrupt("the stored position of a partition is missing")
     return tuple(keyspace.decode_stream(value) for _, value in found)
 
 
@@ -245,17 +244,15 @@ def _tail(
     number = manifest.sealed_to_block
     for key, value in store.scan(keyspace.TAIL, keyspace.number_key(number)):
         if keyspace.number_of(key) != number:
-            raise AlderError(Reason.CORRUPT, f"block {number} of the live tail is missing")
+            raise corrupt(f"block {number} of the live tail is missing")
         block = TailBlock.decode(value)
         if block.stream >= streams:
-            raise AlderError(
-                Reason.CORRUPT, f"block {number} of the live tail belongs to an unknown partition"
-            )
+            raise corrupt(f"block {number} of the live tail belongs to an unknown partition")
         if block.table.num_rows:
             tail = appended(tail, MemtableChunk(number, block.table), 0)
         number += 1
     if number != counters.block_next:
-        raise AlderError(Reason.CORRUPT, f"block {number} of the live tail is missing")
+        raise corrupt(f"block {number} of the live tail is missing")
     return tail
 
 
@@ -265,7 +262,7 @@ def _tombstones(store: Store, manifest: Manifest, counters: Counters) -> Tombsto
     numbers = range(manifest.tombstone_from, counters.tombstone_next)
     expected = [keyspace.tombstone_key(number) for number in numbers]
     if [key for key, _ in found] != expected:
-        raise AlderError(Reason.CORRUPT, "a block of the shard's tombstones is missing")
+        raise corrupt("a block of the shard's tombstones is missing")
     tombstones = Tombstones()
     for _, value in found:
         tombstones = tombstones.added(keyspace.decode_tombstones(value))

@@ -17,6 +17,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Batch
 from leaf.format.keyspace import Manifest, StreamRecord
@@ -87,9 +88,8 @@ def check_redrive(state: AcceptanceState, push: PushHeader) -> None:
             "the partitions were reassigned and this tailer is out of date; redrive again",
         )
     if push.to_offset > state.positions[push.key]:
-        raise AlderError(
-            Reason.UNAVAILABLE,
-            f"a shard has not reached offset {push.to_offset - 1} yet; redrive again later",
+        raise unavailable(
+            f"a shard has not reached offset {push.to_offset - 1} yet; redrive again later"
         )
 
 

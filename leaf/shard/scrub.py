@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
+from alder.common_errors import corrupt
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
@@ -147,7 +148,7 @@ class Scrub:
         try:
             description = self._store.get(keyspace.COLUMNS, prefix + META_SUFFIX)
             if description is None:
-                raise AlderError(Reason.CORRUPT, f"the metadata of {what} is missing")
+                raise corrupt(f"the metadata of {what} is missing")
             columns = decode_meta(description, f"the metadata of {what}").columns
         except AlderError as error:
             yield _corrupt(error)

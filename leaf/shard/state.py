@@ -9,6 +9,7 @@ import threading
 from dataclasses import dataclass
 from typing import Final
 
+from alder.common_errors import corrupt, unavailable
 from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Batch, Store
 from leaf.format import keyspace
@@ -98,13 +99,11 @@ class ReplicaState:
         self._failures += 1
         if isinstance(error, AlderError) and error.reason is Reason.CORRUPT:
             self.damage = error.message
-            return AlderError(
-                Reason.CORRUPT,
+            return corrupt(
                 f"the shard can't be written, because it is damaged ({error.message}); the leaf "
-                "will rebuild it if the source still has its records",
+                "will rebuild it if the source still has its records"
             )
-        return AlderError(
-            Reason.UNAVAILABLE,
+        return unavailable(
             f"the shard can't be written ({error}); queries continue and writes are retried "
-            "automatically; free up space if the disk is full",
+            "automatically; free up space if the disk is full"
         )

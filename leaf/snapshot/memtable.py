@@ -20,8 +20,8 @@ import pyarrow as pa
 from numpy.typing import NDArray
 from zlib_ng.zlib_ng import crc32
 
+from alder.common_errors import corrupt, unsupported
 from alder.contract.arrow_ipc import exceeds, from_bytes, to_bytes
-from alder.errors import AlderError, Reason
 from leaf.format.zonemap import Zone, joined_zone, zone_of
 from leaf.rows.row_ids import last_row_ids
 from leaf.rows.tombstones import is_member
@@ -56,18 +56,17 @@ class TailBlock:
     def decode(cls, data: bytes) -> "TailBlock":
         """Decodes a stored block of the live tail. Raises AlderError: CORRUPT or UNSUPPORTED."""
         if len(data) < _HEADER.size:
-            raise AlderError(Reason.CORRUPT, "a stored block of the live tail is truncated")
+            raise corrupt("a stored block of the live tail is truncated")
         version, stream, from_offset, to_offset, checksum = _HEADER.unpack_from(data)
         if version != TAIL_FORMAT:
-            raise AlderError(
-                Reason.UNSUPPORTED,
+            raise unsupported(
                 f"a block of the live tail is stored in format {version}, but this version of "
-                f"Alder supports format {TAIL_FORMAT}; run the version that wrote it",
+                f"Alder supports format {TAIL_FORMAT}; run the version that wrote it"
             )
         payload = data[_HEADER.size :]
         head = _HEADER.pack(version, stream, from_offset, to_offset, 0)
         if crc32(payload, crc32(head)) != checksum:
-            raise AlderError(Reason.CORRUPT, "a stored block of the live tail has a wrong checksum")
+            raise corrupt("a stored block of the live tail has a wrong checksum")
         return cls(stream, from_offset, to_offset, from_bytes(payload))
 
 

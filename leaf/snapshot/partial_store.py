@@ -23,8 +23,8 @@ from typing import Final
 import pyarrow as pa
 from google.protobuf.message import DecodeError
 
+from alder.common_errors import corrupt
 from alder.contract.arrow_ipc import from_bytes, to_bytes
-from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Batch, Store, prefix_end
 from alder.v1 import leaf_pb2
 from leaf.format import keyspace
@@ -204,9 +204,7 @@ def _decoded(data: bytes) -> leaf_pb2.KeptFragment:
     try:
         return leaf_pb2.KeptFragment.FromString(data)
     except DecodeError as error:
-        raise AlderError(
-            Reason.CORRUPT, f"a stored fragment of an accelerated view can't be read: {error}"
-        ) from error
+        raise corrupt(f"a stored fragment of an accelerated view can't be read: {error}") from error
 
 
 def _key(kind: bytes, name: bytes, number: int) -> bytes:

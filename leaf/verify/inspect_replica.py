@@ -14,7 +14,7 @@ from typing import Final
 import numpy as np
 
 from alder.catalog.positions import PositionVector
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid, unsupported
 from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.format import dictionary, keyspace
 from leaf.format.keyspace import Manifest, SegmentEntry
@@ -113,9 +113,8 @@ def inspect_store(path: Path) -> ShardSummary:
     has it open, UNSUPPORTED for another format, CORRUPT if it is damaged.
     """
     if not (path / "CURRENT").is_file():
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
-            f"{path} is not the directory of a shard; give a path like DATA/leaf-0/1-events/0",
+        raise invalid(
+            f"{path} is not the directory of a shard; give a path like DATA/leaf-0/1-events/0"
         )
     with closing(Store(path, keyspace.FAMILIES)) as store:
         return _summary(store)
@@ -124,11 +123,10 @@ def inspect_store(path: Path) -> ShardSummary:
 def _summary(store: Store) -> ShardSummary:
     found = store.get(keyspace.META, keyspace.FORMAT_KEY)
     if found != keyspace.LEAF_FORMAT:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             f"the shard is stored in format {(found or b'unknown').decode(errors='replace')}, but "
             f"this version of Alder supports format {keyspace.LEAF_FORMAT.decode()}; "
-            "run the version that wrote it",
+            "run the version that wrote it"
         )
     manifest = keyspace.decode_manifest(required_record(store, keyspace.MANIFEST_KEY))
     counters = keyspace.decode_counters(required_record(store, keyspace.COUNTERS_KEY))

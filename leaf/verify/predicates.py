@@ -20,7 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import sql_type
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid
 from alder.sql import text_search
 from alder.sql.geo_points import (
     LATITUDE_MAX,
@@ -236,16 +236,13 @@ def parse_predicate(
         kind = sql_type(types) if types else _SYSTEM_TYPES[path]
         values = [orjson.loads(text) for text in values_json]
     except (KeyError, ValueError) as error:
-        raise AlderError(
-            Reason.INVALID_ARGUMENT, f"invalid condition on {path!r}: {error}"
-        ) from error
+        raise invalid(f"invalid condition on {path!r}: {error}") from error
     count = _VALUES_OF.get(operator, 1 if operator in {"=", *_RANGES} else -1)
     fits = len(values) == count if count is not None else bool(values)
     if not fits or not all(isinstance(value, Scalar) for value in values):
-        raise AlderError(
-            Reason.INVALID_ARGUMENT,
+        raise invalid(
             f"invalid condition on {path!r}: unknown operator {operator!r}, or the wrong number "
-            "or type of values for that operator",
+            "or type of values for that operator"
         )
     binding = leaf_pb2.ColumnBinding(
         name=PREDICATE_COLUMN, path=path, sql_type=kind, types=sorted(types)

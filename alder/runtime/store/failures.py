@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from alder.common_errors import unavailable
-from alder.errors import AlderError, Reason
+from alder.common_errors import corrupt, unavailable
+from alder.errors import AlderError
 
 _CORRUPTION: Final = "Corruption: "
 _IO_ERROR: Final = "IO error: "
@@ -58,7 +58,7 @@ def store_failure(path: Path, done: str, error: Exception) -> AlderError:
 
 def damaged(path: Path, why: str, done: str = "opened") -> AlderError:
     """The error for a store that is known to be damaged."""
-    return AlderError(Reason.CORRUPT, f"the store {path} can't be {done}: {why}")
+    return corrupt(f"the store {path} can't be {done}: {why}")
 
 
 def in_use(path: Path) -> AlderError:

@@ -10,8 +10,7 @@ from starlette.requests import Request
 from starlette.types import Receive, Send
 
 from alder.auth.model import Identity
-from alder.common_errors import invalid, over_limit
-from alder.errors import AlderError, Reason
+from alder.common_errors import invalid, over_limit, unsupported
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.errors import json_response
@@ -72,9 +71,8 @@ class Call:
         """Returns the body's media type. Raises AlderError(UNSUPPORTED) for a compressed body."""
         headers = self.request.headers
         if headers.get("content-encoding", "identity").lower() != "identity":
-            raise AlderError(
-                Reason.UNSUPPORTED,
-                "compressed bodies are not supported; send the body without a Content-Encoding",
+            raise unsupported(
+                "compressed bodies are not supported; send the body without a Content-Encoding"
             )
         return headers.get("content-type", "").partition(";")[0].strip().lower()
 

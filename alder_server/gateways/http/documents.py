@@ -20,9 +20,9 @@ from alder.client.documents import (
     message,
 )
 from alder.client.token import Token
-from alder.common_errors import conflict, invalid
+from alder.common_errors import conflict, invalid, unsupported
 from alder.contract.arrow_ipc import SMALL_BYTES
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import log_pb2
 from alder_server.gateways.backend import as_stream
 from alder_server.gateways.http.call import TIMEOUT_S, Call
@@ -161,8 +161,7 @@ async def _messages(call: Call) -> AsyncIterator[_Messages]:
             call.hold(lines.held_bytes)
         yield of_piece(b"\n")
     else:
-        raise AlderError(
-            Reason.UNSUPPORTED,
+        raise unsupported(
             "unsupported Content-Type; send application/x-ndjson or application/json, or use "
-            "`alder ingest` for other formats",
+            "`alder ingest` for other formats"
         )

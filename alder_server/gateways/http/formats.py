@@ -12,8 +12,8 @@ from alder.client.conversion.json_rows import column_names, csv_header, csv_row,
 from alder.client.conversion.json_type import marked, with_schema
 from alder.client.results import ResultInfo
 from alder.client.values import unique_names
+from alder.common_errors import unsupported
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
-from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.v1 import query_pb2
 from alder_server.gateways.http.errors import JSON
@@ -88,7 +88,7 @@ def _joined(batch: pa.RecordBatch, row: str, between: bytes) -> bytes:
     except duckdb.Error as error:
         _engine.cache_clear()  # After an internal error, DuckDB refuses all further queries.
         message = f"a value can't be written as text ({error}); ask for format=arrow"
-        raise AlderError(Reason.UNSUPPORTED, message) from error
+        raise unsupported(message) from error
     one_list = pa.ListArray.from_arrays([0, len(lines)], lines.combine_chunks().cast(pa.binary()))
     return bytes(pc.binary_join(one_list, between)[0].as_py())
 

@@ -5,7 +5,7 @@ import re
 import socket
 from typing import Final
 
-from alder.errors import AlderError, Reason
+from alder.common_errors import forbidden
 
 _HOST: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9._-]+))(?::[0-9]{1,5})?")
 
@@ -24,18 +24,16 @@ def check_host(host: str) -> None:
     try:
         ipaddress.ip_address(name)
     except ValueError:
-        raise AlderError(
-            Reason.FORBIDDEN,
+        raise forbidden(
             "without authentication, the Host header must be localhost, an IP address or the "
-            "server's host name; use one of these, or start the server with --auth required",
+            "server's host name; use one of these, or start the server with --auth required"
         ) from None
 
 
 def check_origin(origin: str | None, host: str) -> None:
     """Refuses a cross-origin request, that is, a request from a web page of another server."""
     if origin is not None and origin.lower().partition("://")[2] != (host.lower() or None):
-        raise AlderError(
-            Reason.FORBIDDEN,
+        raise forbidden(
             "requests from another Origin are refused; use the server's own web page, or a "
-            "client that is not a browser",
+            "client that is not a browser"
         )

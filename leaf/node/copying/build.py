@@ -21,6 +21,7 @@ from alder.backup.shard_checkpoints import ShardCheckpoints, ShardName
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.cluster.source_history import History
+from alder.common_errors import unavailable
 from alder.contract.interfaces import MakeDocumentColumns
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
@@ -176,7 +177,7 @@ class Build:
     async def _fetch(self, leaf: str, shard: int, target: Path) -> None:
         tools, placement = self.tools, self.tools.shards.placement
         if tools.peers is None or not placement.is_live(leaf):
-            raise AlderError(Reason.UNAVAILABLE, "that leaf is not running")
+            raise unavailable("that leaf is not running")
         peer = PeerReplica(tools.peers, leaf, (self.key[0], shard), tools.settings.copy_timeout_s)
         report, self.fragments = await peer.report(placement.snapshot.revision)
         reported = PositionVector.from_proto(report.positions)
@@ -197,7 +198,7 @@ class Build:
                 scrub = not (later or intact)
                 positions = await self._adopt(target, behind=self.replaces, scrub=scrub)
             if not positions.reaches(reported):
-                raise AlderError(Reason.UNAVAILABLE, "its replica has lost rows during the copy")
+                raise unavailable("its replica has lost rows during the copy")
         except AlderError as error:
             if error.reason is Reason.CORRUPT:
                 await peer.have_checked(self.collection, report.disk_bytes)
@@ -225,7 +226,7 @@ class Build:
         name = ShardName.of(placement.snapshot, self.collection, placement.replicas[self.key])
         stored = await store.newest(name, place)
         if stored is None:
-            raise AlderError(Reason.UNAVAILABLE, "no such checkpoint exists")
+            raise unavailable("no such checkpoint exists")
         positions = PositionVector.from_proto(stored.parts[0].positions)
         self._check_further(positions)
         await self._check_history(positions)
@@ -237,7 +238,7 @@ class Build:
     async def _link(self, key: ShardKey, target: Path) -> None:
         with self.tools.shards.using([key]) as held:
             if key not in held:
-                raise AlderError(Reason.UNAVAILABLE, f"shard {key[1]} is not open")
+                raise unavailable(f"shard {key[1]} is not open")
             await uninterrupted(self.tools.threads, partial(held[key].checkpoint, target))
 
     async def _begin_empty(self, target: Path) -> None:
@@ -252,7 +253,7 @@ class Build:
     def _check_further(self, offered: PositionVector) -> None:
         beyond = self.beyond
         if beyond is not None and (beyond.reaches(offered) or not offered.reaches(beyond)):
-            raise AlderError(Reason.UNAVAILABLE, "its copy is not ahead of the local replica")
+            raise unavailable("its copy is not ahead of the local replica")
 
     def _progress(self, source: str) -> Callable[[str], None]:
         return lambda progress: self.tell(f"is being copied from {source}: {progress}")

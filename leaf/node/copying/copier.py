@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from alder.catalog.positions import PositionVector
-from alder.errors import AlderError, Reason
+from alder.common_errors import unavailable
+from alder.errors import AlderError
 from alder.runtime.logs.repeats import ALWAYS
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
@@ -127,7 +128,7 @@ class Copier:
                     build = Build(self._tools, key, self._shards.owned()[key], stack, tell, damaged)
                     path = await self._joining(build, time.monotonic() < patient_until_s)
                     if path is None:
-                        raise AlderError(Reason.UNAVAILABLE, "; ".join(build.troubles))
+                        raise unavailable("; ".join(build.troubles))
                     await self._install(build, path)
                 await self._warm_up(key, build.fragments)
             except AlderError as error:

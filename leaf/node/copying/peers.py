@@ -10,6 +10,7 @@ from typing import Final, Protocol, TypeVar
 from alder.backup.pieces import receive
 from alder.backup.transfer import Tell
 from alder.catalog.model import Collection
+from alder.common_errors import unavailable
 from alder.contract.checkpoints import CheckpointClient
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
@@ -57,7 +58,7 @@ class PeerReplica:
                 return report, list(response.fragments)
             if report is None or request.wait_ms:
                 why = "is not on that leaf" if report is None else report.incomplete
-                raise AlderError(Reason.UNAVAILABLE, f"shard {self.key[1]} {why}")
+                raise unavailable(f"shard {self.key[1]} {why}")
             # If the replica is being built, the peer responds as soon as it is done.
             request.wait_ms = round(self.timeout_s * 1_000 / 4)
 
@@ -77,7 +78,7 @@ class PeerReplica:
             async def next_piece() -> backup_pb2.FilePiece:
                 response = await self._in_time(anext(held, None))
                 if response is None or not response.HasField("piece"):
-                    raise AlderError(Reason.UNAVAILABLE, "the peer ended the file transfer early")
+                    raise unavailable("the peer ended the file transfer early")
                 return response.piece
 
             await receive(next_piece, target, tell)

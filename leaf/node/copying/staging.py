@@ -16,6 +16,7 @@ from typing import Final
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.common_errors import corrupt
 from alder.errors import AlderError, Reason
 from alder.runtime.store.failures import store_failure
 from alder.runtime.store.rocksdb import Store
@@ -106,7 +107,7 @@ def adopt(
         replica_directory.check_partitions(path, identities, collection)
         reading = Scrub(store, manifest, collection.name, check)
         if scrub and (damage := next(reading.damages_everywhere(), "")):
-            raise AlderError(Reason.CORRUPT, damage)
+            raise corrupt(damage)
         batch = store.batch()
         batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)
         if behind:

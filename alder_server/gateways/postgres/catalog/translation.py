@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import duckdb
 
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.refused_functions import is_refused
 from alder_server.gateways.postgres.catalog.functions import BARE, FUNCTIONS
@@ -150,7 +151,7 @@ class Translator:
 
     def _query(self, node: Node) -> Node:
         if node["type"] not in {"SELECT_NODE", "SET_OPERATION_NODE", "RECURSIVE_CTE_NODE"}:
-            raise AlderError(Reason.UNSUPPORTED, "the system catalog is read-only")
+            raise unsupported("the system catalog is read-only")
         self._ctes.update(entry["key"].lower() for entry in node["cte_map"]["map"])
         for item in node.get("select_list", ()):
             if item["class"] != "STAR":
@@ -279,4 +280,4 @@ def _label(item: Node) -> str:
 
 
 def _unsupported(what: str) -> AlderError:
-    return AlderError(Reason.UNSUPPORTED, f"a query of the system catalog can't use {what}")
+    return unsupported(f"a query of the system catalog can't use {what}")
