@@ -2,11 +2,12 @@
 
 import os
 import re
+import sys
 from pathlib import Path
 from typing import Final
 
 import pytest
-from fork_server import FRESH_VARIABLE
+from fork_server import FRESH_VARIABLE, fork_workers
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadScopeScheduling
 
@@ -43,6 +44,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--long"):
         os.environ[FRESH_VARIABLE] = "1"
+    elif sys.platform == "linux":
+        fork_workers()
 
 
 def _is_in_slow_folder(path: Path) -> bool:

@@ -18,6 +18,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -57,14 +58,14 @@ def alder() -> list[str]:
     return [*python(), "-m", "alder.cli.main"]
 
 
-def fork_workers(server: str) -> None:
-    """Makes ``multiprocessing`` get its spawned processes from a fork server."""
+def fork_workers(server: Callable[[], str] = address, group: int = 0) -> None:
+    """Makes ``multiprocessing`` get its spawned processes from a fork server, in this group."""
     workers = {}
 
     def spawn(_python, arguments, inherited):
         files = {one: one for one in (0, 1, 2, *inherited)}
         program = arguments[arguments.index("-c") :]
-        worker = ForkedProcess(server, program, files, group=os.getpgrp())
+        worker = ForkedProcess(server(), program, files, group=group)
         workers[worker.pid] = worker
         return worker.pid
 
@@ -174,7 +175,7 @@ def _run(arguments: list[str], server: str) -> None:
     if differs or FRESH_VARIABLE in os.environ:
         os.execv(sys.executable, [sys.executable, *arguments])
     _unshare_metrics()
-    fork_workers(server)
+    fork_workers(lambda: server, os.getpgrp())
     sys.stdin, sys.stdout = open(0, closefd=False), open(1, "w", closefd=False)  # noqa: SIM115
     match arguments:
         case ["-m", module, *rest]:

@@ -37,7 +37,7 @@ def test_operations_on_two_sets_match_python_sets(
     for found, expected in (
         (first.intersected(second), one[0] & other[0]),
         (first.united(second), one[0] | other[0]),
-        ):
+    ):
         assert found.rows().tolist() == sorted(expected)
         assert found.count == len(expected)
     everything = np.arange(ROWS + 9, dtype=np.uint32)

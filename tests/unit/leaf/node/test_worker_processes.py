@@ -9,6 +9,7 @@ from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+from fork_server import FRESH_VARIABLE
 from waiting import until
 
 from leaf.node.worker_pools import seal_pool
@@ -56,7 +57,8 @@ def test_a_background_process_is_killed_when_its_caller_is_cancelled(tmp_path: P
     assert set(multiprocessing.active_children()) <= others
 
 
-def test_no_worker_imports_pandas(tmp_path: Path) -> None:
+def test_no_worker_imports_pandas(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv(FRESH_VARIABLE, "1")
     assert find_spec("pandas")
     loaded = partial(eval, "{'pandas', 'leaf.segment.builder'} & __import__('sys').modules.keys()")
     workers = WorkerProcesses(1, tmp_path)
