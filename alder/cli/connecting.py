@@ -1,4 +1,4 @@
-"""Connects commands to a server, waiting if it is still starting, as after ``alder serve &``."""
+"""Connects commands to a server, and waits if the server is still starting."""
 
 import socket
 import time
@@ -11,8 +11,10 @@ from alder.client import Connection
 from alder.client.channel import resolve_target
 
 WAIT_S_MAX: Final = 20.0
-"""How long a command waits for the server to accept connections. A server needs three seconds to
-start, but many more on a busy machine."""
+"""How long a command waits for a starting server to accept connections.
+
+A server usually starts in three seconds, but can take much longer on a busy machine.
+"""
 SILENT_S: Final = 1.0
 """After this time, the command prints that it is waiting for the server."""
 _PAUSE_S: Final = 0.1
@@ -26,10 +28,11 @@ def connect(server: str | None, token: str | None = None) -> Connection:
 
 
 def wait_until_heard(server: str | None) -> str:
-    """Waits while all addresses refuse connections, at most :data:`WAIT_S_MAX`.
+    """Waits for a starting server, and returns the first address that accepts a connection.
 
-    Returns the first address that accepts one, else the first of all. It does not report any other
-    problem of the connection; the first call will do that.
+    The wait lasts only while all addresses refuse connections, and at most :data:`WAIT_S_MAX`. If
+    no address accepts a connection, the first address is returned and no error is raised; the first
+    RPC then reports the problem.
     """
     target = resolve_target(server)
     addresses = target.split(",")

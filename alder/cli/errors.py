@@ -1,7 +1,7 @@
-"""Reports failures of commands as one line on stderr and an exit code, never a traceback.
+"""Reports a failed command with one line on stderr and an exit code, never with a traceback.
 
-The exit code is 1 for an error, 2 for wrong usage and 130 after Ctrl-C. If the reader of a pipe
-closes it, the command ends without a message.
+The exit code is 1 for an error, 2 for wrong usage and 130 after Ctrl-C. If the output goes to a
+pipe that the other program closes, the command ends without a message.
 """
 
 import errno
@@ -21,10 +21,10 @@ _BLANKS: Final = re.compile(r"[\s\x00-\x1f\x7f-\x9f]+")
 
 
 class CommandError(click.ClickException):
-    """A failure of the command, shown as ``alder: sentence``."""
+    """A failure of a command, shown to the user as ``alder: MESSAGE``."""
 
     def show(self, file: IO[Any] | None = None) -> None:
-        """Writes the sentence to stderr."""
+        """Prints the error message to stderr, on one line."""
         click.echo(f"alder: {one_line(self.message)}", file=file, err=file is None)
 
 
@@ -36,7 +36,7 @@ def one_line(message: str) -> str:
 
 @contextmanager
 def one_sentence_errors() -> Iterator[None]:
-    """Turns every exception into one that click shows as one sentence, with an exit code."""
+    """Converts exceptions in the block to click errors, which print one line and no traceback."""
     try:
         yield
     except (click.ClickException, click.Abort, click.exceptions.Exit):
@@ -54,7 +54,7 @@ def one_sentence_errors() -> Iterator[None]:
 
 
 def _sentence(error: Exception) -> str:
-    """The error's message, with the query id if the server logged the failure."""
+    """Returns an error's message, and adds the query id if the server logged the error."""
     # Imported late: these load gRPC, which would slow down --help and the prompt.
     from alder.errors import AlderError
     from alder.runtime.logs.queries import level_of

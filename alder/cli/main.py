@@ -1,6 +1,6 @@
-"""The command ``alder``: a group that imports a command's module only when it is called.
+"""The ``alder`` command, which imports a subcommand's module only when that subcommand runs.
 
-So ``alder sql`` starts quickly, without loading the code of the server.
+This lets ``alder sql`` start quickly, without loading the code of the server.
 """
 
 import io
@@ -20,7 +20,10 @@ from alder.runtime.import_blocker import leave_out_pandas
 from alder.runtime.quick_import import quick_import
 
 SERVER_PACKAGE: Final = "alder_server"
-"""Adds its commands if it is installed. The distribution alder-client does not contain it."""
+"""The package with the server's commands, which are offered only if the package is installed.
+
+The client-only distribution, alder-client, does not include this package.
+"""
 
 
 def _server_commands() -> Mapping[str, LazyCommand]:
@@ -34,10 +37,10 @@ COMMANDS: Final[Mapping[str, LazyCommand]] = {**_server_commands(), **CLIENT_COM
 
 
 class LazyGroup(click.Group):
-    """A group over :data:`COMMANDS`; each command is the module attribute of the same name."""
+    """A click group that imports each command in :data:`COMMANDS` only when the command is used."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """All names, in the order of the help."""
+        """Returns the names of all commands, in the order in which the help lists them."""
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
@@ -60,7 +63,7 @@ class LazyGroup(click.Group):
             formatter.write_dl([(name, command.help) for name, command in COMMANDS.items()])
 
     def invoke(self, ctx: click.Context) -> object:
-        """Runs the command; every failure becomes one sentence."""
+        """Runs the command, and turns any failure into a one-line error message."""
         with one_sentence_errors():
             result: object = super().invoke(ctx)
             return result
@@ -72,8 +75,8 @@ def cli() -> None:
     """Alder: live analytics on event streams.
 
     Commands connect to the server given by --server or ALDER_SERVER (host:port, default
-    127.0.0.1:7700). If the server requires them, set ALDER_TOKEN to an access token, and
-    ALDER_TLS_CA to the file of its CA certificate.
+    127.0.0.1:7700). If the server requires authentication, set ALDER_TOKEN to an access token. If
+    the server uses TLS, set ALDER_TLS_CA to the file of its CA certificate.
     """
 
 
@@ -83,7 +86,7 @@ def main() -> None:
         # On Windows a pipe uses the ANSI code page, which can't encode most of Unicode.
         sys.stdout.reconfigure(encoding="utf-8")
     leave_out_pandas()
-    # gRPC's core would report a failed handshake by itself, before the sentence that explains it.
+    # Otherwise gRPC logs a failed TLS handshake before our own, clearer error message.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     try:
         cli.main(prog_name="alder")

@@ -19,7 +19,7 @@ POLL_S: Final = 0.1
 
 
 def checked_url(url: str) -> str:
-    """Returns the source URL unchanged. Raises AlderError if a file option in it is invalid."""
+    """Validates the options in a file source's URL, and returns the URL. Raises AlderError."""
     if not url.startswith(KAFKA_SCHEME):
         ReadOptions.parse(FileUrl.parse(url).options)
     return url
@@ -28,7 +28,7 @@ def checked_url(url: str) -> str:
 def warn_of_missing_topics(
     connection: Connection, collection: Collection, urls: Container[str]
 ) -> None:
-    """Waits briefly for tailers to find the topics of these URLs, and warns about missing ones."""
+    """Warns about newly added Kafka topics that the tailers can't find within a few seconds."""
     waiting = {one.name for one in collection.sources if one.is_kafka and one.url in urls}
     deadline = time.monotonic() + WAIT_S_MAX
     # The sources are already added, so a failed status request is not an error.

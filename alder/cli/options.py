@@ -1,4 +1,4 @@
-"""Options and output that several commands use: --server, tables for people, JSON for programs.
+"""Options that several commands share, such as --server, and helpers to print tables and JSON.
 
 Slow imports are inside the functions, so that the prompt opens quickly.
 """
@@ -19,7 +19,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 def server_option(function: Function) -> Function:
-    """Adds ``--server``; the command gets it as ``server`` (None: the client's default)."""
+    """Adds the option ``--server``, which the command receives as ``server`` (default: None)."""
     return click.option(
         "--server",
         metavar="HOST:PORT",
@@ -30,7 +30,7 @@ def server_option(function: Function) -> Function:
 
 
 def format_option(function: Function) -> Function:
-    """Adds ``--format table|json`` as the parameter ``form``."""
+    """Adds the option ``--format table|json``, which the command receives as ``form``."""
     return click.option(
         "--format",
         "form",
@@ -42,7 +42,7 @@ def format_option(function: Function) -> Function:
 
 
 def metrics_port_option(function: Function) -> Function:
-    """Adds ``--metrics-port``; the command gets it as ``metrics_port`` (None: not given)."""
+    """Adds the option ``--metrics-port``, which is None if not given."""
     return click.option(
         "--metrics-port",
         type=click.IntRange(1, 65535),
@@ -120,7 +120,10 @@ def log_options(function: Function) -> Function:
 
 
 def text_or_file(value: str) -> str:
-    """The value itself, or the content of a file for ``@FILE``. Raises OSError."""
+    """Returns an option's value, or the content of FILE if the value is ``@FILE``.
+
+    Raises OSError if the file can't be read.
+    """
     return Path(value[1:]).read_text(encoding="utf-8") if value.startswith("@") else value
 
 
@@ -140,9 +143,9 @@ def print_json(value: object) -> None:
 
 
 def plain(value: object) -> object:
-    """Converts a value to types that JSON has.
+    """Converts a value to types that can be serialized as JSON.
 
-    Dataclasses become dicts, integer enums their lower-case names, and positions
+    A dataclass becomes a dict, and an integer enum becomes its name in lower case. Positions become
     ``{"source/partition": offset}``.
     """
     from alder.catalog.positions import PositionVector

@@ -1,4 +1,4 @@
-"""The table of sources in ``alder status``: how far behind each is, and in what state."""
+"""The table in ``alder status`` that shows the lag and the state of each source."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -28,7 +28,7 @@ class Row:
 
     @property
     def has_known_end(self) -> bool:
-        """False if the source may have more records than the lag counts."""
+        """True if the source's end offsets are known, so that its lag in records is accurate."""
         if self.is_topic and State.STALLED in self.states:
             return False
         return bool(self.lags) and all(one.end_offset is not None for one in self.lags)
@@ -41,7 +41,10 @@ class Row:
 
 
 def source_rows(state: ClusterStatus, by_partition: bool) -> Mapping[str, list[Row]]:
-    """The rows of each collection, also for sources of which no partition is known yet."""
+    """Builds the rows of the table of sources, grouped by collection.
+
+    A source gets a row even if none of its partitions is known yet.
+    """
     rows: dict[tuple[str, str, int], Row] = {}
 
     def row(collection: str, source: str, partition: int) -> Row:
@@ -73,7 +76,10 @@ def source_rows(state: ClusterStatus, by_partition: bool) -> Mapping[str, list[R
 
 
 def behind(rows: Sequence[Row]) -> str:
-    """The number of unread records as text; "?" if none are known but an end offset is unknown."""
+    """Formats the number of records that have not been read from these sources yet.
+
+    Returns "?" instead of 0 if the end of a source is unknown.
+    """
     count = sum(lag.lag_records for row in rows for lag in row.lags)
     return f"{count:,}" if count or all(row.has_known_end for row in rows) else UNKNOWN
 
@@ -93,7 +99,7 @@ def print_sources(rows: Mapping[str, list[Row]], by_partition: bool) -> None:
 
 
 def _skipped(source: Source) -> dict[int, int]:
-    """How many offsets are skipped in each partition that is read."""
+    """Returns the number of offsets skipped by ``seek``, for each current partition of a source."""
     counts = {
         one.partition: sum(span.end - span.begin for span in one.skipped)
         for one in source.current_partitions
@@ -102,7 +108,7 @@ def _skipped(source: Source) -> dict[int, int]:
 
 
 def _shown(rows: list[Row]) -> list[Row]:
-    """The rows to show: hides the unused log of a collection that has other sources."""
+    """Returns the rows to show, without the log if it is unused and there are other sources."""
     used = [row for row in rows if not row.is_unused_log]
     return used if used and all(row.source != LOG_SOURCE for row in used) else rows
 

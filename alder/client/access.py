@@ -22,7 +22,11 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True)
 class AccessToken:
-    """An access token. Only :meth:`Access.create_token` fills in ``secret``, the token itself."""
+    """The id, user, note and lifetime of an access token.
+
+    ``secret`` is the credential itself. It is set only in the result of
+    :meth:`Access.create_token`.
+    """
 
     token_id: str
     user: str
@@ -35,9 +39,9 @@ class AccessToken:
 class Access:
     """Manages access tokens, roles and users. Failures raise subclasses of Error.
 
-    All methods except :meth:`whoami` need the role admin. ``rights`` are privileges: "query",
-    "append", "define" and "operate". ``on`` is the name of a collection, view or saved query, in
-    which ``*`` matches any characters.
+    All methods except :meth:`whoami` need the role admin. The argument ``rights`` lists privileges:
+    "query", "append", "define" or "operate". The argument ``on`` names the collections, views or
+    saved queries to which the privileges apply; ``*`` in the name matches any characters.
     """
 
     def __init__(self, open_channel: Callable[[], Channel]) -> None:
@@ -50,7 +54,10 @@ class Access:
         lifetime_s: float | None = None,
         note: str = "",
     ) -> AccessToken:
-        """Creates an access token, and the user if it is new. Assigns ``roles`` to the user."""
+        """Creates an access token for a user, and assigns ``roles`` to that user.
+
+        If the user does not exist yet, the user is created too.
+        """
         if lifetime_s is not None and not 0 < lifetime_s * 1e6 <= PERIOD_US_MAX:
             message = "the lifetime of a token must be above 0 and at most 1,000 years"
             raise invalid_argument(message)
@@ -60,7 +67,7 @@ class Access:
         return _token(made.token_id, made.token, made.secret)
 
     def revoke_token(self, token_id: str) -> None:
-        """Deletes an access token. ``token_id`` is its id or the token itself."""
+        """Deletes an access token. ``token_id`` may be the token's id or the whole secret token."""
         request = access_pb2.RevokeTokenRequest(token_id=id_of(token_id) or token_id)
         self._call("revoke_token", request)
 
@@ -84,7 +91,7 @@ class Access:
         self._call("change_role", access_pb2.ChangeRoleRequest(role=role, drop=True))
 
     def roles(self) -> dict[str, tuple[Grant, ...]]:
-        """The grants of each role."""
+        """Returns the privileges granted to each role, by role name."""
         roles = self._describe().roles
         return {name: grants_from(roles[name].grants) for name in sorted(roles)}
 
@@ -102,12 +109,15 @@ class Access:
         self._call("change_user", access_pb2.ChangeUserRequest(user=user, drop=True))
 
     def users(self) -> dict[str, tuple[str, ...]]:
-        """The roles of each user."""
+        """Returns the roles of each user, by user name."""
         users = self._describe().users
         return {name: tuple(users[name].roles) for name in sorted(users)}
 
     def whoami(self) -> Identity:
-        """The user of this connection. Its name is empty if authentication is off."""
+        """Returns this connection's user and privileges.
+
+        The user's name is empty if authentication is off.
+        """
         me = self._call("who_am_i", access_pb2.WhoAmIRequest())
         return Identity(me.user, frozenset(grants_from(me.grants)), tuple(me.roles))
 

@@ -1,8 +1,9 @@
 """Sends appends, and combines small appends that threads make at the same time.
 
-An RPC costs client and server far more than a document does. So only one RPC with small appends is
-in flight per collection and partition. Appends that arrive meanwhile are sent together in the next
-RPC. An append that has no company is sent at once.
+The overhead of an RPC is far higher than the cost of one document, for both client and server. So
+only one RPC with small appends is in flight per collection and partition. Appends that arrive
+meanwhile are queued, and sent together in the next RPC. If no RPC is in flight, an append is sent
+at once.
 """
 
 import math
@@ -28,12 +29,19 @@ from alder.errors import Reason
 SMALL_BYTES_MAX: Final = 64 << 10
 """An append that is larger than this is never combined with others."""
 _REFUSALS: Final = (Reason.INVALID_ARGUMENT, Reason.LIMIT)
-"""Errors that a single record can cause. The log then stores nothing of the whole message."""
+"""The error reasons with which the log rejects a whole message because of one bad record.
+
+If a message of combined appends fails for such a reason, each append is resent separately.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class _Waiting:
-    """A queued append. Its ``token`` resolves to None if the append must be resent on its own."""
+    """An append that waits in a queue to be combined with other appends.
+
+    The future ``token`` resolves to the append's position token, or to None if the combined message
+    was rejected and the append must be resent separately.
+    """
 
     batch: Batch
     deadline_s: float
@@ -41,28 +49,35 @@ class _Waiting:
 
 
 class Appends:
-    """The appends of one connection in one process. Thread-safe."""
+    """Sends the appends of one connection, and combines small concurrent ones. Thread-safe.
+
+    A forked process needs its own instance.
+    """
 
     def __init__(self, channel: Channel) -> None:
         self.pid = os.getpid()
         self._channel = channel
         self._lock = threading.Lock()
         self._queues: dict[Target, deque[_Waiting]] = {}
-        """Queued appends by target. A queue exists while an RPC with small appends is in flight."""
+        """The queued appends for each collection and partition.
+
+        A queue exists only while an RPC with small appends to that partition is in flight.
+        """
         self._idle: defaultdict[str, list[tuple[Producer, int]]] = defaultdict(list)
-        """The idle producers of each collection, with the number of records each has sent."""
+        """For each collection: the producers not in use, and how many records each has sent."""
 
     def append(
         self, target: Target, docs: Iterable[Document] | Table, timeout_s: float | None
     ) -> Token:
-        """Returns once the documents are on the server's disk. Raises a subclass of Error."""
+        """Appends documents and waits until they are on the server's disk. Raises Error."""
         batches = documents.batches(docs)
         head = list(islice(batches, 2))
         if not head:
             return Token()
         limit = Limit(deadline_of(timeout_s))
         if len(head) > 1:
-            # Use a new producer: the log may have expired an old one, and a stream can't restart.
+            # Use a new producer: the log may have expired an idle one, and the documents can't be
+            # read a second time to resend them.
             producer = Producer(self._channel, target.collection)
             return producer.send(chain(head, batches), 0, target.partition, limit)
         [batch] = head
@@ -83,7 +98,10 @@ class Appends:
             self._hand_over(target)
 
     def _hand_over(self, target: Target) -> None:
-        """Sends queued appends from another thread, so that the caller returns by its deadline."""
+        """Starts a thread that sends the queued appends of other callers.
+
+        If the current caller sent those appends itself, it could miss its own deadline.
+        """
         group = self._next_group(target)
         if not group:
             return
@@ -121,7 +139,11 @@ class Appends:
             group = self._next_group(target)
 
     def _send_joined(self, target: Target, group: list[_Waiting]) -> list[Token | None]:
-        """Sends the appends as one message. Each gets a token that ends at its last document."""
+        """Sends several queued appends as one message, and returns a position token for each.
+
+        If the log rejects the message, returns None for each append, which must then be resent
+        separately.
+        """
         batch = documents.joined([waiting.batch for waiting in group])
         deadlines_s = [waiting.deadline_s for waiting in group]
         limit = Limit(max(deadlines_s), max(filter(math.isfinite, deadlines_s), default=0.0))
@@ -142,10 +164,11 @@ class Appends:
         ]
 
     def _send(self, target: Target, batch: Batch, limit: Limit) -> Token:
-        """Sends one message through an idle producer.
+        """Sends one message through a producer that is not in use, or through a new producer.
 
-        A producer that fails is not used again. If its records reached the log after all, its next
-        records would have the same sequence numbers, and the log would skip them.
+        A producer whose message failed is discarded, because the message may have reached the log
+        anyway. The producer's next message would then reuse the same sequence numbers, and the log
+        would skip the new records as duplicates.
         """
         with self._lock:
             idle = self._idle[target.collection]

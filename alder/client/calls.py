@@ -1,4 +1,4 @@
-"""The state that all methods of a connection share, and checks of their arguments."""
+"""The base class of connections, and validation of the arguments of their methods."""
 
 from typing import Any
 
@@ -24,12 +24,15 @@ class Calls:
         return self._channel
 
     def _unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
-        """Calls a method; without ``timeout_s``, the connection's default timeout applies."""
+        """Makes a unary RPC. Without ``timeout_s``, the connection's default timeout applies."""
         return self._open_channel().unary(method, request, timeout_s or self._timeout_s)
 
 
 def checked_count(name: str, value: int | None) -> int:
-    """Validates a count for a request. None becomes 0, which selects the server's default."""
+    """Checks that a count, such as a number of shards, fits into a request.
+
+    Returns 0 for None, which makes the server use its default.
+    """
     if value is not None and not 0 <= value < 1 << 31:
         raise errors.invalid_argument(f"{name} must be a number from 1 to {(1 << 31) - 1}")
     return value or 0

@@ -1,7 +1,7 @@
 """Resolves server addresses, and fails over between them.
 
-Calls use one address until it fails. A failed call is retried at the next address only if that is
-safe: the call was not sent, or it is read-only.
+All calls go to one address until that address fails. A failed call is retried at the next address
+only if a retry is safe: if the call was never sent, or is read-only.
 """
 
 import math
@@ -43,10 +43,11 @@ _CHANGING_VERBS: Final = frozenset({"ALTER", "CANCEL", "CREATE", "DROP"})
 
 
 def resolve_target(target: str | None) -> str:
-    """Returns ``host:port`` for ``host:port`` or ``alder://host:port``; commas separate several.
+    """Normalizes a server address, or a comma-separated list of addresses, to ``host:port``.
 
-    For None, the addresses come from ALDER_SERVER, or else the default address is used. Raises
-    ProgrammingError for a malformed address.
+    An address may also be given as ``alder://host:port``. If ``target`` is None, the addresses come
+    from ALDER_SERVER, or else the default address is used. Raises ProgrammingError for a malformed
+    address.
     """
     given = target or os.environ.get(SERVER_VARIABLE) or DEFAULT_ADDRESS
     if "@" in given or "?" in given:
@@ -64,7 +65,7 @@ def resolve_target(target: str | None) -> str:
 
 
 def deadline_of(timeout_s: float | None) -> float:
-    """The monotonic time at which a timeout that starts now expires; infinite for None."""
+    """Converts a timeout to a deadline on the monotonic clock. None gives an infinite deadline."""
     return math.inf if timeout_s is None else time.monotonic() + timeout_s
 
 
@@ -77,7 +78,10 @@ class Channel:
     """Sends calls to one server, or to any of several servers of a cluster. Thread-safe."""
 
     def __init__(self, address: str, **credentials: Given) -> None:
-        """``address`` is a result of :func:`resolve_target`; ``credentials`` as for ``connect``."""
+        """Creates a channel to the addresses that :func:`resolve_target` returned.
+
+        ``credentials`` are the access token and TLS arguments of ``connect``.
+        """
         self.address = address
         self.closed = threading.Event()
         addresses = address.split(",")
@@ -101,7 +105,10 @@ class Channel:
         )
 
     def stream(self, method: str, request: Message, timeout_s: float | None) -> ResponseStream:
-        """Starts a streaming call and waits for its first response. No failover after that."""
+        """Starts a call with a streamed response, and waits for the first message.
+
+        Failover to another address is possible only until that message arrives.
+        """
         deadline_s = deadline_of(timeout_s)
         return self.at_any(
             lambda endpoint: endpoint.stream(method, request, left_s(deadline_s)),
@@ -109,16 +116,19 @@ class Channel:
         )
 
     def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
-        """Streams requests to the current address, without retries. Kept for 0.1.0 programs."""
+        """Streams requests to the current address, without retries.
+
+        This method exists only for programs that were written for release 0.1.0.
+        """
         return self._endpoints[self._current].upload(method, requests, timeout_s)
 
     def at_any(
         self, call: Callable[[Endpoint], _Result], may_repeat: Callable[[], bool]
     ) -> _Result:
-        """Tries the call at each address at most once, until it succeeds.
+        """Tries a call at one address after another, until the call succeeds.
 
-        If a call was sent but its response was lost, it is retried only if ``may_repeat()`` is
-        true.
+        Each address is tried at most once. If the call was sent but its response was lost, the next
+        address is tried only if ``may_repeat()`` is true.
         """
         first = self._current
         lost: OperationalError | None = None
@@ -138,7 +148,7 @@ class Channel:
         raise lost or nobody_at(self.address)
 
     def leave(self, endpoint: Endpoint) -> None:
-        """Makes later calls start at the address that follows this endpoint."""
+        """Fails over from this endpoint: later calls try the next address first."""
         self._current = (self._endpoints.index(endpoint) + 1) % len(self._endpoints)
 
     def close(self) -> None:

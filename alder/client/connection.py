@@ -1,7 +1,7 @@
 """Connections: run queries, append documents and manage collections.
 
-Servers keep no session state. So several threads may share a connection, and it keeps working after
-a server restart or a failover to another address.
+Servers keep no session state. So several threads may share a connection, and a connection keeps
+working after a server restart or a failover to another address.
 """
 
 import os
@@ -58,16 +58,17 @@ def connect(
 ) -> "Connection":
     """Returns a connection to ``host:port`` or ``alder://host:port``.
 
-    ``a:7700,b:7700`` names several aggregators of one cluster; calls go to one that is reachable.
+    To use several aggregators of one cluster, list their addresses: ``a:7700,b:7700``. Calls then
+    go to an aggregator that is reachable.
 
-    Without a target, the address is taken from the environment variable ALDER_SERVER; if that is
-    not set, it is 127.0.0.1:7700. Nothing is sent to the server before the first call.
-    ``timeout_s`` is the time limit of queries that have none of their own.
+    Without a target, the address is taken from the environment variable ALDER_SERVER, and defaults
+    to 127.0.0.1:7700. Nothing is sent to the server before the first call. ``timeout_s`` is the
+    default time limit of queries.
 
     ``token`` is the access token. ``tls_ca`` turns TLS on: it is the file with the certificate of
-    the server's CA, or ``"system"`` for the public CAs. ``tls_cert`` and ``tls_key`` are a client
-    certificate. Missing arguments are read from ALDER_TOKEN, ALDER_TLS_CA and so on, or else from
-    the credentials file.
+    the server's CA, or ``"system"`` for the public CAs. ``tls_cert`` and ``tls_key`` are the files
+    of a client certificate and its key. Missing arguments are read from ALDER_TOKEN, ALDER_TLS_CA
+    and so on, or else from the credentials file.
 
     Raises ProgrammingError for a malformed target, or credentials that can't be used.
     """
@@ -101,15 +102,15 @@ class Connection(QuarantineCalls):
 
     @property
     def settings(self) -> Settings:
-        """The settings of this connection's queries; SET and RESET change them.
+        """The settings for this connection's queries. The statements SET and RESET change them.
 
-        An argument of a single call takes precedence over the setting.
+        An argument passed to :meth:`execute` overrides the setting of the same name for that query.
         """
         return self._settings
 
     @property
     def cluster(self) -> Cluster:
-        """Replica placement, and the jobs that move, split and merge shards."""
+        """The methods that show replica placement, and that move, split and merge shards."""
         return Cluster(self._open_channel)
 
     @property
@@ -125,7 +126,7 @@ class Connection(QuarantineCalls):
                 self._settings = change(self._settings)
 
     def cursor(self) -> Cursor:
-        """A new cursor."""
+        """Returns a new cursor on this connection."""
         self._open_channel()
         return Cursor(self)
 
@@ -169,17 +170,18 @@ class Connection(QuarantineCalls):
     ) -> Token:
         """Appends documents to a collection and returns once they are on the server's disk.
 
-        A document is a dict, a dataclass instance, or JSON text as str or bytes, which is sent
-        unchanged. A document longer than 16 MiB goes to quarantine. ``docs`` may be a generator:
-        documents are sent while they are read from it, so any number of them needs little memory.
+        A document is a dict, a dataclass instance, or JSON text as str or bytes; JSON text is sent
+        unchanged. A document longer than 16 MiB goes to quarantine. ``docs`` may be a generator.
+        Documents are sent as the generator yields them, so memory use stays low for any number of
+        documents.
 
         ``docs`` may also be a data frame of pandas or Polars, an Arrow table, or anything else with
-        ``__arrow_c_stream__``, such as a cursor. Each row is a document, without pandas' index; NaN
-        and missing times are null.
+        ``__arrow_c_stream__``, such as a cursor. Each row becomes a document. The index of a pandas
+        frame is not stored, and NaN and missing times become null.
 
-        Documents with the same ``partition`` keep their order; without one, the server chooses the
-        partitions. To make a query include all these documents, pass it the returned token as
-        ``min_positions``.
+        Documents with the same ``partition`` keep their order. If ``partition`` is None, the server
+        chooses the partitions. To make a query see all these documents, pass the returned position
+        token to the query as ``min_positions``.
 
         If the connection breaks or the log is unavailable, the append is retried until
         ``timeout_s`` expires, or for 30 seconds without a timeout. Retries store no duplicates. If
@@ -194,16 +196,18 @@ class Connection(QuarantineCalls):
         return self._appends.append(Target(collection, partition), docs, timeout_s)
 
     def producer(self, collection: str, name: str | None = None) -> Producer:
-        """Returns a producer, for a program that numbers its documents to resume after a restart.
+        """Returns a producer, which appends documents with sequence numbers.
 
-        ``name`` has up to 128 characters; None generates a random name.
+        The log skips numbers that it already has from a producer of this name, so a program can
+        resume after a restart without storing duplicates. ``name`` has up to 128 characters; None
+        generates a random name.
         """
         return Producer(self._open_channel(), collection, name)
 
     def log_end(self, collection: str, timeout_s: float = CATALOG_TIMEOUT_S) -> Token:
-        """Returns a token for everything appended to a collection so far.
+        """Returns a position token that covers everything appended to a collection so far.
 
-        A query that gets it as ``min_positions`` includes all these documents.
+        Pass the token to a query as ``min_positions`` to make the query see all these documents.
         """
         request = log_pb2.OffsetsRequest(topic=collection)
         response = self._open_channel().unary("Log.offsets", request, timeout_s)
@@ -228,12 +232,14 @@ class Connection(QuarantineCalls):
 
         A path is the name of a field; names of nested fields are joined by dots.
 
-        ``key_path``: the field with the document's key; a new document replaces the earlier one
-        with the same key. ``time_path``: the field with the event time. ``shard_by_path``:
-        documents with the same value in this field are stored in the same shard. ``source_urls``:
-        files (``file://``, with wildcards) or Kafka topics (``kafka://host:port/topic``) to read
-        documents from. ``shards``, ``replicas`` of each shard and ``log_partitions``: how many;
-        None for the server's default. ``settings``: how documents are stored.
+        ``key_path`` names the primary key: a new document replaces the earlier one with the same
+        key. ``time_path`` names the field with the event time. Documents with the same value at
+        ``shard_by_path`` are stored in the same shard. ``source_urls`` lists files (``file://``,
+        with wildcards) or Kafka topics (``kafka://host:port/topic``) to read documents from.
+
+        ``shards``, ``replicas`` and ``log_partitions`` are the numbers of shards, of replicas per
+        shard and of partitions of the log; None selects the server's default. ``settings`` controls
+        how documents are stored.
         """
         request = catalog_pb2.CreateCollectionRequest(
             name=name,
@@ -264,16 +270,16 @@ class Connection(QuarantineCalls):
         collection_id: int = 0,
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
-        """Runs one step of a rebuild, which fills a new copy of a collection from its log.
+        """Runs one step of a rebuild, which fills a new copy of a collection from the log.
 
         Queries use the old copy until the rebuild is finished. ``step`` begins the rebuild,
         finishes it (the new copy replaces the old one) or aborts it (the new copy is deleted).
-        ``transform_sql``, for the first step: the transformation of the new copy; None keeps the
-        present one, "" means none. ``collection_id``, for the finishing step: the id of the new
-        copy.
 
-        Returns the new copy after the first step, and the collection that queries use after the
-        others.
+        When beginning, ``transform_sql`` sets the transformation of the new copy: None keeps the
+        current transformation, and "" removes it. When finishing, ``collection_id`` must be the id
+        of the new copy.
+
+        Beginning returns the new copy. Finishing and aborting return the copy that queries now use.
         """
         request = catalog_pb2.RebuildRequest(
             name=name, step=step, transform_sql=transform_sql, collection_id=collection_id
@@ -292,12 +298,13 @@ class Connection(QuarantineCalls):
         add_urls: Iterable[str] = (),
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
-        """Pauses or resumes sources of a collection, or moves the read position of a paused one.
+        """Adds, pauses, resumes or seeks the sources of a collection, and returns the collection.
 
-        ``sources``: their names; none means all. ``paused``: True to pause, False to resume, None
-        to change neither. ``seeks``: where to continue, for partitions of a single paused source.
-        ``epoch``, with ``seeks``: the collection's epoch when the positions in them were read.
-        ``add_urls``: further sources to read. Returns the changed collection.
+        ``sources`` names the sources to change; an empty list means all sources. ``paused`` is True
+        to pause, False to resume, or None to do neither. ``add_urls`` lists new sources to read.
+
+        ``seeks`` moves the read positions of a single paused source. Seeking also needs ``epoch``:
+        the epoch that the collection had when the shards reported their current positions.
         """
         request = catalog_pb2.ChangeSourcesRequest(
             collection=collection,
@@ -336,14 +343,14 @@ class Connection(QuarantineCalls):
         return CollectionDescription.from_proto(response)
 
     def status(self, timeout_s: float | None = None) -> ClusterStatus:
-        """Returns the state of the cluster: its nodes and shards, their rows and their lag."""
+        """Returns the state of the cluster: nodes, shards, row counts and lag."""
         response = self._unary("Query.status", query_pb2.StatusRequest(), timeout_s)
         return ClusterStatus.from_proto(response)
 
     def queries(self, timeout_s: float | None = None, *, query_id: str = "") -> list[RunningQuery]:
-        """Returns the queries that run or wait on the server, the oldest first.
+        """Lists the running and queued queries of the server, the oldest first.
 
-        With ``query_id``: only that query, including its lag.
+        If ``query_id`` is given, only that query is listed, and its ``lag_s`` is filled in.
         """
         request = query_pb2.ListQueriesRequest(query_id=query_id)
         response = self._unary("Query.list_queries", request, timeout_s)

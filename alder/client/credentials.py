@@ -1,6 +1,7 @@
 """Finds the access token and TLS files for a server: in arguments, the environment or a file.
 
-Error messages never quote a value, because it could be a token that was put in the wrong place.
+Error messages never include the value of a setting, because the value could be a secret token that
+the user put in the wrong setting.
 """
 
 import os
@@ -19,16 +20,17 @@ Given = str | os.PathLike[str] | None
 FILE_VARIABLE: Final = "ALDER_CREDENTIALS"
 TOKEN_FILE_VARIABLE: Final = "ALDER_TOKEN_FILE"
 TOKEN_LENGTH_MAX: Final = 7_000
-"""The longest access token: gRPC starts to drop calls whose headers exceed 8 KiB in total."""
+"""The maximum length of an access token. gRPC may drop calls with more than 8 KiB of headers."""
 _NAMES: Final = ("token", "tls_cert", "tls_key", "tls_ca")
 _TOKEN: Final = re.compile(rf"[!-~]{{0,{TOKEN_LENGTH_MAX}}}")
 
 
 def credentials_for(address: str, **given: Given) -> ChannelSecurity:
-    """The credentials for one server address.
+    """Returns the access token and TLS settings for one server address.
 
-    ``given`` holds the arguments of ``connect``. Those that are None are read from the environment,
-    or else from the credentials file. Raises ProgrammingError for an invalid token or file.
+    ``given`` holds the arguments of ``connect``. An argument that is None is read from the
+    environment, or else from the credentials file. Raises ProgrammingError for an invalid token or
+    file.
     """
     try:
         arguments = {name: os.fspath(value) for name, value in given.items() if value is not None}
@@ -58,7 +60,10 @@ def _from_environment() -> Mapping[str, str]:
 
 
 def _from_file(address: str) -> Mapping[str, str]:
-    """Reads the credentials file. Entries are per address, so no other server gets the token."""
+    """Reads the entry for one server address from the credentials file.
+
+    The file has one entry per address, so that a token is never sent to the wrong server.
+    """
     folder = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     usual = f"{folder}/alder/credentials.toml"
     name = os.environ.get(FILE_VARIABLE, usual if os.path.exists(usual) else "")

@@ -1,7 +1,8 @@
 """Cursors: run one query at a time and fetch its rows as Python values, Arrow or data frames.
 
 Rows are read from the server while the caller fetches them, so a large result does not have to fit
-into memory. The time limit of a query therefore includes the fetching.
+into memory. A query keeps running until its last row is fetched, so the time spent fetching counts
+towards the query's time limit.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -50,7 +51,7 @@ class Queries(Protocol):
         ...
 
     def change(self, changes: Iterable[Change]) -> None:
-        """Changes the settings. Raises InterfaceError once the connection is closed."""
+        """Changes the connection's settings. Raises InterfaceError if the connection is closed."""
         ...
 
     def run(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> ResultStream:
@@ -88,23 +89,25 @@ class Cursor:
 
         ``params``: values for the statement's parameters: a list for ``?``, a dict for ``$name``.
 
-        ``min_positions``: one or more position tokens, for example from ``append``; the server
-        waits until the result includes everything up to them.
+        ``min_positions``: one or more position tokens, for example from ``append``. The server
+        waits until the result can include all records that the tokens cover.
 
-        ``as_of``: read the data as it was at these positions: a token, or its text. An ``AS OF`` in
-        the statement takes precedence. To read the next page of a result from the same data, pass
-        the :attr:`positions` of the previous page.
+        ``as_of``: a position token, or its text. The query reads the data as it was at the token's
+        positions. An ``AS OF`` in the statement takes precedence. To read the next page of a result
+        from the same data, pass the :attr:`positions` of the previous page.
 
         ``consistency``: with ``"cut"``, the default, all shards are read at the same log positions;
         with ``"latest"`` each shard returns its newest data.
 
         ``timeout_s``: the time limit in seconds, for the query and for fetching its rows.
 
-        ``plan_class``: how leaves and aggregator share the work: ``"partials"``, ``"rows"``,
-        ``"gather"``, or ``"auto"`` (the planner chooses). For tests and comparisons.
+        ``plan_class``: forces an execution strategy, for tests and comparisons. The leaves send
+        partial aggregates (``"partials"``), candidate result rows (``"rows"``), or filtered rows
+        over which the aggregator runs the statement (``"gather"``). With ``"auto"`` the planner
+        chooses.
 
-        ``policy``: whether shards may be missing from the result, such as ``"COVERAGE >= 0.8"``;
-        ``"ALL"``, the default, allows none.
+        ``policy``: whether shards may be missing from the result, such as ``"COVERAGE >= 0.8"``.
+        The default, ``"ALL"``, requires every shard.
 
         Raises a subclass of Error.
         """
@@ -132,9 +135,9 @@ class Cursor:
     ) -> parameters.Parameters:
         """Runs a saved query: ``"name"`` for its newest version, ``"name@2"`` for version 2.
 
-        ``params``: a list of values in the order of the query's parameters, or a dict by their
-        names. A parameter without a value gets its default. Fetch the rows as after
-        :meth:`execute`. Returns ``params``, as DB-API 2.0 requires.
+        ``params`` is a list of values in the order of the query's parameters, or a dict of values
+        by parameter name. A parameter without a value gets its default. Returns ``params``, as
+        DB-API 2.0 requires; use the fetch methods to get the rows.
         """
         self._check_open()
         name, version = unpinned(procname)
@@ -156,9 +159,9 @@ class Cursor:
 
     @property
     def description(self) -> Description | None:
-        """One tuple per column: its name, its Arrow type and five times None.
+        """Describes the result's columns as DB-API 2.0 requires; None if there is no result.
 
-        None if there is no result.
+        Each column is a tuple of seven items: the name, the Arrow type, and five that are None.
         """
         if self._result is None:
             return None
@@ -182,11 +185,11 @@ class Cursor:
 
     @property
     def positions(self) -> Token:
-        """The log positions at which the query read. Available once all rows were fetched.
+        """The log positions up to which the query read. Available once all rows have been fetched.
 
-        Pass them to :meth:`execute` as ``as_of`` to run another query on exactly the same data, for
-        example for the next page. As text they can be used in ``AS OF POSITION``. Collections that
-        the statement reads with an ``AS OF`` of its own are not included.
+        To run another query on exactly the same data, for example for the next page, pass the
+        positions to :meth:`execute` as ``as_of``, or use their text in ``AS OF POSITION``. A
+        collection is omitted if the statement has an ``AS OF`` clause for that collection.
         """
         return self.trailer.token
 
@@ -219,7 +222,7 @@ class Cursor:
     def fetch_record_batch(self) -> pa.RecordBatchReader:
         """Returns the result as a stream of Arrow batches.
 
-        Use either this or the methods that fetch rows, not both for one result.
+        Don't mix this method with ``fetchone``, ``fetchmany`` or ``fetchall`` on the same result.
         """
         result = self._open_result()
         return pa.RecordBatchReader.from_batches(result.schema, iter(result))
@@ -296,7 +299,7 @@ def request_of(
     as_of: Token | str | None = None,
     policy: str | None = None,
 ) -> query_pb2.ExecuteRequest:
-    """The request for a query; arguments take precedence over the connection's settings."""
+    """Builds the request for a query. Arguments that are given override the ``settings``."""
     planned = plan_class_of(plan_class) if plan_class else settings.plan_class
     return query_pb2.ExecuteRequest(
         parameters=parameters.to_proto(params),

@@ -1,7 +1,7 @@
 """Packs documents into messages of limited size for the log.
 
-Text and bytes are sent unchanged; the server checks them. Python documents become JSON
-(:mod:`alder.client.conversion.json_values`).
+A document given as str or bytes is sent unchanged, and the server validates it. Dicts and
+dataclasses are serialized as JSON (:mod:`alder.client.conversion.json_values`).
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -21,9 +21,9 @@ from alder.contract import log_records
 from alder.v1 import log_pb2
 
 DOCUMENT_BYTES_MAX: Final = 16 << 20
-"""The size limit of a document. A longer one goes to quarantine, with only its beginning."""
+"""The size limit of a document. A larger document is truncated and goes to quarantine."""
 PREFIX_BYTES: Final = 4 << 10
-"""How many bytes are sent of a document that exceeds the size limit."""
+"""If a document exceeds the size limit, only this many of its first bytes are sent."""
 MESSAGE_BYTES_MAX: Final = 1 << 20
 MESSAGE_RECORDS_MAX: Final = 10_000
 _ANY_PARTITION: Final = -1
@@ -38,7 +38,10 @@ class TruncatedDocument:
 
 
 class TypedDocument(NamedTuple):
-    """A row as JSON, with the types that JSON can't express (:mod:`alder.contract.sent_types`)."""
+    """A JSON document, with a declaration of field types that JSON can't express, such as dates.
+
+    :mod:`alder.contract.sent_types` describes the format of ``types``.
+    """
 
     text: str
     types: str
@@ -49,7 +52,7 @@ Document = Mapping[str, object] | Record | str | bytes | TruncatedDocument | Typ
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The collection and partition of an append. For None, the server chooses the partition."""
+    """The collection and partition to append to. If ``partition`` is None, the server chooses."""
 
     collection: str
     partition: int | None
@@ -62,7 +65,11 @@ class Target:
 
 
 class Batch(NamedTuple):
-    """The records of one message, with their types and original sizes (0 unless truncated)."""
+    """The records that are sent to the log in one message.
+
+    For each record, ``types`` has its type declaration, if any. ``original_sizes`` has the full
+    size of each truncated record, and 0 for the other records.
+    """
 
     values: list[bytes] | pa.Array
     original_sizes: list[int]
@@ -73,10 +80,11 @@ class Batch(NamedTuple):
 def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
     """Packs documents into batches of at most :data:`MESSAGE_BYTES_MAX`.
 
-    A larger document gets a batch of its own. Each row of a data frame or an Arrow table is a
-    document.
+    A document above that size gets a batch of its own. Each row of a data frame or an Arrow table
+    is a document.
 
-    Raises ProgrammingError or DataError, with the document's index, if it can't be encoded.
+    If a document can't be serialized, raises ProgrammingError or DataError with the document's
+    index.
     """
     rows = tables.batches_of(documents)
     if rows is not None:
@@ -121,7 +129,7 @@ def joined(parts: Sequence[Batch]) -> Batch:
 
 
 def message(target: Target, batch: Batch) -> log_pb2.AppendRequest:
-    """The message that appends a batch."""
+    """Builds the request that appends a batch to the log."""
     values, sizes, types, _ = batch
     data = log_records.encode(values, sizes if any(sizes) else (), types if any(types) else ())
     partition = _ANY_PARTITION if target.partition is None else target.partition
@@ -146,12 +154,16 @@ def _batches_of_rows(texts: pa.Array, types: str | None) -> Iterator[Batch]:
 
 
 def _record(document: Document, index: int) -> tuple[bytes, int, str | None]:
-    """A document's bytes, its original size if it is truncated (else 0), and its types."""
+    """Serializes a document, and truncates it if it exceeds the size limit.
+
+    Returns the bytes, the size before truncation (0 if not truncated), and the document's type
+    declaration, if any.
+    """
     types = None
     if isinstance(document, bytes):
         value = document
     elif isinstance(document, str):
-        # A lone surrogate becomes invalid UTF-8, which the server quarantines with this reason.
+        # A lone surrogate becomes invalid UTF-8, so the server quarantines the document.
         value = document.encode(errors="surrogatepass")
     elif isinstance(document, TruncatedDocument):
         return document.prefix, document.size_bytes, None

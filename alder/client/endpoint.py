@@ -1,7 +1,7 @@
 """Makes blocking gRPC calls to one address.
 
-A ``grpc.RpcError`` never reaches the caller. An error that the server sent becomes the matching
-exception of the client; if the connection itself fails, the message names the address.
+A ``grpc.RpcError`` never reaches the caller. An error from the server becomes the matching DB-API
+exception. A failure of the connection becomes an exception whose message includes the address.
 """
 
 import threading
@@ -26,8 +26,8 @@ from alder.v1 import access_pb2, catalog_pb2, cluster_pb2, log_pb2, query_pb2
 
 # A small query has half the latency without gRPC's thread per response stream.
 _OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
-# If there is another address, the client leaves a hung server after 25 s. Servers allow a ping
-# every 10 s, and respond to it even while their Python interpreter is busy.
+# If there is another address, the client fails over from a hung server after 25 s. Servers allow a
+# ping every 10 s, and respond even while their Python interpreter is busy.
 _FAILOVER_KEEPALIVE: Final = {
     "grpc.keepalive_time_ms": 15_000,
     "grpc.keepalive_timeout_ms": 10_000,
@@ -35,7 +35,10 @@ _FAILOVER_KEEPALIVE: Final = {
     "grpc.http2.max_pings_without_data": 0,
 }
 _NOT_CONNECTED: Final = ("failed to connect to all", "errors resolving", "DNS resolution failed")
-"""The only sign that gRPC never sent a call. Any other failed call may have reached the server."""
+"""Prefixes of the gRPC error messages which prove that a call was never sent.
+
+A call that failed with any other message may have reached the server.
+"""
 
 
 class NotSent(OperationalError):
@@ -51,7 +54,7 @@ class NoAnswer(OperationalError):
 
 
 def nobody_at(address: str) -> NotSent:
-    """The error for addresses to which no connection can be made."""
+    """Returns the error that says that no server accepts connections at this address."""
     return NotSent(
         Reason.UNAVAILABLE,
         f"no server answers at {address}; start one with `alder serve`, or give "
@@ -85,18 +88,18 @@ class Endpoint:
         return self._outcome(self._calls[method], request, timeout=timeout_s)
 
     def stream(self, method: str, request: Message, timeout_s: float | None) -> "ResponseStream":
-        """Starts a streaming call, and returns its responses once the first has arrived."""
+        """Starts a streaming call, and returns an iterator once the first response has arrived."""
         if self._closed:
             raise closed_error()
         query_id = request.query_id if isinstance(request, query_pb2.ExecuteRequest) else ""
         return ResponseStream(self, self._calls[method](request, timeout=timeout_s), query_id)
 
     def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
-        """Streams at least one request, and returns the response.
+        """Sends a stream of one or more requests, and returns the server's single response.
 
-        The caller's thread reads from ``requests``. So an exception raised there reaches the
-        caller, and the call is cancelled. At most :data:`_Feed.PENDING_MAX` requests wait to be
-        sent.
+        ``requests`` is iterated in the caller's thread, not in gRPC's thread. So if the iterator
+        raises an exception, the caller gets that exception and the call is cancelled. At most
+        :data:`_Feed.PENDING_MAX` requests wait to be sent.
         """
         if self._closed:
             raise closed_error()
@@ -113,7 +116,7 @@ class Endpoint:
             feed.end()
             return self._outcome(call.result)
         finally:
-            # Cancel first: otherwise the server would take an incomplete stream for a complete one.
+            # Cancel first, or the server would mistake an incomplete stream for a complete one.
             call.cancel()
             feed.abandon()
 
@@ -169,7 +172,7 @@ class Endpoint:
 
 
 class ResponseStream:
-    """Iterator over the responses of one call. The constructor waits for the first."""
+    """Iterates over the responses of one call. The constructor waits for the first response."""
 
     def __init__(self, endpoint: Endpoint, call: Any, query_id: str) -> None:
         self._endpoint = endpoint

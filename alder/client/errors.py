@@ -1,6 +1,6 @@
 """The exceptions of DB-API 2.0, which are also subclasses of AlderError.
 
-So a program can catch them by the classes of the standard or as an AlderError, and each has a
+A program can catch an error either by its DB-API class or as an AlderError. Each error has a
 :class:`~alder.errors.Reason`.
 """
 
@@ -15,7 +15,7 @@ class Warning(Exception):  # DB-API 2.0 requires this name
 
 
 class Error(AlderError):
-    """Base of all errors of a connection; ``reason`` says why, ``message`` what to do."""
+    """Base class of the client's errors. ``reason`` is an error code; ``message`` is for people."""
 
 
 class InterfaceError(Error):
@@ -86,7 +86,7 @@ def invalid_argument(message: str) -> ProgrammingError:
 
 
 def as_client_error(error: AlderError) -> Error:
-    """The same error as an exception of DB-API 2.0."""
+    """Converts an AlderError to the DB-API 2.0 exception that matches the error's reason."""
     if isinstance(error, Error):
         return error
     return _CLASSES[error.reason](error.reason, error.message, error.retry_s, **error.metadata)

@@ -1,4 +1,4 @@
-"""Descriptions of collections, quarantine, running queries and the cluster, as plain values."""
+"""Dataclasses that describe collections, quarantined records, running queries and the cluster."""
 
 from dataclasses import dataclass
 
@@ -54,8 +54,8 @@ class Column:
 class CollectionDescription:
     """A collection and its columns.
 
-    ``overflow``: documents have more fields than there can be columns; the other fields are found
-    only in the whole document.
+    ``overflow`` is true if the documents have more distinct fields than the maximum number of
+    columns. Fields without a column can be read only from the whole document, ``_doc``.
     """
 
     collection: Collection
@@ -79,7 +79,8 @@ class CollectionDescription:
 class QuarantinedRecord:
     """A record that could not be decoded, and the reason.
 
-    ``value`` may be only the beginning of a long record; ``size_bytes`` is its full length.
+    For a long record, ``value`` may hold only the first bytes. ``size_bytes`` is the record's full
+    length.
     """
 
     source: str
@@ -102,7 +103,7 @@ class QuarantinedRecord:
 
 @dataclass(frozen=True, slots=True)
 class RecordPosition:
-    """Where a record is in the log; as text ``source/partition/offset``."""
+    """The location of one record in a source, written as ``source/partition/offset``."""
 
     source: str
     partition: int
@@ -128,7 +129,7 @@ class RecordPosition:
         return cls(message.source, message.partition, message.offset)
 
     def to_proto(self) -> quarantine_pb2.RecordPosition:
-        """The position as a message. Raises ProgrammingError if a number is out of range."""
+        """Converts to protobuf. Raises ProgrammingError if partition or offset is out of range."""
         if not (0 <= self.partition < 1 << 31 and 0 <= self.offset < 1 << 63):
             raise invalid_argument(f"the partition or offset in {self} is negative or too large")
         return quarantine_pb2.RecordPosition(
@@ -138,7 +139,7 @@ class RecordPosition:
 
 @dataclass(frozen=True, slots=True)
 class Redriven:
-    """The outcome for a record that the server tried again to decode.
+    """The outcome of redriving one quarantined record, that is, of decoding it again.
 
     ``reason`` says why the record stays in quarantine; it is empty if the record became a row.
     """
@@ -149,14 +150,15 @@ class Redriven:
 
 @dataclass(frozen=True, slots=True)
 class RunningQuery:
-    """A query that runs or waits on a server.
+    """A query that is running or queued on a server.
 
-    ``client``: the network address of the client. ``started_us``: when the query arrived, in
-    microseconds since 1970 UTC. ``stage``: waiting, planning, gathering, finishing or sending.
-    ``rows_gathered`` and ``size_bytes_gathered``: the data that leaves have sent for it so far.
+    ``client`` is the network address of the client. ``started_us`` is when the query arrived, in
+    microseconds since 1970 UTC. ``stage`` is waiting, planning, gathering, finishing or sending.
+
+    ``rows_gathered`` and ``size_bytes_gathered`` measure the data that leaves have sent so far.
     ``shards_done`` of ``shards_total`` shards have responded, and have read ``rows_read`` rows.
-    ``lag_s``: the age of the oldest record that is not in the result; None unless the query was
-    looked up by its id.
+    ``lag_s`` is the age of the oldest record that the result will not include; it is None unless
+    the query was looked up by its id.
     """
 
     query_id: str

@@ -45,11 +45,14 @@ _FIRST_SECOND: Final = np.datetime64("0001-01-01", "s")
 _LAST_SECOND: Final = np.datetime64("9999-12-31T23:59:59", "s")
 _TIME: Final = "M"
 _DURATION: Final = "m"
-"""numpy's dtype kinds for times and durations. ``tolist`` turns nanosecond values into ints."""
+"""numpy's dtype kinds for times and durations.
+
+These need special handling, because ``tolist`` turns nanosecond values into plain ints.
+"""
 
 
 def to_proto(parameters: Parameters) -> list[query_pb2.Parameter]:
-    """Parameters for ``?`` from a sequence, for ``$name`` from a mapping.
+    """Converts query parameters to protobuf: a sequence for ``?``, or a mapping for ``$name``.
 
     Raises ProgrammingError or DataError for a value that can't be a parameter.
     """
@@ -115,7 +118,7 @@ def _microseconds(value: datetime.datetime) -> int:
 
 
 def _from_numpy(value: np.generic | np.ndarray[Any, Any]) -> object:
-    """Converts a numpy value to Python. Durations are returned unchanged, and refused later."""
+    """Converts a numpy value to Python. A duration is not converted, so the caller rejects it."""
     if value.dtype.kind == _DURATION:
         return value
     if value.dtype.kind == _TIME:

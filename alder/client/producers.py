@@ -1,7 +1,8 @@
-"""Makes appends idempotent by numbering their documents, and retries them.
+"""Makes appends idempotent by numbering their documents, and retries failed appends.
 
-The log counts the records that it has stored from each producer, and skips duplicates. So an append
-whose response was lost can be retried, at any address.
+A producer is a named sender of documents. The log counts the records that it has stored from each
+producer, and skips records whose numbers it already has. So an append whose response was lost can
+safely be retried, even at another server address.
 """
 
 import logging
@@ -29,7 +30,10 @@ _Result = TypeVar("_Result")
 RETRY_S: Final = 30.0
 """How long an append without a timeout is retried after its first failure."""
 WINDOW_BYTES: Final = 32 << 20
-"""The most bytes per RPC. Messages are kept in memory for a retry until the RPC's response."""
+"""The maximum number of bytes that one append RPC sends.
+
+This limits memory use: the RPC's messages are kept for retries until the server responds.
+"""
 _PAUSE_S_MIN: Final = 0.05
 _PAUSE_S_MAX: Final = 1.0
 _TRANSIENT: Final = (Reason.UNAVAILABLE, Reason.OVERLOADED)
@@ -40,10 +44,10 @@ class InDoubt(OperationalError):
 
 
 class Limit(NamedTuple):
-    """The deadline of a call and the end of its retries, as monotonic times.
+    """The time limits of a call that may be retried, on the monotonic clock.
 
-    ``retry_until_s`` applies only without a deadline, and only if it allows more time than
-    :data:`RETRY_S`.
+    Retries end at ``deadline_s``. If that deadline is infinite, they end :data:`RETRY_S` after the
+    first failure or at ``retry_until_s``, whichever is later.
     """
 
     deadline_s: float
@@ -59,7 +63,10 @@ class Progress(NamedTuple):
 
 
 class Producer:
-    """Appends numbered documents to one collection under one name. Allows one call at a time."""
+    """Appends documents with sequence numbers to one collection, so the log can skip duplicates.
+
+    The log identifies a producer by its name. A producer allows only one call at a time.
+    """
 
     def __init__(self, channel: Channel, collection: str, name: str | None = None) -> None:
         self._channel = channel
@@ -67,14 +74,17 @@ class Producer:
         self._name = name or uuid.uuid4().hex
 
     def progress(self, timeout_s: float | None = None) -> Progress:
-        """Returns how many documents the log has. Raises NotSupportedError on an older server."""
+        """Returns how many documents the log has stored from this producer.
+
+        Raises NotSupportedError if the server is too old to support producers.
+        """
         limit = Limit(deadline_of(timeout_s))
         return _retried(
             self._channel, limit, lambda endpoint: self._fetch_progress(endpoint, limit)
         )
 
     def forget(self, timeout_s: float | None = None) -> None:
-        """Resets the log's count for this producer to 0. The stored documents stay."""
+        """Resets the log's count of this producer's documents to 0, without deleting documents."""
         limit = Limit(deadline_of(timeout_s))
         _retried(
             self._channel,
@@ -85,17 +95,17 @@ class Producer:
     def append(
         self, docs: Iterable[Document] | Table, first: int, timeout_s: float | None = None
     ) -> Token:
-        """Appends documents numbered from ``first``. The log skips numbers that it already has.
+        """Appends documents with sequence numbers that start at ``first``.
 
-        Raises OperationalError(CONFLICT) if the log has fewer than ``first`` documents from this
-        producer.
+        The log skips a document whose number it already has. Raises OperationalError(CONFLICT) if
+        there would be a gap: if the log has fewer than ``first`` documents from this producer.
         """
         return self.send(documents.batches(docs), first, None, Limit(deadline_of(timeout_s)))
 
     def send(
         self, batches: Iterable[Batch], first: int, partition: int | None, limit: Limit
     ) -> Token:
-        """Like :meth:`append`, for documents that are packed already."""
+        """Like :meth:`append`, but takes documents that are already packed into batches."""
         messages = self._numbered(batches, first, Target(self._collection, partition))
         ends: PositionVector | None = None
         for message in messages:
@@ -142,7 +152,11 @@ class Producer:
             raise _in_doubt(doubt if error.reason is Reason.DEADLINE else error) from error
 
     def _has_counted(self, endpoint: Endpoint, records: int, limit: Limit) -> bool:
-        """False if the log ignores or has lost the sequence numbers, so a retry would duplicate."""
+        """True if the log has counted at least ``records`` records from this producer.
+
+        False means that the log has lost the producer's sequence numbers, or does not support them.
+        A retry could then store duplicates.
+        """
         try:
             return self._fetch_progress(endpoint, limit).documents >= records
         except NotSupportedError:
@@ -166,10 +180,11 @@ class Producer:
 
 
 class _Window:
-    """The messages of one RPC. The first attempt reads and keeps them; retries resend them.
+    """The messages of one append RPC, kept in memory so that a retry can resend them.
 
-    ``failure``: an error raised by the source of the documents, such as a cursor. It is kept
-    separate from errors of the RPC, or a retry would succeed and hide that documents are missing.
+    ``failure`` holds an error that was raised while reading the documents, for example from a
+    cursor. Such an error must not be treated as a failure of the RPC: the retry would resend only
+    the messages read so far, succeed, and hide that documents are missing.
     """
 
     def __init__(self, head: log_pb2.AppendRequest, rest: Iterator[log_pb2.AppendRequest]) -> None:

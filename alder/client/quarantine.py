@@ -24,10 +24,11 @@ class QuarantineCalls(Calls):
         dropped: bool = False,
         begin: RecordPosition | None = None,
     ) -> Iterator[QuarantinedRecord]:
-        """Lists records in quarantine: records of a collection that could not be decoded.
+        """Lists the quarantined records of a collection: those that could not be decoded.
 
-        ``records_max``: the most records to list; 0 for all. ``dropped``: list the records that
-        were dropped from quarantine instead. ``begin``: skip the records before this position.
+        ``records_max`` limits the number of records; 0 lists all. If ``dropped`` is true, the
+        records that were dropped from quarantine are listed instead. Records before the position
+        ``begin`` are skipped.
 
         Records are fetched page by page. Each has only the first bytes of its value;
         :meth:`quarantined` returns the whole value.
@@ -54,7 +55,7 @@ class QuarantineCalls(Calls):
     def quarantined(
         self, name: str, position: RecordPosition, timeout_s: float | None = None
     ) -> QuarantinedRecord:
-        """Returns one record in quarantine, or dropped from it, with its whole stored value.
+        """Returns the quarantined or dropped record at a position, with its whole stored value.
 
         Raises ProgrammingError if there is no such record at this position.
         """
@@ -77,12 +78,14 @@ class QuarantineCalls(Calls):
         positions: Iterable[RecordPosition] | None = None,
         timeout_s: float | None = None,
     ) -> Iterator[Redriven]:
-        """Tries again to decode records in quarantine, for example after a schema was corrected.
+        """Decodes quarantined records again, for example after a schema was corrected.
 
         A record that can now be decoded becomes a row at its original log position, so it does not
-        replace a later document with the same key. ``positions``: None for all records in
-        quarantine. The work is done page by page while the caller reads the results: a caller that
-        does not read them changes nothing.
+        replace a later document with the same key. If ``positions`` is None, all quarantined
+        records are decoded.
+
+        This method is a generator: records are processed only while the caller iterates over the
+        results.
         """
         for request in _pages(name, positions):
             while True:
@@ -99,11 +102,13 @@ class QuarantineCalls(Calls):
         positions: Iterable[RecordPosition] | None = None,
         timeout_s: float | None = None,
     ) -> Iterator[RecordPosition]:
-        """Drops records from quarantine: :meth:`redrive` will not try them again.
+        """Drops records from quarantine, so that :meth:`redrive` ignores them.
 
-        They can still be listed, with ``quarantine(..., dropped=True)``. ``positions``: None for
-        all records in quarantine. The work is done page by page while the caller reads the results:
-        a caller that does not read them changes nothing.
+        Dropped records can still be listed with ``quarantine(..., dropped=True)``. If ``positions``
+        is None, all quarantined records are dropped.
+
+        This method is a generator: records are dropped only while the caller iterates over the
+        results.
         """
         for request in _pages(name, positions):
             while True:
@@ -117,7 +122,7 @@ class QuarantineCalls(Calls):
 def _pages(
     name: str, positions: Iterable[RecordPosition] | None
 ) -> Iterator[quarantine_pb2.QuarantineRequest]:
-    """The first request for all records (no positions), or one request per position."""
+    """Yields one request per position, or a single request for all records if given None."""
     if positions is None:
         yield quarantine_pb2.QuarantineRequest(collection=name)
         return

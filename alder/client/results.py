@@ -1,7 +1,8 @@
-"""The rows of a result as they arrive, and the report on how the query was executed.
+"""Reads the result of a query: the rows, and then a report on how the query was executed.
 
-The server sends this report, the trailer, after the last row. A stream that ends without a trailer
-is an error, so that a partial result is never mistaken for a complete one (invariant I5).
+The server sends this report, the trailer, after the last row. A response that ends without a
+trailer is an error, so that a partial result is never mistaken for a complete one (invariant I5 in
+docs/architecture.md).
 """
 
 import io
@@ -28,7 +29,10 @@ _SECONDS_PER_US: Final = 1e-6
 
 @dataclass(frozen=True, slots=True)
 class MissingShard:
-    """A shard that is missing from the result, as the query's policy allows, and the reason."""
+    """A shard that is missing from a result, and the reason.
+
+    Shards can be missing only if the query's policy allows it.
+    """
 
     shard: int
     leaf: str
@@ -37,19 +41,20 @@ class MissingShard:
 
 @dataclass(frozen=True, slots=True)
 class CollectionInfo:
-    """Which data of one collection a query read, and how.
+    """Reports which data of one collection a query read, and how the leaves read the data.
 
-    ``positions``: the result includes the records of the log before these positions. ``as_of``: the
-    ``AS OF`` of the statement for this collection, "" if it has none. ``lag_records``: records that
-    some shard had already stored but that are too new for the result.
+    The result includes the log's records before ``positions``. ``as_of`` is the statement's
+    ``AS OF`` clause for this collection, or "". ``lag_records`` counts the records after
+    ``positions`` that some shard had already stored.
 
-    ``access_paths``: the indexes that reduced the rows to read, such as `postings(kind)`.
-    ``engines``: what computed the result on the leaves (`duckdb`, `kernels`, `direct`).
-    ``partials_hits``: how many segments were served from cached partial results.
+    ``access_paths`` lists the indexes that were used to skip rows, such as `postings(kind)`.
+    ``engines`` lists the execution engines that the leaves used: `duckdb`, `kernels` (aggregation
+    in numpy) or `direct` (point lookups). ``partials_hits`` counts the segments whose partial
+    result came from the cache.
 
-    ``coverage``: the part of the collection that the result includes. It is 1 unless shards are
-    missing, which the query's policy must allow. ``lag_s``: the age of the oldest record of the log
-    that is not in the result; None unless the policy limits this age.
+    ``coverage`` is the fraction of the collection that the result includes. It is below 1 only if
+    shards are missing, which the query's policy must allow. ``lag_s`` is the age of the oldest log
+    record that is not in the result; it is None unless the policy limits staleness.
     """
 
     collection: str
@@ -97,14 +102,14 @@ class CollectionInfo:
 
 @dataclass(frozen=True, slots=True)
 class ReferenceInfo:
-    """How the leaves executed one reference to a collection in the statement.
+    """Reports how the leaves executed one reference to a collection in a statement.
 
-    A statement may name a collection several times; each reference has its own entry.
+    A statement may name a collection several times; each reference has its own report.
 
-    ``read_class``: the one-letter code of the plan class; ``read_class_name`` is its name. ``rows``
-    and ``size_bytes``: the amount of data that the leaves sent. ``input_bytes``: the size of the
-    tables and keys that were sent to the leaves. ``slowest_leaf_s``: the time that the slowest leaf
-    needed.
+    ``read_class`` is a one-letter code for the execution strategy (see :attr:`read_class_name`).
+    ``rows`` and ``size_bytes`` measure the data that the leaves sent. ``input_bytes`` is the size
+    of the tables and keys that were sent to the leaves. ``slowest_leaf_s`` is the time that the
+    slowest leaf needed.
     """
 
     collection: str
@@ -116,7 +121,11 @@ class ReferenceInfo:
 
     @property
     def read_class_name(self) -> str:
-        """``partials``, ``rows`` or ``gather``."""
+        """The name of the execution strategy, which says what the leaves sent.
+
+        ``partials`` means partial aggregates, ``rows`` means candidate result rows, and ``gather``
+        means filtered rows over which the aggregator ran the statement.
+        """
         return label_of(self.read_class)
 
     @classmethod
@@ -134,13 +143,14 @@ class ReferenceInfo:
 
 @dataclass(frozen=True, slots=True)
 class ResultInfo:
-    """Which data a query read, and how it was executed.
+    """Reports which data a query read, and how the query was executed.
 
-    ``plan_class``: the one-letter code of the plan class; ``plan_class_name`` is its name.
-    ``plan_s``, ``scatter_s`` and ``finish_s``: the seconds for parsing and planning, for waiting
-    for the leaves, and for computing the result from their responses. ``stale_s``: rows appended in
-    this many recent seconds may be missing; it is 0 unless the server's writer process is
-    unresponsive.
+    ``plan_class`` is a one-letter code for the execution strategy (see :attr:`plan_class_name`).
+    ``plan_s`` is the time for parsing and planning, ``scatter_s`` the time spent waiting for the
+    leaves, and ``finish_s`` the time for computing the result from their responses.
+
+    ``stale_s`` is normally 0. If the server's writer process is unresponsive, rows appended in the
+    last ``stale_s`` seconds may be missing from the result.
     """
 
     query_id: str
@@ -155,21 +165,25 @@ class ResultInfo:
 
     @property
     def plan_class_name(self) -> str:
-        """``partials``, ``rows`` or ``gather``; "" if the statement needed no plan."""
+        """The name of the query's execution strategy; "" if the statement needed no plan.
+
+        The name says what the leaves sent: partial aggregates (``partials``), candidate result rows
+        (``rows``), or filtered rows over which the aggregator ran the statement (``gather``).
+        """
         return label_of(self.plan_class)
 
     @property
     def complete(self) -> bool:
-        """True if no shard is missing."""
+        """True if no shard is missing from the result."""
         return not any(read.shards_missing for read in self.collections)
 
     @property
     def token(self) -> Token:
-        """The log positions at which the query read, as a token for later queries.
+        """A position token with the log positions up to which the query read.
 
-        Passed as ``min_positions``, a later query sees at least the same data; passed as ``as_of``,
-        exactly the same. Collections that the statement reads with an ``AS OF`` of its own are not
-        included.
+        A later query sees at least the same data if you pass the token as ``min_positions``, and
+        exactly the same data if you pass it as ``as_of``. A collection is omitted if the statement
+        has an ``AS OF`` clause for that collection.
         """
         return Token(
             {read.collection: read.positions for read in self.collections if not read.as_of}
@@ -210,7 +224,7 @@ class ResultStream:
 
     @cached_property
     def schema(self) -> pa.Schema:
-        """The columns; JSON has the extension type ``arrow.json``."""
+        """The Arrow schema of the result. JSON columns have the extension type ``arrow.json``."""
         return pa.schema([marked(field) for field in self._reader.schema])
 
     @property
@@ -247,7 +261,10 @@ class ResultStream:
 
 
 class _ArrowSource(io.RawIOBase):
-    """Presents the Arrow data of all messages as one file, and keeps the trailer after them."""
+    """A file-like reader over the Arrow data in a query's response messages.
+
+    It also saves the trailer, which follows the data.
+    """
 
     def __init__(self, responses: ResponseStream) -> None:
         super().__init__()
@@ -259,7 +276,7 @@ class _ArrowSource(io.RawIOBase):
         return True
 
     def read(self, size: int = -1, /) -> bytes:
-        """Exactly ``size`` bytes, or fewer at the end of the Arrow data."""
+        """Reads exactly ``size`` bytes, or fewer at the end of the Arrow data."""
         parts: list[memoryview] = []
         missing = size
         while missing and self._fill():
@@ -270,14 +287,14 @@ class _ArrowSource(io.RawIOBase):
         return b"".join(parts)
 
     def whole(self) -> pa.Buffer | None:
-        """All Arrow data, if the whole result is a single message; else None."""
+        """Returns all Arrow data if the whole result arrived in one message; otherwise None."""
         if not self._fill() or self._trailer is None:
             return None
         piece, self._piece = self._piece, memoryview(b"")
         return pa.py_buffer(piece)
 
     def drain(self) -> query_pb2.ExecuteTrailer | None:
-        """Reads the rest of the messages. Returns the trailer; None if there was none."""
+        """Discards the remaining data, and returns the trailer; None if no trailer arrived."""
         while self._fill():
             self._piece = memoryview(b"")
         return self._trailer

@@ -1,7 +1,8 @@
 """Settings of a connection, and the statements that change them: ``SET name = value``, ``RESET``.
 
 The client stores the settings and sends them with every query. So servers keep no state between
-queries, and any aggregator can run the next query. An unknown name or a wrong value is an error.
+queries, and any aggregator can run the next query. Setting an unknown name or an invalid value
+raises an error.
 """
 
 import difflib
@@ -24,23 +25,23 @@ TIMEOUT_S_MAX: Final = 86_400.0
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The settings of a connection's queries. Arguments of a single call take precedence.
+    """The settings for a connection's queries. Arguments of ``execute`` override them.
 
-    ``consistency``: with ``cut`` all shards are read at the same log positions; with ``latest``
-    each returns its newest data. ``timeout_s``: the time limit of a query in seconds; None for the
-    one given to ``connect``. ``as_of``: read the data as it was at these positions (the text of a
-    token), unless the statement has an ``AS OF``; "" for the newest data. ``policy``: whether
-    shards may be missing from a result.
+    If ``consistency`` is ``cut``, all shards are read at the same log positions; if it is
+    ``latest``, each shard returns its newest data. ``timeout_s`` is the time limit of a query; None
+    selects the limit given to ``connect``. ``as_of`` is the text of a position token: queries
+    without an ``AS OF`` clause read the data as it was at those positions, or the newest data if
+    the text is empty. ``policy`` says whether shards may be missing from a result.
 
-    The others are for tests and comparisons; they choose only how a result is computed.
-    ``plan_class``: how leaves and aggregator share the work: ``partials``, ``rows``, ``gather`` (or
-    their letters ``a``, ``b``, ``e``), or ``auto``: the planner chooses. ``join_strategy``: how the
-    rows for a join are collected, one of :data:`JOIN_STRATEGIES`. ``index_kinds``: the kinds of
-    index that queries may use, from :data:`alder.catalog.index_settings.ACCESS_KINDS`.
+    The other settings are for tests and comparisons; they change only how a result is computed.
+    ``plan_class`` chooses what the leaves send: partial aggregates (``partials`` or ``a``),
+    candidate result rows (``rows`` or ``b``), or filtered rows (``gather`` or ``e``). With ``auto``
+    the planner chooses. ``join_strategy`` is one of :data:`JOIN_STRATEGIES`. ``index_kinds`` lists
+    the kinds of index that queries may use, from :data:`alder.catalog.index_settings.ACCESS_KINDS`.
 
-    Leaves can also compute results without running DuckDB. ``memoise_partials`` allows cached
-    partial results, ``code_kernels`` aggregation on dictionary codes, and ``direct_lookup`` reading
-    and comparing single rows.
+    Three settings let leaves bypass DuckDB. ``memoise_partials`` enables the cache of partial
+    results, ``code_kernels`` enables aggregation on dictionary codes, and ``direct_lookup`` enables
+    point lookups.
     """
 
     consistency: str = "cut"
@@ -61,13 +62,13 @@ Change = Callable[[Settings], Settings]
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """An SQL text in two parts: the changes by SET and RESET at its beginning, and the rest."""
+    """An SQL text, split into its leading SET and RESET statements and the remaining SQL."""
 
     changes: tuple[Change, ...]
     rest: str
 
     def changed(self, settings: Settings) -> Settings:
-        """The settings after the changes."""
+        """Returns ``settings`` with the script's SET and RESET statements applied."""
         for change in self.changes:
             settings = change(settings)
         return settings
@@ -80,7 +81,7 @@ def is_setting(sql: str) -> bool:
 
 
 def leading(sql: str) -> Script:
-    """Separates SET and RESET at the beginning of a text from the rest, which may be empty.
+    """Splits an SQL text into its leading SET and RESET statements and the rest, if any.
 
     Raises ProgrammingError for an invalid SET or RESET.
     """
@@ -115,7 +116,7 @@ def _change(words: Sequence[Token]) -> Change:
 
 
 def _assignment(name: str, text: str | None) -> Change:
-    """The change that gives a setting the value in ``text``, or its default for None."""
+    """Returns a function that sets a setting to ``text``, or to its default if ``text`` is None."""
     key = name.lower()
     if key not in _PARSERS:
         close = difflib.get_close_matches(key, _PARSERS, n=1, cutoff=0.5)
@@ -126,7 +127,7 @@ def _assignment(name: str, text: str | None) -> Change:
 
 
 def _text(value: Sequence[Token]) -> str | None:
-    """A value as text: a string without its quotes, a word or a number; None for DEFAULT."""
+    """Returns the value of a SET statement as text, without quotes; None for the word DEFAULT."""
     first = value[0]
     if len(value) == 1 and first.word == "DEFAULT":
         return None
@@ -137,14 +138,17 @@ def _text(value: Sequence[Token]) -> str | None:
 
 
 def plan_class_of(text: str) -> str:
-    """A plan class, by name or letter, or ``auto``. Raises ProgrammingError for anything else."""
+    """Validates a value of the setting ``plan_class``, which forces an execution strategy.
+
+    Accepts a strategy's name or one-letter code, or ``auto``. Raises ProgrammingError otherwise.
+    """
     if text.lower() in plan_classes.CODES.values():
         return text.lower()
     return _one_of("plan_class", text, (*plan_classes.CODES, "auto"))
 
 
 def policy_of(text: str) -> Policy:
-    """Parses a policy. Raises ProgrammingError for any other text."""
+    """Parses a query policy, such as ``COVERAGE >= 0.8``. Raises ProgrammingError if invalid."""
     try:
         return Policy.parse(text)
     except AlderError as error:
@@ -158,7 +162,7 @@ def _one_of(name: str, text: str, allowed: Sequence[str]) -> str:
 
 
 def _some_of(name: str, text: str, allowed: Sequence[str]) -> tuple[str, ...]:
-    """The chosen names: a list separated by commas, or the word `all` or `none`."""
+    """Parses a comma-separated subset of the ``allowed`` names, or the word `all` or `none`."""
     named = {part.strip() for part in text.lower().split(",")}
     if named == {"all"}:
         return tuple(allowed)
@@ -203,5 +207,5 @@ _PARSERS: Final[Mapping[str, Callable[[str, str], Any]]] = {
     "as_of": lambda _, text: str(Positions.from_text(text)) if text else "",
     "policy": lambda _, text: policy_of(text),
 }
-"""For each setting, a function from the setting's name and a text to the value."""
+"""The parser of each setting. A parser takes the setting's name and text, and returns the value."""
 _NAMES: Final = ", ".join(_PARSERS)

@@ -1,8 +1,8 @@
 """Position tokens: positions in the log, as returned by an append or by a query.
 
-A query that gets a token includes everything up to its positions, so a program can read its own
-writes. A token can be sent to other processes as text. Merging two tokens keeps the later position
-of each partition; the order of merging does not matter.
+A query that is given a token sees all records before the token's positions, so a program can read
+its own writes. A token can be sent to other processes as text. Merging two tokens keeps the later
+position of each partition; the order of merging does not matter.
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,9 +18,9 @@ from alder.v1 import query_pb2
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A position in the log for each partition of one or more collections.
+    """A position token: one log position for each partition of one or more collections.
 
-    A position is the offset of the next record, so the token covers all records before it.
+    A position is the offset of the next record, so the token covers all records before that offset.
     ``token | other`` merges two tokens.
     """
 
@@ -37,7 +37,7 @@ class Token:
         )
 
     def to_json(self) -> str:
-        """JSON text: ``{collection: {source: {partition: next offset}}}``."""
+        """Serializes the token as JSON: ``{collection: {source: {partition: next offset}}}``."""
         tree: dict[str, dict[str, dict[str, int]]] = {}
         for name, vector in sorted(self.positions.items()):
             sources = tree.setdefault(name, {})
@@ -47,7 +47,7 @@ class Token:
 
     @classmethod
     def from_json(cls, text: str | bytes) -> "Token":
-        """The inverse of :meth:`to_json`. Raises ProgrammingError for any other text."""
+        """Parses a token from the output of :meth:`to_json`. Raises ProgrammingError if invalid."""
         try:
             return cls(
                 {
@@ -67,7 +67,7 @@ class Token:
             ) from error
 
     def __str__(self) -> str:
-        """The text that AS OF POSITION takes: ``ev=log/0:12, log/1:7; users=log/0:3``."""
+        """Formats the token for AS OF POSITION: ``ev=log/0:12, log/1:7; users=log/0:3``."""
         return vectors_text(self.positions)
 
     @classmethod
@@ -82,7 +82,7 @@ class Token:
             raise ProgrammingError(error.reason, error.message) from error
 
     def to_proto(self) -> list[query_pb2.MinPositions]:
-        """The token as a part of a query's request."""
+        """Converts the token to protobuf messages for a query request, one per collection."""
         return [
             query_pb2.MinPositions(collection=name, positions=vector.to_proto())
             for name, vector in sorted(self.positions.items())
@@ -90,7 +90,7 @@ class Token:
 
 
 def merged(tokens: "Token | Iterable[Token] | None") -> Token:
-    """Merges tokens into one that covers everything that any of them covers."""
+    """Merges position tokens into one token, which has the latest position of each partition."""
     if tokens is None:
         return Token()
     result = Token()

@@ -1,10 +1,12 @@
 """Converts Arrow columns to Python values, and defines the type objects of DB-API 2.0.
 
-A ``HUGEINT``, such as the sum of integers, is a ``decimal(38,0)`` in Arrow and becomes an int here.
-In a JSON column, such as a field with several types, a number, string or boolean becomes the Python
-value; a list or object stays a str with its JSON. Nanoseconds are truncated, because Python's times
-have only microseconds, and times that Python can't represent become strings
-(:mod:`alder.client.conversion.times`); results in Arrow keep both.
+A ``HUGEINT``, such as a sum of integers, is a ``decimal(38,0)`` in Arrow and becomes an int. A
+field with values of several types is a JSON column. In such a column, numbers, strings and booleans
+become Python values, while lists and objects stay JSON text.
+
+Nanoseconds are truncated, because Python's times have only microseconds. Times that Python can't
+represent become strings (:mod:`alder.client.conversion.times`). To get times unchanged, fetch the
+result as Arrow.
 """
 
 import datetime
@@ -40,7 +42,7 @@ def is_hugeint(data_type: pa.DataType) -> bool:
 
 
 def unique_names(names: Iterable[str]) -> list[str]:
-    """The names without duplicates: a repeated name gets a suffix ``_1``, ``_2``, ..."""
+    """Makes column names unique by adding a suffix ``_1``, ``_2``, ... to repeated names."""
     given = list(names)
     taken = set(given)
     seen: set[str] = set()
@@ -71,9 +73,9 @@ def _values(column: pa.Array) -> list[Any]:
 
 
 def _converter(data_type: pa.DataType) -> Callable[[Any], Any] | None:
-    """A function that turns each HUGEINT in a value into an int, also inside lists and structs.
+    """Returns a function that converts HUGEINT values to int, also inside lists and structs.
 
-    None if the type contains no HUGEINT.
+    Returns None if ``data_type`` contains no HUGEINT.
     """
     if is_hugeint(data_type):
         return int
@@ -88,7 +90,7 @@ def _converter(data_type: pa.DataType) -> Callable[[Any], Any] | None:
 
 
 def _of_json(text: str) -> Any:
-    """The scalar that a JSON text holds; the text itself for a list or object."""
+    """Parses JSON text that holds a scalar. The text of a list or object is returned unparsed."""
     return text if text[:1] in {"{", "["} else json.loads(text)
 
 
@@ -97,9 +99,9 @@ def _apply(convert: Callable[[Any], Any] | None, value: Any) -> Any:
 
 
 class TypeObject:
-    """Equal to all Arrow types of one kind, such as numbers.
+    """A DB-API 2.0 type object, which compares equal to all Arrow types of one kind.
 
-    So ``cursor.description[0][1] == NUMBER`` tests the type of the first column.
+    For example, ``cursor.description[0][1] == NUMBER`` is true if the first column is numeric.
     """
 
     def __init__(self, name: str, covers: Callable[[pa.DataType], bool]) -> None:

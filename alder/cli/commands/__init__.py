@@ -7,7 +7,7 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class LazyCommand:
-    """The module of a command, and its line in the help."""
+    """A command that is imported only when it runs: its module's name and its one-line help."""
 
     module: str
     help: str

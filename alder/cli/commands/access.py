@@ -28,7 +28,11 @@ _on = click.option(
 
 
 def _connected(command: Callable[..., None]) -> Callable[..., None]:
-    """Adds the shared options, and passes ``access`` and ``form`` to the command."""
+    """Decorates a command: adds the common options, and connects to the server.
+
+    The command receives ``connection.access`` as its first argument, and the output format as
+    ``form``.
+    """
 
     @format_option
     @server_option

@@ -118,7 +118,7 @@ def _other_releases(state: ClusterStatus) -> Iterator[str]:
 
 
 def _print(found: Sequence[Finding]) -> None:
-    """Prints every warning and failure, and one line for each check that passed."""
+    """Prints every warning and failure. The successful results of a check share one line."""
     for (level, check), group in groupby(found, lambda one: (one.level, one.check)):
         lines = list(map(str, group))
         if level is Level.OK and len(lines) > 1:

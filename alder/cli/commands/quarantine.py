@@ -67,7 +67,7 @@ def list_(name: str, form: str, limit: int | None, dropped: bool, server: str | 
 def show(name: str, position: str, server: str | None) -> None:
     """Print the stored bytes of the record at POSITION (source/partition/offset).
 
-    Its size and the reason for its quarantine go to stderr.
+    The record's size and the reason for its quarantine are printed to stderr.
     """
     with connect(server) as connection:
         record = connection.quarantined(name, RecordPosition.parse(position))
@@ -87,7 +87,7 @@ def redrive(name: str, positions: tuple[str, ...], server: str | None) -> None:
     """Decode quarantined records again after the cause is fixed: all, or those at POSITIONS.
 
     Records that can now be decoded become documents at their original log position, so an older
-    record does not replace a later one. The others stay in quarantine.
+    record does not replace a later one. Records that fail again stay in quarantine.
     """
     chosen = [RecordPosition.parse(position) for position in positions] or None
     waiting, applied = [], 0
@@ -126,7 +126,11 @@ def drop(
 
 
 def _as_json(record: QuarantinedRecord) -> dict[str, object]:
-    """The record as JSON. A value that is not UTF-8 is in ``value_base64``, not ``value``."""
+    """Converts a record to a dict for JSON output.
+
+    The record's bytes are under the key ``value`` if they are UTF-8, and otherwise under
+    ``value_base64``.
+    """
     fields = asdict(record)
     del fields["value"]
     try:

@@ -1,4 +1,4 @@
-"""``alder rebuild``: fills a new copy of a collection from its log, then replaces the old one."""
+"""``alder rebuild``: fills a new copy of a collection from the log, then replaces the old copy."""
 
 import time
 from collections.abc import Iterator
@@ -48,7 +48,10 @@ def rebuild(
 
 
 def finish_rebuild(connection: Connection, name: str, collection_id: int) -> None:
-    """Waits for the new copy with this id to catch up, then switches to it. Progress on stderr."""
+    """Waits until a rebuild's new copy has caught up, then makes that copy replace the old one.
+
+    ``collection_id`` identifies the new copy. Progress is printed to stderr.
+    """
     for line, _ in groupby(_finishing(connection, name, collection_id)):
         click.echo(line, err=True)
 
@@ -83,7 +86,10 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
 
 
 def _silent_leaves(state: ClusterStatus, name: str) -> list[str]:
-    """The leaves of the shards, in the old or new copy, of which no replica responded."""
+    """Returns the leaves that block a rebuild: those of shards with no responding replica.
+
+    Shards of both the old and the new copy of the collection are checked.
+    """
     copies = map(state.catalog.collections.get, (name, next_name(name)))
     answered = {leaf.node_id for leaf in state.leaves}
     holders = (shard.leaves for copy in copies if copy is not None for shard in copy.shards)
@@ -91,7 +97,7 @@ def _silent_leaves(state: ClusterStatus, name: str) -> list[str]:
 
 
 def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
-    """The positions that all shards have reached; None if some shards are closed or damaged."""
+    """Returns the positions that all shards have reached; None if a shard is closed or damaged."""
     collection = state.catalog.collections.get(name)
     shards = [shard for shard in state.shards(name) if not shard.damage]
     if collection is None or len(shards) < len(collection.shards):
@@ -100,7 +106,11 @@ def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
 
 
 def _cut_of_all(state: ClusterStatus, name: str) -> PositionVector | None:
-    """Like :func:`_cut`, but for the slowest undamaged replicas, since a query may use any."""
+    """Returns the positions that every undamaged replica of the collection has reached.
+
+    Unlike :func:`_cut`, this includes the slowest replicas, because a query may read any replica.
+    Returns None if a shard is closed or damaged.
+    """
     if _cut(state, name) is None:
         return None
     return cut(one.positions for one in state.replicas(name).values() if not one.damage)

@@ -82,7 +82,7 @@ def pause(name: str, sources: tuple[str, ...], server: str | None) -> None:
     """Stop reading SOURCES (default: all), until they are resumed.
 
     Data that was already read can still be queried. The read position is kept, also across
-    restarts. Meanwhile the retention of a topic or log continues to delete old records.
+    restarts. While a topic or log is paused, its retention policy still deletes old records.
     """
     with connect(server) as connection:
         connection.change_sources(name, sources, paused=True)
@@ -122,17 +122,17 @@ def seek(
 ) -> None:
     """Move the paused SOURCE forward to POSITION: an offset, `latest` or `earliest`.
 
-    In a Kafka topic, `earliest` skips the records that retention deleted before they were read.
+    In a Kafka topic, `earliest` skips the unread records that Kafka has already deleted.
 
-    The records between the current position and POSITION are never read. This command and `list`
-    show their offsets, and rebuilds and verification skip them too. All other records are still
+    The records between the current position and POSITION are never read, not even by a rebuild or a
+    verification. This command and `list` show the skipped offsets. All other records are still
     stored exactly once. In a collection with a key, a document whose last change is skipped keeps
-    its previous value until it changes again.
+    its previous value until the document changes again.
 
-    Seeking backwards is refused, with or without a key: every earlier record is already stored once
-    at its log position, so reading it again would change nothing. A seek can be undone only before
-    the source has read further: seek again, to a smaller POSITION. To read the whole log again, use
-    `alder rebuild`.
+    Seeking backwards is refused, even in a collection with a key: every earlier record is already
+    stored, so reading it again would change nothing. To undo a seek, seek again to a smaller
+    POSITION; this works only until the source reads further records. To read the whole log again,
+    use `alder rebuild`.
     """
     with connect(server) as connection:
         collection = _collection(connection, name)
@@ -169,9 +169,10 @@ def _seeks(
     current: PositionVector,
     ends: Mapping[tuple[str, int], int],
 ) -> list[catalog_pb2.PartitionSeek]:
-    """The old and the new offset of each partition.
+    """Returns the current offset and the target offset of a seek, for each chosen partition.
 
-    Raises AlderError: INVALID_ARGUMENT for a wrong position, UNAVAILABLE for an unknown end.
+    Raises AlderError: INVALID_ARGUMENT if ``position`` is malformed, or UNAVAILABLE if it is
+    ``latest`` and a partition's end offset is not known yet.
     """
     begins = {entry.partition: entry.begin_offset for entry in chosen.current_partitions}
     seeks = []
@@ -201,7 +202,11 @@ def _seeks(
 def _past_removed(
     seeks: list[catalog_pb2.PartitionSeek], firsts: Mapping[int, int]
 ) -> list[catalog_pb2.PartitionSeek]:
-    """If retention deleted unread records, moves only the affected partitions, past the gap."""
+    """Returns seeks that skip the unread records that Kafka's retention has already deleted.
+
+    ``firsts`` has the oldest retained offset of each partition. Only partitions that lost unread
+    records get a seek. If no partition did, ``seeks`` is returned unchanged.
+    """
     moved = [
         catalog_pb2.PartitionSeek(partition=one.partition, position=one.position, offset=first)
         for one in seeks
@@ -211,7 +216,10 @@ def _past_removed(
 
 
 def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[int, int]:
-    """The first retained offset of each partition of a paused topic; 0 if not reported in time."""
+    """Returns the oldest offset that Kafka still has, for each partition of a paused topic.
+
+    The offset is 0 for a partition whose tailer does not report it in time.
+    """
     deadline = time.monotonic() + PAUSE_WAIT_S_MAX
     while True:
         firsts = {
@@ -225,10 +233,11 @@ def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[in
 
 
 def _wait_until_paused(connection: Connection, collection: Collection) -> ClusterStatus:
-    """Waits until every replica has seen the pause, so that its positions are final.
+    """Waits until every replica knows that the source is paused, so no position can advance.
 
-    All replicas must respond, because one that is down may have read records that the others would
-    skip. Returns the cluster status. Raises AlderError(UNAVAILABLE) on timeout.
+    Every replica must respond, because a replica that is down may already have stored records that
+    the seek would make the other replicas skip. Returns the cluster status. Raises
+    AlderError(UNAVAILABLE) on timeout.
     """
     deadline = time.monotonic() + PAUSE_WAIT_S_MAX
     while True:

@@ -1,6 +1,7 @@
-"""``alder sql``: runs statements in order on one connection, or opens the prompt.
+"""``alder sql``: runs statements in order on one connection, or opens the interactive prompt.
 
-The client is imported late, so that the prompt opens at once.
+The client library is slow to import, so it is imported only when needed and does not delay the
+prompt.
 """
 
 import sys
@@ -72,7 +73,8 @@ def sql(
 ) -> None:
     """Run STATEMENT, a SELECT in DuckDB's dialect; - reads it from stdin.
 
-    Without STATEMENT and --file, it opens a prompt on a terminal, or reads statements from a pipe.
+    If neither STATEMENT nor --file is given, the command opens a prompt on a terminal, or reads
+    statements from a pipe.
 
     Several statements, separated by semicolons, run in order on one connection; SET name = value
     applies to the statements that follow. EXPLAIN, EXPLAIN ANALYZE, DIFF, DESCRIBE NAME, SHOW
@@ -102,7 +104,7 @@ def sql(
 
 
 def script_of(statement: str | None = None, file: IO[bytes] | None = None) -> str | None:
-    """The statements to run; None if they are to be typed at the prompt."""
+    """Returns the SQL to run, from the argument, a file or stdin; None to open the prompt."""
     if file is not None:
         if statement is not None:
             raise click.UsageError("give STATEMENT or --file, not both")

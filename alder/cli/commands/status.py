@@ -33,10 +33,10 @@ TIMEOUT_S: Final = 30.0
 def status(form: str, partitions: bool, everything: bool, server: str | None) -> None:
     """Show problems, then nodes, collections, rows and lag.
 
-    On a terminal the output is shortened to fit the screen. A source's lag is a time: all records
-    appended longer ago are visible to queries; "?" means unknown. "newest record" is the log time
-    of the last record that all shards have. Rows and segments count one replica of each shard; disk
-    space counts all replicas.
+    On a terminal the output is shortened to fit the screen. A source's lag is in seconds: queries
+    see all records that are older than the lag. "?" means unknown. "newest record" is the log time
+    of the last record that all shards have. Rows and segments are counted for one replica of each
+    shard, and disk space for all replicas.
     """
     with connect(server) as connection:
         state = connection.status(timeout_s=TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Checks machine reports: disks, memory, open files, clocks, versions and certificates."""
+"""Checks each node's disks, memory, open files, clock, version and certificates."""
 
 import enum
 from collections.abc import Iterator, Sequence
@@ -10,7 +10,10 @@ from alder.v1.common_pb2 import Certificate, Disk, Machine
 
 DISK_SHARE_MIN: Final = 0.1
 DISK_BYTES_MIN: Final = 256 << 20
-"""By default, leaves accept no rows with less free space. The warning comes at twice this."""
+"""The free disk space below which leaves stop accepting rows, by default.
+
+The disk check fails below this amount, and warns below twice this amount.
+"""
 MEMORY_SHARE_MIN: Final = 0.05
 FILES_SHARE_MAX: Final = 0.8
 FILES_MIN: Final = 4_096
@@ -28,7 +31,7 @@ class Level(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The result of one check on a node. The message of a problem ends with the remedy."""
+    """The result of one check on a node. If there is a problem, ``message`` ends with the fix."""
 
     check: str
     level: Level
@@ -55,7 +58,7 @@ def of_machines(machines: Sequence[Machine]) -> Iterator[Finding]:
 
 
 def clock(node: str, ahead_us: int, other: str) -> Finding:
-    """Checks the skew of a node's clock, which is ``ahead_us`` ahead of the clock of ``other``."""
+    """Checks the clock skew between two machines; ``node`` is ``ahead_us`` ahead of ``other``."""
     off_s = abs(ahead_us) / US_PER_S
     way = "ahead of" if ahead_us > 0 else "behind"
     is_off = off_s > CLOCK_OFF_S_MAX

@@ -1,4 +1,4 @@
-"""Lists a server's problems with their remedies, one per line. Causes come before effects."""
+"""Lists a server's problems and how to fix them, one per line. Root causes are listed first."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,4 +1,4 @@
-"""Summarizes the status on one screen: problems, a line about nodes, a line per collection."""
+"""Summarizes a server's status on one screen: problems, live nodes and collections."""
 
 import textwrap
 from collections import Counter
@@ -13,11 +13,15 @@ from alder.contract.source_state import State
 
 _HEADS: Final = ("collection", "rows", "behind", "lag", "disk MB", "state")
 _LINES_BELOW_PROBLEMS: Final = 10
-"""Screen lines reserved for the nodes, a few collections and the shell's prompt."""
+"""Screen lines that the problem list leaves free for nodes, collections and the shell prompt."""
 
 
 def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
-    """The summary, in fewer than ``height`` lines. The screen must be at least 40 by 14."""
+    """Returns a summary of the server's status that fits on one terminal screen.
+
+    The summary has fewer than ``height`` lines. The screen must have at least 40 columns and 14
+    lines.
+    """
     lines = _first(
         problem_lines(state) or [NO_PROBLEMS], width, max(height - _LINES_BELOW_PROBLEMS, 4)
     )
@@ -28,7 +32,10 @@ def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
 
 
 def _first(sentences: Sequence[str], width: int, height: int) -> list[str]:
-    """Wraps as many messages as fit. Shows them whole, because the remedy is at the end."""
+    """Line-wraps the first messages, as many as fit into ``height`` lines.
+
+    A long message is wrapped instead of truncated, because its end says how to fix the problem.
+    """
     wrapper = textwrap.TextWrapper(
         width, subsequent_indent="  ", break_on_hyphens=False, max_lines=height - 1
     )

@@ -17,17 +17,17 @@ Keys = tuple[str, ...]
 
 
 class Catalog:
-    """The names and columns that the user may see. Methods raise the client's exceptions."""
+    """Looks up the names and columns that the user may see. Methods raise DB-API exceptions."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
     def names(self, *kinds: str) -> Mapping[str, str]:
-        """Maps the names of all objects of these kinds, such as views, to their kind."""
+        """Lists the objects of the given kinds, such as views, as ``{name: kind}``."""
         return {row[0]: kind for kind in kinds for row in self._rows(LISTINGS[kind])}
 
     def columns(self, name: str, kind: str) -> Mapping[Keys, str]:
-        """The paths of a collection or view, each with its type."""
+        """Returns the SQL type of each column of a collection or view, keyed by path."""
         return {
             tuple(paths.split(path)) if kind == COLLECTION else (path,): sql_type
             for path, sql_type, *_ in self._rows(f"DESCRIBE {quote(name)}")

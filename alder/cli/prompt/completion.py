@@ -25,7 +25,10 @@ _KINDS_AFTER: Final[Mapping[str, Sequence[str]]] = {
 }
 _COMMAND: Final = re.compile(r"\s*\\(\S*)(?:\s+(.*))?")
 _GUESSED_MAX: Final = 5
-"""Before FROM is typed, all collections' columns are offered, up to this many collections."""
+"""Limits the work of Tab completion in a statement that names no collection yet.
+
+Tab then offers the columns of all collections, but only if there are at most this many collections.
+"""
 
 
 def completions(document: Document, catalog: Catalog) -> Iterator[Completion]:
@@ -49,7 +52,7 @@ def _in_command(name: str, argument: str | None, catalog: Catalog) -> Iterator[C
 
 
 def _in_statement(document: Document, catalog: Catalog) -> Iterator[Completion]:
-    # With one more letter, the last token is the name being typed, even if that is still empty.
+    # Append a letter, so that the last token is the name being typed, even if nothing is typed yet.
     before = list(tokens(document.text_before_cursor + "x"))
     if not before or before[-1].end <= document.cursor_position:
         return
@@ -81,7 +84,10 @@ def _up_to_semicolon(found: Iterable[Token]) -> list[Token]:
 
 
 def _parents(before: Sequence[Token]) -> Keys:
-    """The beginning of a dotted path at the end of the tokens, in lower case."""
+    """Returns the keys of the dotted path typed before the cursor, in lower case.
+
+    For example, ``actor.profile.`` gives ``("actor", "profile")``.
+    """
     keys: Keys = ()
     while len(before) > 1 and before[-1].text == "." and (name := name_of(before[-2])):
         keys, before = (name.lower(), *keys), before[:-2]
@@ -89,7 +95,10 @@ def _parents(before: Sequence[Token]) -> Keys:
 
 
 def _members(parents: Keys, statement: Sequence[Token], catalog: Catalog) -> dict[str, str]:
-    """The child keys of the path ``parents`` in the statement's collections, with their types."""
+    """Returns the fields directly below the path ``parents``, with their types, for completion.
+
+    The fields come from the collections and views that the statement names.
+    """
     known = catalog.names(COLLECTION, VIEW)
     words = [(name_of(one) or "").lower() for one in statement if one.word != "AS"]
     read = [name for name in known if name.lower() in words]

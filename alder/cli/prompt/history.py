@@ -1,4 +1,4 @@
-"""Stores the prompt's history in a file that only its owner can read, as it may hold secrets."""
+"""Stores the prompt's history. Statements may hold secrets, so only the owner can read the file."""
 
 import os
 from collections.abc import Iterable
@@ -15,21 +15,24 @@ def history_file() -> Path:
 
 
 class PrivateHistory(FileHistory):
-    """A history file with private permissions. If it can't be used, history stays in memory."""
+    """Prompt history in a file that only its owner can read.
+
+    If the file can't be read or written, the history is kept only in memory.
+    """
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
         self._path = path
 
     def load_history_strings(self) -> Iterable[str]:
-        """The entries, the newest first."""
+        """Returns the entries of the history file, the newest first."""
         try:
             return super().load_history_strings()
         except OSError:
             return ()
 
     def store_string(self, string: str) -> None:
-        """Adds an entry, unless it begins with a space."""
+        """Saves an input to the history file, unless the input begins with a space."""
         if string.startswith(" "):
             return
         with suppress(OSError, UnicodeEncodeError):

@@ -1,4 +1,4 @@
-"""Parses prompt input into statements, ended by semicolons, and backslash commands."""
+"""Splits the input of the prompt into SQL statements and backslash commands."""
 
 import re
 from collections.abc import Iterator
@@ -73,7 +73,7 @@ def parse(text: str) -> list[Statement | Command]:
 
 def is_complete(text: str) -> bool:
     """True if the input is complete, so that Enter runs it instead of starting a new line."""
-    # A literal or a comment that is still open would swallow a further semicolon.
+    # Append a test statement: inside an unclosed literal or comment it would not be parsed as one.
     return parse(text + "\n;x")[-1:] == [Statement("x", False)] and all(
         isinstance(last, Command) or last.is_ended for last in parse(text)[-1:]
     )

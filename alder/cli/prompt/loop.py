@@ -1,6 +1,7 @@
-"""The prompt's input loop.
+"""The input loop of the interactive prompt.
 
-Importing the client takes longer than everything else, so a thread does it while the user types.
+Importing the client library is the slowest part of startup, so a background thread imports the
+library while the user types the first statement.
 """
 
 import asyncio
@@ -33,7 +34,10 @@ if TYPE_CHECKING:
     from alder.cli.prompt.session import Session
 
 CLEANUP_S_MAX: Final = 120
-"""Time limit for cleanup after a signal, which can leave a lock held and a thread deadlocked."""
+"""How long cleanup after SIGTERM or SIGHUP may take before the process is killed.
+
+The limit is needed because a signal can interrupt code that holds a lock, which deadlocks cleanup.
+"""
 
 
 def run_prompt(server: str | None, choices: Choices, history: Path) -> None:

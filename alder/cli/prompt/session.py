@@ -38,7 +38,10 @@ _Value = TypeVar("_Value")
 
 
 class Session:
-    """The state of one prompt. ``draft`` is edited or unfinished text for the next input line."""
+    """The state of one interactive prompt session.
+
+    ``draft`` is text with which the next input line starts: an edited or unfinished statement.
+    """
 
     def __init__(self, server: str | None, choices: Choices) -> None:
         self.connection = connect(server)
@@ -71,7 +74,7 @@ class Session:
         return completions(document, self._catalog)
 
     def run(self, text: str) -> None:
-        """Runs statements and commands, up to the first error."""
+        """Runs the statements and backslash commands in ``text``. Stops at the first error."""
         parts = parse(text)
         for part, following in pairwise([*parts, Statement("", True)]):
             if isinstance(part, Statement):
@@ -80,7 +83,7 @@ class Session:
                 self._run_command(part)
 
     def _handle_statement(self, statement: Statement, following: Statement | Command) -> None:
-        """Runs a statement, unless a backslash command interrupts it before its semicolon."""
+        """Runs a statement, unless it lacks a semicolon and a backslash command follows it."""
         if statement.is_ended or isinstance(following, Statement):
             self._last = statement.sql
             self._deliver(run_statement(self.connection, statement.sql, self._choices))
@@ -193,7 +196,10 @@ class Session:
         click.echo("\r\x1b[K", nl=False)
 
     def _redrawn(self, result: Result, pause_s: float) -> Result:
-        """Redraws the screen with as many rows as fit. Returns the result without its rows."""
+        """Redraws the screen for the watch command, with as many rows of the result as fit.
+
+        Returns the result without its rows, so that the caller does not print the rows again.
+        """
         if result.rows is not None:
             width, height = shutil.get_terminal_size()
             room = max(height - 5, 3)

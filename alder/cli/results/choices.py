@@ -11,7 +11,7 @@ import click
 FORMATS: Final = ("table", "csv", "jsonl", "json", "arrow", "parquet", "xlsx")
 _BINARY: Final = ("arrow", "parquet", "xlsx")
 ONE_RESULT: Final = ("json", *_BINARY)
-"""The formats that can hold only one result."""
+"""The output formats that can't hold the results of several statements."""
 _FORMATS_OF_SUFFIXES: Final = {
     ".json": "json",
     ".jsonl": "jsonl",
@@ -26,7 +26,11 @@ Scalar = str | int | float | bool | None
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """An output format and a file; None means stdout. ``append``: add to the end of the file."""
+    """Where and in which format results are written.
+
+    If ``file`` is None, results go to stdout. If ``append`` is true, they are added to the end of
+    the file.
+    """
 
     form: str
     file: Path | None = None
@@ -34,7 +38,10 @@ class Destination:
 
     @classmethod
     def of(cls, form: str | None = None, file: Path | None = None) -> "Destination":
-        """Picks the default format if needed. Raises UsageError if it doesn't suit the target."""
+        """Creates a destination. Without ``form``, chooses a format that suits the file or stdout.
+
+        Raises UsageError for the table format with a file, and for a binary format on a terminal.
+        """
         if file is not None:
             if form == "table":
                 raise click.UsageError(
@@ -50,9 +57,10 @@ class Destination:
 
 @dataclass(slots=True)
 class Choices:
-    """The options of `alder sql`, some of which the prompt's commands can change.
+    """The options of `alder sql`. Backslash commands at the prompt can change some options.
 
-    ``expanded``: print one line per value; None does so only if a table would be too wide.
+    If ``expanded`` is true, results are printed with one line per value instead of as a table. If
+    it is None, that layout is used only when a table would be too wide.
     """
 
     destination: Destination = field(default_factory=Destination.of)

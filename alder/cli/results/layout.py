@@ -18,7 +18,7 @@ from alder.runtime.logs.lines import printable
 CUT_WIDTH_MIN: Final = 20
 """Columns are never truncated below this width, so that a timestamp keeps its seconds."""
 _CHARACTERS_MAX: Final = 2000
-"""Values are truncated to this length before they are measured; no line is this wide."""
+"""Values are truncated to this length before their width is measured. No terminal is wider."""
 _BETWEEN: Final = " │ "
 _DIM_BETWEEN: Final = style(_BETWEEN, dim=True)
 _NULL: Final = "NULL"
@@ -28,7 +28,11 @@ _Cells = Iterator[list[str]]
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """The first rows of a result of ``total`` rows, as text. ``numeric`` has a flag per column."""
+    """The first rows of a result, formatted as text for a table.
+
+    ``total`` is the number of rows in the whole result. ``numeric`` says for each column whether it
+    holds numbers.
+    """
 
     names: Sequence[str]
     numeric: Sequence[bool]
@@ -49,10 +53,11 @@ def counted(rows: int) -> str:
 
 
 def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = False) -> list[str]:
-    """Lays rows out as a table, or with one line per value if ``expanded``.
+    """Formats rows as lines of text: as a table, or with one line per value.
 
-    If ``expanded`` is None, one line per value is used when a table would be too wide. Long values
-    are wrapped if ``whole`` or ``expanded`` is set, and otherwise truncated.
+    If ``expanded`` is true, each value gets its own line. If ``expanded`` is None, that layout is
+    used only when a table would be too wide. Long values are wrapped if ``whole`` or ``expanded``
+    is true, and otherwise truncated.
     """
     if expanded:
         return list(_records(rows, width, whole=True))
@@ -64,7 +69,7 @@ def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = Fa
 
 
 def print_whole(rows: Rows, framed: bool = False) -> None:
-    """Prints a table in which long values are wrapped, never cut, and line breaks are escaped."""
+    """Prints a table without truncating values: long values are wrapped, line breaks escaped."""
     values = [[value and printable(value) for value in row] for row in rows.values]
     rows = replace(rows, names=list(map(printable, rows.names)), values=values)
     wanted, _ = _needs(rows)
@@ -89,18 +94,21 @@ def print_whole(rows: Rows, framed: bool = False) -> None:
 
 
 def print_lines(lines: Iterable[str]) -> None:
-    """Prints styled lines; a pipe gets them without styles."""
+    """Prints lines to stdout. Terminal styles such as bold are removed if stdout is a pipe."""
     click.echo(joined(lines), nl=False)
 
 
 def joined(lines: Iterable[str], styled: bool = True) -> str:
-    """The lines as one text; without styles if ``styled`` is false or NO_COLOR is set."""
+    """Joins lines into a string, without ANSI styles if ``styled`` is false or NO_COLOR is set."""
     text = "".join(line + "\n" for line in lines)
     return text if styled and not os.environ.get("NO_COLOR") else click.unstyle(text)
 
 
 def _needs(rows: Rows) -> tuple[list[int], list[int]]:
-    """The preferred and the minimum width of each column. Numbers are never truncated."""
+    """Returns the preferred and the minimum width of each column.
+
+    The minimum width of a numeric column fits its longest value, so numbers are never truncated.
+    """
     wanted, least = [], []
     for index, name in enumerate(rows.names):
         values = max((cell_len(_short(row[index])) for row in rows.values), default=0)
@@ -110,7 +118,7 @@ def _needs(rows: Rows) -> tuple[list[int], list[int]]:
 
 
 def _distributed(wanted: list[int], least: list[int], room: int) -> list[int]:
-    """Distributes the width: narrow columns get all they need, and wide ones share the rest."""
+    """Divides the available width among columns. Wide columns share what narrow ones leave over."""
     widths = list(least)
     for _ in range(min(room, sum(wanted)) - sum(least)):
         short = (index for index, width in enumerate(widths) if width < wanted[index])
@@ -126,7 +134,7 @@ def _table(rows: Rows, widths: list[int], whole: bool) -> Iterator[str]:
 
 
 def _cells(rows: Rows, widths: list[int], whole: bool) -> tuple[_Cells, _Cells]:
-    """The padded cells of each line of the header, and of each line of the body."""
+    """Splits the header and the body of a table into screen lines, each a list of padded cells."""
 
     def padded(row: Sequence[str | None], bold: bool = False) -> Iterator[list[str]]:
         cells = [_pieces(value, width, whole) for value, width in zip(row, widths, strict=True)]
@@ -163,7 +171,11 @@ def _pieces(value: str | None, width: int, whole: bool) -> list[str]:
 
 
 def _wrapped(line: str, width: int) -> list[str]:
-    """Wraps a line between words. Continues the vertical lines of a tree, as in EXPLAIN output."""
+    """Wraps a line at word boundaries.
+
+    If the line is part of a tree drawing, as in EXPLAIN output, the continuation lines repeat the
+    tree's vertical bars.
+    """
     if cell_len(line) <= width:
         return [line]
     tree = line[: len(line) - len(line.lstrip(" │├└─"))][: width // 2]

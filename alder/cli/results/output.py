@@ -1,9 +1,9 @@
 """Writes query results as JSON lines, JSON, CSV, Arrow, Parquet or a spreadsheet.
 
-DuckDB converts whole batches to JSON and CSV, with one expression per column. This is much faster
-than Python code for each row, and large results need little memory. No digit of a number is lost.
-JSON columns stay unchanged, but in CSV and tables a JSON string loses its quotes. Times are written
-in ISO 8601 (UTC) and bytes in base64. In JSON, NaN and infinities become null.
+DuckDB converts one whole batch at a time to JSON or CSV. This is much faster than Python code for
+each row, and the whole result never has to fit into memory. Numbers keep all their digits. JSON
+columns stay unchanged, but in CSV and tables a JSON string loses its quotes. Times are written in
+ISO 8601 (UTC) and bytes in base64. In JSON, NaN and infinities become null.
 """
 
 import os
@@ -26,7 +26,7 @@ from alder.client.conversion.json_rows import (
 from alder.runtime import duckdb_engine
 
 _INTERRUPTED: Final = "Query interrupted"
-"""What DuckDB raises as a RuntimeError after Ctrl-C, if it does not raise InterruptException."""
+"""The message of the RuntimeError that DuckDB sometimes raises after Ctrl-C."""
 
 
 def write(form: str, schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
@@ -42,7 +42,7 @@ def write(form: str, schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink:
 
 @contextmanager
 def text_engine() -> Iterator[duckdb.DuckDBPyConnection]:
-    """A DuckDB connection for formatting values. Translates its errors for the command line."""
+    """Opens a DuckDB connection for formatting values. DuckDB errors become CommandError."""
     try:
         with duckdb_engine.connect(os.cpu_count() or 1) as engine:
             yield engine
@@ -59,7 +59,7 @@ def text_engine() -> Iterator[duckdb.DuckDBPyConnection]:
 def evaluated(
     engine: duckdb.DuckDBPyConnection, batch: pa.RecordBatch, expressions: Iterable[str]
 ) -> duckdb.DuckDBPyRelation:
-    """Evaluates SQL expressions over a batch, whose columns have the :func:`column_names`."""
+    """Evaluates SQL expressions over a batch. The expressions refer to columns as c0, c1, ..."""
     engine.register("batch", pa.table(batch.columns, names=column_names(batch.schema)))
     return engine.sql(f"SELECT {', '.join(expressions)} FROM batch")
 

@@ -24,7 +24,11 @@ _CLEAR_LINE: Final = "\r\x1b[K"
 
 
 class Progress:
-    """Wraps a cursor's connection to assign a query id, and polls that query's progress."""
+    """Shows a query's progress on the terminal.
+
+    This class wraps the connection that a cursor uses, so that it can assign the query's id. With
+    that id it polls the server for the query's progress.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -46,7 +50,7 @@ class Progress:
         self._connection.change(changes)
 
     def run(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> ResultStream:
-        """Starts the query."""
+        """Starts the query, with the query id that is used to poll its progress."""
         request.query_id = self._query_id
         return self._connection.run(request, timeout_s)
 
@@ -59,7 +63,11 @@ class Progress:
 
     @contextmanager
     def shown(self) -> Iterator[None]:
-        """Shows progress during the block. Not with a pipe: its reader may use the terminal."""
+        """Shows the progress line while the ``with`` block runs.
+
+        Nothing is shown if the output goes to a pipe, because the program that reads the pipe, such
+        as a pager, may be using the terminal.
+        """
         if sys.stdout.isatty() and sys.stderr.isatty():
             threading.Thread(target=self._follow, name="progress", daemon=True).start()
         try:
@@ -79,7 +87,7 @@ class Progress:
         query = None
         while not self._ended.wait(INTERVAL_S):
             with suppress(Error):
-                # An older server lists all queries.
+                # An older server ignores query_id and lists all queries, so filter here too.
                 listed = self._connection.queries(_TIMEOUT_S, query_id=self._query_id)
                 query = next((one for one in listed if one.query_id == self._query_id), None)
             line = progress_line(time.monotonic() - self._begin_s, query, self._rows_received)

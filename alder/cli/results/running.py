@@ -22,12 +22,16 @@ from alder.client.settings import is_setting
 from alder.sql.tokens import statements, tokens
 
 _REPORTS: Final = frozenset({"CHECK", "DESC", "DESCRIBE", "EXPLAIN", "SHOW"})
-"""Statements whose output is a report, so long values are wrapped instead of truncated."""
+"""The first keywords of statements whose output is wrapped instead of truncated in a table."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """A finished statement. ``rows`` is a table to print; None if the result is already written."""
+    """The result of a finished statement.
+
+    ``rows`` is the table that remains to be printed. It is None if the result was already written
+    in another format.
+    """
 
     rows: Rows | None
     is_report: bool
@@ -36,7 +40,7 @@ class Result:
 
 
 def run_script(server: str | None, text: str, choices: Choices) -> None:
-    """Runs the statements of a text, up to the first error."""
+    """Runs the statements in ``text`` and prints their results. Stops at the first error."""
     parts = _statements(text, choices.destination.form, choices.destination.file)
     with connect(server) as connection:
         for part in parts:
@@ -45,7 +49,7 @@ def run_script(server: str | None, text: str, choices: Choices) -> None:
 
 
 def run_statement(connection: Connection, sql: str, choices: Choices) -> Result | None:
-    """Runs one statement; None if it has no result. Ctrl-C cancels it on the server."""
+    """Runs one statement and returns its result, if any. Ctrl-C cancels the running query."""
     progress, to = Progress(connection), choices.destination
     with progress.shown(), Cursor(progress) as cursor:
         cursor.execute(
@@ -82,7 +86,11 @@ def show(result: Result, choices: Choices) -> None:
 
 
 def _statements(text: str, form: str, target: Path | None) -> list[str]:
-    """Splits a script. A single statement stays unchanged, so that error positions are right."""
+    """Splits a script into statements.
+
+    A script with only one statement is returned unchanged, so that positions in error messages
+    match the text that the user wrote.
+    """
     found = statements(text)
     queries = sum(1 for part in found if not is_setting(part))
     if queries > 1 and (target is not None or form in ONE_RESULT):
@@ -95,9 +103,9 @@ def _statements(text: str, form: str, target: Path | None) -> list[str]:
 
 @contextmanager
 def _new_file(target: Path) -> Iterator[IO[bytes]]:
-    """Opens a file that replaces ``target`` only if no error occurs.
+    """Opens a temporary file that replaces ``target`` if the ``with`` block ends without an error.
 
-    A device or a pipe is written directly.
+    If ``target`` is a device or a pipe, it is opened directly instead.
     """
     if target.exists() and not target.is_file():
         with target.open("wb") as device:
@@ -131,7 +139,7 @@ def _continued(target: Path) -> Iterator[IO[bytes]]:
 
 
 def _warn_of_missing(info: ResultInfo) -> None:
-    """Warns on stderr about any data that is missing from the result (invariant I5)."""
+    """Warns on stderr if data is missing from a result, so no result is silently incomplete."""
     if info.stale_s:
         click.echo(
             f"alder: rows of the last {info.stale_s:.1f} s may be missing, because the server's "

@@ -1,4 +1,8 @@
-"""Writes a result as .xlsx. Strings never become formulas or links; oversized results fail."""
+"""Writes a result as an .xlsx spreadsheet.
+
+Strings are never interpreted as formulas or links. A result that is too large for a sheet is an
+error.
+"""
 
 import math
 import tempfile
@@ -18,15 +22,21 @@ COLUMNS_MAX: Final = 16_384
 CHARACTERS_MAX: Final = 32_767
 _DIGITS_MAX: Final = 15
 _FIRST_DAY: Final = datetime(1900, 3, 1)
-"""Earlier dates are written as text: spreadsheet programs disagree about their serial numbers."""
+"""Earlier dates are written as text, because spreadsheet programs disagree on how to store them."""
 _OPTIONS: Final = {"constant_memory": True, "use_zip64": True}
 _WRITES_RAW_XML: Final = tuple(map(int, xlsxwriter.__version__.split(".")[:3])) < (3, 3, 6)
-"""Older versions, which Superset requires, copy a string like ``<r>...</r>`` unescaped."""
+"""True for XlsxWriter versions that write a string like ``<r>...</r>`` as unescaped XML.
+
+Alder supports these old versions because Apache Superset requires them.
+"""
 Cell = str | bool | float | datetime
 
 
 def within_limits(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> list[pa.RecordBatch]:
-    """Reads all batches and checks the sheet's limits first, because writing takes minutes."""
+    """Reads all batches into memory, and raises CommandError if they don't fit into one sheet.
+
+    The limits are checked before writing starts, because writing a large sheet takes minutes.
+    """
     if len(schema) > COLUMNS_MAX:
         raise _too_large(f"{COLUMNS_MAX:,} columns")
     kept, rows = [], 0
@@ -92,7 +102,7 @@ def _reader(kind: pa.DataType) -> Callable[[str], Cell]:
 
 
 def _exact_number(text: str) -> Cell:
-    """Parses a number, but keeps it as text if a spreadsheet would round it, such as a long id."""
+    """Parses a number for a cell. A number that a spreadsheet would round stays text."""
     number = float(text)
     return number if Decimal(f"{number:.{_DIGITS_MAX}g}") == Decimal(text) else text
 

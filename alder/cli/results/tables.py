@@ -1,4 +1,8 @@
-"""Prints results as tables: fitted and paged on a terminal, with whole values in a pipe."""
+"""Prints results as tables.
+
+On a terminal, a table is fitted to the screen's width and shown in a pager if necessary. In a pipe,
+values are never truncated.
+"""
 
 import os
 import shlex
@@ -22,7 +26,7 @@ _LESS: Final = "less -FRSX '-Pslines %lt-%lb, space for more, q to leave'"
 
 
 def first_rows(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> Rows:
-    """The first :data:`ROWS_MAX` rows; reads all batches to count them."""
+    """Formats the first :data:`ROWS_MAX` rows of a result as text, and counts all of its rows."""
     texts = list(map(plain_text, schema.types, column_names(schema)))
     first, total = [], 0
     for batch in batches:
@@ -35,7 +39,10 @@ def first_rows(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> Rows:
 
 
 def print_rows(rows: Rows, expanded: bool | None, whole: bool) -> None:
-    """Prints rows to stdout. On a terminal, the options are passed to :func:`layout.lines`."""
+    """Prints rows to stdout as a table.
+
+    ``expanded`` and ``whole`` apply only on a terminal; see :func:`layout.lines`.
+    """
     if not sys.stdout.isatty():
         layout.print_whole(rows, framed=True)
         if len(rows.values) < rows.total:
@@ -51,7 +58,7 @@ def print_rows(rows: Rows, expanded: bool | None, whole: bool) -> None:
 
 
 def _page(lines: Sequence[str]) -> bool:
-    """Shows lines in the pager. False if there is none, it fails, or stdin is not a terminal."""
+    """Shows lines in a pager. Returns False if no pager works, or if stdin is not a terminal."""
     pager = os.environ.get("PAGER", _LESS if shutil.which("less") else "more")
     try:
         command = shlex.split(pager)
@@ -61,7 +68,7 @@ def _page(lines: Sequence[str]) -> bool:
     program = shutil.which(command[0]) if command else None
     if not (program and sys.stdin.isatty()):
         return False
-    # Only the pager should react to Ctrl-C. It would inherit SIG_IGN, so use an empty handler.
+    # Only the pager should react to Ctrl-C. Use an empty handler: the pager would inherit SIG_IGN.
     handler = signal.signal(signal.SIGINT, lambda *_: None)
     try:
         with subprocess.Popen([program, *command[1:]], stdin=subprocess.PIPE) as process:

@@ -1,4 +1,4 @@
-"""Lists shards and nodes; plans, submits and follows jobs.
+"""Lists shards and nodes, and plans, submits and monitors the jobs that move shards.
 
 A plan is a job that has not been submitted. Planning changes nothing in the cluster.
 """
@@ -27,17 +27,20 @@ CALL_S_MAX: Final = 30.0
 POLL_S: Final = 1.0
 RETRY_S: Final = 0.2
 _RESPONSE_S_MAX: Final = 5.0
-"""Timeout for polling one job. A controller that is slower may have lost its leadership."""
+"""How long to wait for the controller's response when polling the state of a job.
+
+A controller that takes longer may no longer be the leader, so the poll is retried.
+"""
 _TRANSIENT: Final = frozenset({Reason.UNAVAILABLE, Reason.DEADLINE, Reason.OVERLOADED})
 
 
 class Cluster:
     """Inspects and changes replica placement. Failures raise subclasses of Error.
 
-    ``by`` is the quantity to balance across leaves: "replicas", "bytes", "rows" or "load".
-    ``min_serving``: a serving replica is not removed if its shard would then have fewer serving
-    replicas than this. ``max_concurrent``: how many operations run at a time. None selects the
-    controller's default.
+    Several methods share three arguments. ``by`` is the quantity to balance across leaves:
+    "replicas", "bytes", "rows" or "load". ``min_serving`` is the minimum number of serving replicas
+    that a shard keeps when one of its replicas is removed. ``max_concurrent`` is how many
+    operations run at a time. For the last two, None selects the controller's default.
     """
 
     def __init__(self, open_channel: Callable[[], Channel]) -> None:
@@ -49,7 +52,7 @@ class Cluster:
         return ClusterDescription.from_proto(self._call("describe_cluster", request))
 
     def shards(self, collection: str | None = None) -> list[ShardInfo]:
-        """The shards of a collection, or of all, with their replicas."""
+        """Lists the shards of one collection (default: of all collections), with their replicas."""
         found = [one for one in self.describe().shards if collection in (None, one.collection)]
         if collection is not None and not found:
             raise ProgrammingError(
@@ -62,7 +65,10 @@ class Cluster:
         return list(self.describe().nodes)
 
     def plan_move(self, collection: str, shard: int, to: str, from_leaf: str = "") -> Job:
-        """Plans to move a replica to the leaf ``to``; by default from the fullest leaf."""
+        """Plans to move a replica of a shard from the leaf ``from_leaf`` to the leaf ``to``.
+
+        Without ``from_leaf``, the replica on the fullest leaf is moved.
+        """
         request = _about_shards(cluster_pb2.JOB_KIND_MOVE, collection, shard)
         request.to_leaf = to
         request.from_leaves.extend([from_leaf] if from_leaf else [])
@@ -96,7 +102,7 @@ class Cluster:
         min_serving: int | None = None,
         max_concurrent: int | None = None,
     ) -> Job:
-        """Plans to move all replicas off some leaves, which then accept no new replicas.
+        """Plans to drain leaves: to move all their replicas away and place no new ones there.
 
         The replicas go to the leaf ``to``, or by default to all other leaves.
         """
@@ -109,10 +115,10 @@ class Cluster:
         return self._plan(request)
 
     def submit(self, plan: Job) -> Job:
-        """Starts exactly this plan as a job. Fails with CONFLICT if the plan is out of date.
+        """Starts a job that runs exactly this plan. Fails with CONFLICT if the plan is out of date.
 
-        Submitting is idempotent, so it is retried for up to 30 seconds while no controller
-        responds.
+        If no controller responds, the request is retried for up to 30 seconds. Retries are safe,
+        because submitting is idempotent.
         """
         deadline_s = deadline_of(CALL_S_MAX)
         while True:
@@ -129,11 +135,11 @@ class Cluster:
         timeout_s: float | None = None,
         progress: Callable[[Job | OperationalError], None] = lambda _: None,
     ) -> Job:
-        """Returns the job once it has ended: its ``state`` is DONE, FAILED or CANCELLED.
+        """Waits until a job is DONE, FAILED or CANCELLED, and returns the job.
 
-        Keeps waiting while no server or controller responds. After ``timeout_s`` it fails with
-        DEADLINE, but the job continues. About once a second, ``progress`` is called with the job,
-        or with the error if the job could not be fetched.
+        The wait continues even while no server or controller responds. After ``timeout_s`` this
+        method fails with DEADLINE, but the job keeps running. About once a second, ``progress`` is
+        called with the job, or with the error if the job could not be fetched.
         """
         deadline_s = deadline_of(timeout_s)
         request = cluster_pb2.ListJobsRequest(job_id=_id_of(job))
@@ -190,7 +196,7 @@ class Cluster:
         self._call("change_node", cluster_pb2.ChangeNodeRequest(node_id=leaf, change=change))
 
     def remove_node(self, node_id: str) -> None:
-        """Removes a node from the catalog. It must be down and have no replicas."""
+        """Removes a node from the catalog. The node must be down and have no replicas."""
         change = cluster_pb2.NODE_CHANGE_REMOVE
         self._call("change_node", cluster_pb2.ChangeNodeRequest(node_id=node_id, change=change))
 

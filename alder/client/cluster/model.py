@@ -1,4 +1,4 @@
-"""Replica placement as plain values: the catalog combined with the leaves' reports."""
+"""Dataclasses that describe replica placement, built from the catalog and the leaves' reports."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -22,11 +22,12 @@ MEASURES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ReplicaInfo:
-    """A replica of a shard. Its statistics are 0 if its leaf did not report them.
+    """The state and statistics of one replica of a shard.
 
-    ``problem``: why the replica can't serve queries; "" if it can. ``rows`` includes replaced and
-    deleted rows. ``load``: the seconds per second spent on its queries and writes, over about the
-    last minute.
+    The statistics are 0 if the leaf did not report them. ``problem`` says why the replica can't
+    serve queries, and is empty for a healthy replica. ``rows`` includes replaced and deleted rows.
+    ``load`` is the time spent on the replica's queries and writes, in seconds per second, averaged
+    over about the last minute.
     """
 
     leaf: str
@@ -42,9 +43,9 @@ class ReplicaInfo:
 class ShardInfo:
     """A shard and all its replicas.
 
-    ``state`` is SERVING, except for shards that a split or merge is building or has replaced.
-    ``serving``: how many of the ``replicas_wanted`` replicas can serve queries now. ``rows`` and
-    ``disk_bytes`` are those of the largest replica, ``load`` is the sum over all replicas.
+    ``state`` is SERVING, unless a split or merge is still building the shard or has replaced it.
+    ``serving`` counts the replicas that can serve queries now, out of ``replicas_wanted``. ``rows``
+    and ``disk_bytes`` are the maximum over the replicas, and ``load`` is the sum.
     """
 
     collection: str
@@ -62,7 +63,10 @@ class ShardInfo:
 
 @dataclass(frozen=True, slots=True)
 class NodeInfo:
-    """A node, with totals over its replicas. Disk space is None unless it is a responding leaf."""
+    """A node, with the total rows, bytes and load of the replicas that it stores.
+
+    Free and total disk space are None unless the node is a leaf that responded.
+    """
 
     node_id: str
     role: str
@@ -81,7 +85,10 @@ class NodeInfo:
 
 @dataclass(frozen=True, slots=True)
 class AutoBalance:
-    """The controller's settings for automatic rebalancing and splitting; None means the default."""
+    """The controller's settings for automatic rebalancing and splitting.
+
+    A limit that is None has the controller's default value.
+    """
 
     enabled: bool
     by: str
@@ -129,7 +136,7 @@ class ClusterDescription:
 
 
 def role_name(role: catalog_pb2.NodeRole) -> str:
-    """The role as a word, such as ``leaf``."""
+    """Returns the name of a node's role, such as ``leaf``."""
     return catalog_pb2.NodeRole.Name(role).removeprefix("NODE_ROLE_").lower()
 
 

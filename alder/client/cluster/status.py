@@ -1,4 +1,4 @@
-"""The status of a server: its leaves, tailers, lags and problems, as plain values."""
+"""Dataclasses that describe the status of a server: its leaves, tailers, lags and problems."""
 
 from dataclasses import dataclass
 
@@ -12,19 +12,21 @@ from alder.v1 import common_pb2, leaf_pb2, query_pb2, tailer_pb2
 
 @dataclass(frozen=True, slots=True)
 class ShardState:
-    """A shard on a leaf.
+    """The state of one replica of a shard, as reported by its leaf.
 
-    ``rows``: rows that queries see. ``tail_rows``: the newest rows, which are not in a segment yet.
-    ``rows_stored``: all rows on disk, also replaced, deleted and expired ones. ``rows_late``: rows
-    that were already older than the retention period when they arrived. ``tombstones``: marks of
-    replaced or deleted rows, kept for queries of earlier states.
+    ``rows`` counts the rows that queries see. ``tail_rows`` counts the newest rows, which are not
+    in a segment yet. ``rows_stored`` counts all rows on disk, including replaced, deleted and
+    expired rows. ``rows_late`` counts rows that were already older than the retention period when
+    they arrived. ``tombstones`` counts the markers of replaced or deleted rows, which are kept for
+    queries of earlier states.
 
-    ``positions``: how far the shard has read the log. ``history_from``: the earliest positions at
-    which it can be queried. ``retained_from_us``: the event time of the oldest rows that queries
-    return, in microseconds since 1970 UTC; None for no limit. ``digest``: a checksum of all rows
-    ever stored, independent of their order. ``damage``: describes unreadable data; "" if none was
-    found. ``epoch``: the shard refuses rows from tailers that work with an earlier epoch of the
-    collection.
+    ``positions`` says how far the replica has read the log, and ``history_from`` gives the earliest
+    positions at which the replica can be queried. ``retained_from_us`` is the oldest event time
+    that queries return, in microseconds since 1970 UTC, or None for no limit.
+
+    ``digest`` is a checksum of all rows ever stored, independent of their order. ``damage``
+    describes unreadable data, and is empty if no damage was found. ``epoch`` is the oldest version
+    of the shard map with which a tailer may push rows to the replica.
     """
 
     collection: str
@@ -86,12 +88,12 @@ class LeafState:
 
 @dataclass(frozen=True, slots=True)
 class PartitionLag:
-    """How far the shards have read one partition; unknown values are None.
+    """How far the shards are behind in one partition of a source. Unknown values are None.
 
-    ``next_offset``: the position of the shard that is furthest behind. ``end_offset``: the end of
-    the partition. ``lag_s``: every record that was appended more than this many seconds ago is in
-    all shards. ``applied_log_time_us``: the log time of the last record that is in all shards, in
-    microseconds since 1970 UTC.
+    ``next_offset`` is the position of the shard that is furthest behind, and ``end_offset`` is the
+    end of the partition. ``lag_s`` is the lag in seconds: all shards have every record that is
+    older than that. ``applied_log_time_us`` is the log time of the last record that all shards
+    have, in microseconds since 1970 UTC.
     """
 
     collection: str
@@ -104,7 +106,7 @@ class PartitionLag:
 
     @property
     def lag_records(self) -> int:
-        """Records that queries don't see yet; 0 if the end of the partition is unknown."""
+        """The number of records that queries don't see yet; 0 if the partition's end is unknown."""
         return 0 if self.end_offset is None else max(self.end_offset - self.next_offset, 0)
 
     @classmethod
@@ -126,9 +128,10 @@ class PartitionLag:
 class PartitionProgress:
     """How far a tailer has read one partition.
 
-    ``error``: why the tailer is stalled; "" if it is not. ``held_bytes``: the size of rows in the
-    tailer's memory that no leaf has confirmed yet. ``at_open_transaction``: the next record of a
-    topic is not committed yet. ``begin_offset``: the first offset that a paused topic still has.
+    ``error`` says why the tailer is stalled, and is otherwise empty. ``held_bytes`` is the size of
+    the rows that the tailer keeps in memory because no leaf has acknowledged them yet.
+    ``at_open_transaction`` is true if the next record belongs to an uncommitted Kafka transaction.
+    ``begin_offset``, reported for a paused topic, is the oldest offset that Kafka still has.
     """
 
     collection: str
@@ -165,7 +168,10 @@ class TailerState:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A problem with a ``part`` of a collection (its log or a shard), and how to fix it."""
+    """A problem with a collection. ``message`` describes the problem and how to fix it.
+
+    ``part`` says what is affected: the collection's log or one of its shards.
+    """
 
     collection: str
     part: str
@@ -219,12 +225,20 @@ class ClusterStatus:
         )
 
     def replicas(self, collection: str) -> dict[tuple[int, str], ShardState]:
-        """The replicas on responding leaves, including those in transit, by shard and leaf."""
+        """Returns the state of a collection's replicas, keyed by shard number and leaf.
+
+        The result includes replicas that a job is adding or removing. It omits replicas on leaves
+        that did not respond.
+        """
         known = ((leaf.node_id, one) for leaf in self.leaves for one in leaf.shards)
         return {(one.shard, leaf): one for leaf, one in known if one.collection == collection}
 
     def shards(self, collection: str) -> list[ShardState]:
-        """One state per serving shard that responded: from its most advanced undamaged replica."""
+        """Returns the state of each serving shard of a collection, taken from one replica.
+
+        That replica is the one that has read furthest; undamaged replicas are preferred. A shard is
+        omitted if none of its replicas responded.
+        """
         replicas, entry = self.replicas(collection), self.catalog.collections.get(collection)
         serving = (
             [replicas[key] for leaf in shard.leaves if (key := (shard.shard, leaf)) in replicas]

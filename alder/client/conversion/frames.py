@@ -47,9 +47,10 @@ def to_polars(table: pa.Table) -> "polars.DataFrame":
 
 
 def _needs_objects(column: pa.ChunkedArray) -> bool:
-    """True if the column has unions or times that pandas lacks.
+    """True if no pandas type can hold a column, so that its values must become Python objects.
 
-    pandas has timestamps of every year, but only without a time zone.
+    This is the case for unions and for some time values. It is never the case for timestamps
+    without a time zone, because pandas supports those for any year.
     """
     if pa.types.is_timestamp(column.type) and column.type.tz is None:
         return False
@@ -60,7 +61,7 @@ def _needs_objects(column: pa.ChunkedArray) -> bool:
 
 
 def _parts(column: pa.ChunkedArray) -> list[pa.Array]:
-    """The columns inside a nested column, even if it has no rows."""
+    """Returns the innermost columns of a nested column. Also works for a column without rows."""
     chunks = column.chunks or [pa.nulls(0, column.type)]
     return [part for chunk in chunks for part in innermost(chunk)]
 
@@ -71,7 +72,10 @@ def _without_extensions(table: pa.Table) -> pa.Table:
 
 
 def _for_polars(table: pa.Table) -> pa.Table:
-    """The table with intervals as durations. Raises DataError for values that Polars lacks."""
+    """Prepares a table for Polars by converting intervals to durations.
+
+    Raises DataError for values that Polars has no type for.
+    """
     for index, field in enumerate(table.schema):
         column = table.column(index)
         if pa.types.is_interval(field.type):

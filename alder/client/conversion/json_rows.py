@@ -1,8 +1,8 @@
 """Builds SQL expressions that format rows as JSON or CSV.
 
-DuckDB evaluates them over whole batches, which is much faster than Python code for each row. No
-digit of a number is lost, and JSON columns stay unchanged. Times are written in ISO 8601 (UTC) and
-bytes in base64. NaN and infinities, which JSON doesn't have, become null.
+DuckDB evaluates the expressions over whole batches, which is much faster than Python code for each
+row. Numbers keep all their digits, and JSON columns stay unchanged. Times are written in ISO 8601
+(UTC) and bytes in base64. NaN and infinities, which JSON doesn't have, become null.
 """
 
 import json
@@ -34,9 +34,10 @@ _WITH_COMMAS: Final = ", ',', "
 
 
 def json_object(schema: pa.Schema, columns: Iterable[str], stored: bool = False) -> str:
-    """SQL for the JSON text of a row whose columns are the given SQL expressions.
+    """Returns an SQL expression that formats a row as a JSON object.
 
-    ``stored``: the row is appended as a document; maps and unions then use DuckDB's ``to_json``.
+    ``columns`` has the SQL expression of each column. Set ``stored`` if the JSON will be appended
+    as a document; maps and unions are then formatted by DuckDB's ``to_json``.
     """
     keys = [json.dumps(name, ensure_ascii=False) for name in unique_names(schema.names)]
     members = [
@@ -47,9 +48,9 @@ def json_object(schema: pa.Schema, columns: Iterable[str], stored: bool = False)
 
 
 def json_text(data_type: pa.DataType, column: str, stored: bool = False) -> str:
-    """SQL for the JSON text of a column; NULL where the value is NULL."""
+    """Returns an SQL expression that formats a column's values as JSON text. NULL stays NULL."""
     if is_json(data_type):
-        # Line ends in JSON text are white space between tokens; jsonl has one document per line.
+        # jsonl needs one document per line. In JSON, line breaks are only whitespace.
         return f"translate({column}::VARCHAR, chr(10) || chr(13), '  ')"
     if getattr(data_type, "extension_name", None) == "arrow.uuid":
         return f"to_json({column})::VARCHAR"
@@ -93,7 +94,7 @@ def _nested_text(data_type: pa.DataType, column: str, stored: bool) -> str:
 
 
 def plain_text(data_type: pa.DataType, column: str) -> str:
-    """SQL for the text of a column in CSV and tables; NULL where the value is NULL."""
+    """Returns an SQL expression that formats a column for CSV or a table. NULL stays NULL."""
     if is_json(data_type):
         text = f"{column}::VARCHAR"
         return f"CASE WHEN starts_with({text}, '\"') THEN {column}::JSON ->> '$' ELSE {text} END"
@@ -104,7 +105,10 @@ def plain_text(data_type: pa.DataType, column: str) -> str:
 
 
 def csv_row(schema: pa.Schema, columns: Iterable[str]) -> str:
-    """SQL for a CSV line without the line break. An empty string is quoted; NULL is not."""
+    """Returns an SQL expression that formats a row as a CSV line, without the line break.
+
+    An empty string is written as ``""``, and NULL as an empty field.
+    """
 
     def quoted(text: str) -> str:
         return (
@@ -129,12 +133,15 @@ def _csv_field(text: str) -> str:
 
 
 def column_names(schema: pa.Schema) -> list[str]:
-    """c0, c1, ...: names that need no quoting and never collide."""
+    """Returns the placeholder column names c0, c1, ..., which are unique and need no quoting."""
     return [f"c{index}" for index in range(len(schema))]
 
 
 def scalar_text(data_type: pa.DataType, column: str) -> str:
-    """SQL for a scalar value, with timestamps and bytes converted to text."""
+    """Returns an SQL expression that formats a timestamp or binary column as text.
+
+    A column of any other type is returned unchanged.
+    """
     if pa.types.is_timestamp(data_type):
         if data_type.tz is not None and data_type.unit == "ns":
             return f"replace(replace({column}::VARCHAR, ' ', 'T'), '+00', 'Z')"

@@ -10,7 +10,7 @@ _NAME: Final = "arrow.json"
 
 
 class _JsonType(pa.ExtensionType):  # type: ignore[misc]
-    """Replaces ``pa.json_()``, which pyarrow has only from version 19 on."""
+    """A substitute for ``pa.json_()``, which does not exist before pyarrow 19."""
 
     def __init__(self) -> None:
         super().__init__(pa.string(), _NAME)
@@ -32,16 +32,16 @@ def is_json(data_type: pa.DataType) -> bool:
 
 
 def marked(field: pa.Field) -> pa.Field:
-    """The field, with Arrow's JSON type if its SQL type is JSON or a list of JSON."""
+    """Gives a field Arrow's JSON type if its SQL type is JSON or a list of JSON."""
     sql_type = (field.metadata or {}).get(SQL_TYPE_KEY, b"").decode()
     return field.with_type(_json_type(field.type, sql_type))
 
 
 def with_schema(batch: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch:
-    """Casts only the columns whose type differs from the schema.
+    """Casts a batch to a schema, skipping the columns that already have the right type.
 
-    ``batch.cast`` would cast all columns, and pyarrow aborts the process in some casts of a nested
-    type to itself.
+    ``batch.cast`` can't be used: it casts all columns, and pyarrow crashes on some casts of a
+    nested type to the same type.
     """
     columns = [
         column if column.type == kind else column.cast(kind)

@@ -26,7 +26,10 @@ from alder.errors import Reason
 
 _HARMLESS: Final = frozenset({str, int, bool, type(None), datetime.datetime, datetime.date})
 _NUMBERS: Final = "biuf"
-"""The numpy dtype kinds that are left to orjson. Times are not: orjson writes NaT as 1970."""
+"""The dtype kinds of numpy booleans and numbers, which orjson serializes correctly.
+
+Times are excluded, because orjson would write NaT as a date in 1970.
+"""
 
 
 class Record(Protocol):
@@ -36,16 +39,16 @@ class Record(Protocol):
 
 
 def encode(value: object) -> bytes:
-    """The JSON text of a value, which is a document if it is a mapping or a dataclass.
+    """Serializes a Python value as JSON. A mapping or a dataclass becomes a JSON object.
 
-    Raises DataError for NaN and infinities, keys that aren't text, values without a JSON form, and
-    circular references.
+    Raises DataError for NaN and infinities, keys that aren't strings, values without a JSON form,
+    and circular references.
     """
     try:
         text = orjson.dumps(value, default=_plain)
     except TypeError:
         return _encoded_exactly(value)
-    # orjson writes null for what is not finite.
+    # orjson silently writes NaN and infinities as null.
     if b"null" in text and not _is_finite(value):
         raise _not_finite()
     return text
@@ -57,7 +60,7 @@ def is_record(value: object) -> TypeGuard[Record]:
 
 
 def _plain(value: Any) -> object:
-    """A substitute for a value that orjson can't encode. Raises TypeError if there is none."""
+    """Converts a value that orjson can't serialize to one that it can, or raises TypeError."""
     if isinstance(value, np.generic | np.ndarray):
         return _plain_numpy(value)
     if is_missing(value):
@@ -120,7 +123,7 @@ def _is_finite(value: object) -> bool:
 
 
 def _inside(value: Any) -> Iterable[object]:
-    """The values directly inside a value."""
+    """Returns the direct children of a container, such as a list's items; nothing for a scalar."""
     if isinstance(value, Mapping):
         return value.values()
     if isinstance(value, list | tuple):
@@ -135,10 +138,10 @@ def _inside(value: Any) -> Iterable[object]:
 
 
 def _encoded_exactly(value: object) -> bytes:
-    """Encodes values that JSON allows but orjson refuses.
+    """Serializes values that are valid in JSON but that orjson refuses.
 
-    These are long integers, lone surrogates, keys whose type is a subclass of str, and deep
-    nesting.
+    These are very large integers, unpaired Unicode surrogates, keys whose type is a subclass of
+    str, and deeply nested values.
     """
     try:
         return _written(value).encode("ascii")

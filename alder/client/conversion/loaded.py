@@ -5,5 +5,5 @@ from typing import Any
 
 
 def loaded(module: str, name: str) -> Any:
-    """An attribute of a module; None if the module is not imported, or is still being imported."""
+    """Returns a module's attribute; None if the module has not been fully imported yet."""
     return getattr(sys.modules.get(module), name, None)

@@ -1,7 +1,7 @@
 """Converts data frames and Arrow tables to JSON documents, one for each row.
 
-DuckDB converts whole batches, with the same SQL that is used for files and results. Only pandas
-columns of Python objects are converted value by value.
+DuckDB converts whole batches at once, with the same SQL expressions that format the rows of files
+and of query results. Only pandas columns of Python objects are converted value by value.
 """
 
 import os
@@ -21,13 +21,13 @@ from alder.errors import Reason
 
 ROWS_MAX: Final = 50_000
 BYTES_MAX: Final = 32 << 20
-"""Limits on the batch that is converted at once, so a large table needs little extra memory."""
+"""The most rows and bytes that are converted at once. This limits memory use."""
 _OBJECTS: Final = ("string", "bytes", "date", "time")
-"""pandas' names for the object columns that map to a single Arrow type."""
+"""The results of pandas' ``infer_dtype`` for which Arrow can convert an object column directly."""
 
 
 class Table(Protocol):
-    """Rows that Arrow can read: a data frame, an Arrow table, a result."""
+    """An object that exports rows to Arrow, such as a data frame, an Arrow table or a cursor."""
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         """The rows as an Arrow C stream."""
@@ -35,7 +35,7 @@ class Table(Protocol):
 
 
 def batches_of(value: Any) -> Iterator[pa.RecordBatch] | None:
-    """The rows of a data frame or an Arrow table; None for any other value.
+    """Returns a data frame or an Arrow table as Arrow batches; None for any other kind of value.
 
     Raises ProgrammingError if a column name is repeated or is not a string.
     """
@@ -64,9 +64,10 @@ def _is(value: object, module: str, name: str) -> bool:
 
 
 def documents_of(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[pa.Array, str | None]]:
-    """Yields the rows as binary arrays of JSON, each with the column types that JSON can't express.
+    """Converts batches of rows to JSON documents.
 
-    Raises DataError for a value that JSON can't hold.
+    Yields pairs: an Arrow binary array with one document per row, and a declaration of the column
+    types that JSON can't express, such as dates. Raises DataError for a value that JSON can't hold.
     """
     # Most programs that import this module never need DuckDB, which takes long to import.
     import duckdb
@@ -136,9 +137,10 @@ def _of_pandas(frame: Any) -> Iterator[pa.RecordBatch]:
 def _of_series(name: str, series: Any, begin: int) -> pa.Array:
     """Converts a pandas column to Arrow; missing values become null.
 
-    Arrow would coerce Python objects to a common type, and add the keys of each dict to all others.
-    So an object column is encoded as JSON value by value, unless its type is in :data:`_OBJECTS`.
-    The same is done for types that only pandas has.
+    Arrow's own conversion would change Python objects: it coerces them to a common type, and gives
+    every dict the keys of all other dicts. So a column of objects is serialized as JSON value by
+    value, unless its inferred type is in :data:`_OBJECTS`. Columns of types that only pandas has
+    are also serialized value by value.
     """
     import pandas
 

@@ -1,7 +1,8 @@
 """Handles times that SQL has and Python lacks: years outside 1 to 9999, infinity and 24:00:00.
 
-In Python rows such a value becomes a string in ISO 8601, such as ``20000-01-01T00:00:00``; the
-other values of its column keep their type. As in ISO 8601, the year before 1 is 0.
+When rows are fetched as Python values, such a time becomes an ISO 8601 string, such as
+``20000-01-01T00:00:00``. The other values in the same column keep their type. As in ISO 8601, the
+year before 1 is 0.
 """
 
 import datetime
@@ -21,7 +22,7 @@ _DURATION_DAYS_MAX: Final = 10**8
 _FINITE_MAX: Final = (1 << 63) - 2
 _CYCLE_YEARS: Final = 400
 _CYCLE_DAYS: Final = 146_097
-"""The Gregorian calendar repeats after this many years and days."""
+"""The Gregorian calendar repeats every 400 years, which are 146,097 days."""
 
 
 def has_other_times(column: pa.Array) -> bool:
@@ -30,9 +31,9 @@ def has_other_times(column: pa.Array) -> bool:
 
 
 def innermost(column: pa.Array) -> Iterator[pa.Array]:
-    """The columns of scalar values inside a nested column, or the column itself.
+    """Yields the scalar columns inside a nested column, or the column itself if it is scalar.
 
-    A union is yielded too, before the columns inside it.
+    For a union, the union column is yielded first, and then the columns of its members.
     """
     if pa.types.is_union(column.type):
         yield column
@@ -40,7 +41,7 @@ def innermost(column: pa.Array) -> Iterator[pa.Array]:
             yield from innermost(column.field(index))
     elif pa.types.is_struct(column.type):
         for index, field in enumerate(column.type):
-            # struct_field applies the struct's nulls. For a union, that aborts the process.
+            # struct_field propagates the struct's nulls to the field, but crashes on a union.
             is_union = pa.types.is_union(field.type)
             yield from innermost(
                 column.field(index) if is_union else pc.struct_field(column, index)
@@ -64,7 +65,10 @@ def _has_other_times(column: pa.Array) -> bool:
 
 
 def durations(column: pa.Array) -> pa.Array | None:
-    """Converts intervals to microsecond durations; None if any has months or would overflow."""
+    """Converts a column of intervals to durations in microseconds.
+
+    Returns None if any interval includes months or is too long for a duration.
+    """
     if not len(column):
         return pa.array([], pa.duration("us"))
     parts = np.frombuffer(column.buffers()[1], _INTERVAL)[column.offset :][: len(column)]
@@ -97,7 +101,7 @@ def python_value(value: pa.Scalar) -> Any:
 
 
 def in_microseconds(kind: pa.DataType) -> pa.DataType | None:
-    """The type with microseconds that corresponds to a type with nanoseconds; otherwise None."""
+    """Returns the microsecond version of a nanosecond time type; None for any other type."""
     if getattr(kind, "unit", None) != "ns":
         return None
     if pa.types.is_timestamp(kind):
@@ -106,7 +110,10 @@ def in_microseconds(kind: pa.DataType) -> pa.DataType | None:
 
 
 def _limits(kind: pa.DataType) -> tuple[int, int] | None:
-    """The range of stored integers that Python can represent as times; None for other types."""
+    """Returns the range of raw integers that Python can represent for an Arrow time type.
+
+    Returns None for a type that is not a date, timestamp or time of day.
+    """
     if pa.types.is_date32(kind):
         return _FIRST_DAY, _LAST_DAY
     if pa.types.is_timestamp(kind):

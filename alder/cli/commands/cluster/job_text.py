@@ -16,7 +16,7 @@ from alder.v1 import cluster_pb2
 
 
 def as_json(job: Job) -> dict[str, Any]:
-    """The fields of a job, and its totals."""
+    """Converts a job to a dict for JSON output, and adds totals over its operations."""
     return {
         **cast(dict[str, Any], plain(job)),
         "size_bytes": size_bytes(job),
@@ -25,7 +25,7 @@ def as_json(job: Job) -> dict[str, Any]:
 
 
 def plan_of(text: bytes) -> Job:
-    """Parses the JSON plan that a dry run printed. Raises CommandError for any other text."""
+    """Parses a plan from the JSON output of ``--dry-run``. Raises CommandError if it is invalid."""
     try:
         fields = orjson.loads(text)
         del fields["size_bytes"], fields["serving_min"]
@@ -96,7 +96,7 @@ def done_text(job: Job) -> str:
 
 
 def step_text(operation: Operation) -> str:
-    """The current step of an operation, and what it waits for or why it was rolled back."""
+    """Describes an operation's current step, including why it is waiting or was rolled back."""
     step = operation.step.name.lower().replace("_", " ")
     return f"{step}: {operation.detail}" if operation.detail else step
 

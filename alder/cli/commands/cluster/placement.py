@@ -19,7 +19,8 @@ from alder.client.cluster.model import AutoBalance, NodeInfo, ReplicaInfo, Shard
 def shards(name: str | None, form: str, server: str | None) -> None:
     """Show the shards of the collection NAME, or of all, and where their replicas are.
 
-    Load is the seconds per second spent on queries and writes, over about the last minute.
+    Load is the time spent on a shard's queries and writes, in seconds per second, averaged over
+    about the last minute.
     """
     with connect(server) as connection:
         found = connection.cluster.shards(name)
@@ -68,7 +69,7 @@ def nodes(context: click.Context, form: str, server: str | None) -> None:
         with connect(server) as connection:
             _print_nodes(connection.cluster, form)
     elif ParameterSource.COMMANDLINE in map(context.get_parameter_source, context.params):
-        # Ignoring --server here would change another cluster.
+        # The subcommand would not see a --server given here, and would change the wrong cluster.
         raise click.UsageError(f"put the options after the subcommand {context.invoked_subcommand}")
 
 

@@ -1,4 +1,4 @@
-"""``alder move|split|merge|rebalance|drain``: each requests a plan, prints it and submits it."""
+"""``alder move|split|merge|rebalance|drain``: each plans a job, prints the plan and submits it."""
 
 import re
 from collections.abc import Callable
@@ -31,14 +31,14 @@ def _shard(context: click.Context, parameter: click.Parameter, text: str) -> tup
 
 
 def _run_options(function: Function) -> Function:
-    """Adds the options that :func:`_run` takes."""
+    """Adds the options that control how a plan is run, such as ``--dry-run`` and ``--wait``."""
     dry_run = click.option("--dry-run", is_flag=True, help="Print the plan, and change nothing.")
     wait = click.option("--wait", is_flag=True, help="Wait until the job has ended.")
     return dry_run(wait(timeout_option(format_option(server_option(function)))))
 
 
 def _rule_options(function: Function) -> Function:
-    """Adds the options in ``_RULES``."""
+    """Adds the balancing options ``--by``, ``--min-serving`` and ``--max-concurrent``."""
     by = click.option(
         "--by",
         type=click.Choice(list(MEASURES)),
@@ -71,7 +71,7 @@ def _run(
 ) -> None:
     with connect(server) as connection:
         plan = planner(connection.cluster)
-        # JSON is one document: the job that is printed at the end has all of the plan.
+        # JSON output must be a single document. The job, printed at the end, includes the plan.
         if dry_run or form != "json":
             print_job(plan, form)
         if dry_run:

@@ -37,7 +37,7 @@ def _seconds(context: click.Context, option: click.Parameter, value: float | Non
 
 
 def timeout_option(function: Function) -> Function:
-    """Adds ``--timeout`` as the parameter ``timeout_s``."""
+    """Adds the option ``--timeout``, which the command receives as ``timeout_s``."""
     return click.option(
         "--timeout",
         "timeout_s",
@@ -49,7 +49,7 @@ def timeout_option(function: Function) -> Function:
 
 
 def wait_for(cluster: Cluster, job: Job | int, timeout_s: float | None, form: str) -> None:
-    """Waits for a job and prints its last known state. Raises unless it succeeded."""
+    """Waits for a job and prints its last known state. Raises an error unless the job succeeded."""
     progress = _Progress(job if isinstance(job, Job) else None)
     try:
         ended = cluster.wait(job, timeout_s, progress.update)
