@@ -1,10 +1,11 @@
 """The tailer service: reads the partitions that it owns and feeds the collections' shards.
 
 Ownership is computed from the catalog alone, by rendezvous hashing over the live tailers, so the
-catalog stores no assignment per partition. Two tailers may briefly hold the same partition when
-their snapshots differ. That is harmless (I2), and leaves reject the tailer with the older
-assignment as soon as they see the newer one (``tailer.partition.fence``). A tailer without a lease
-owns no partition. A tailer stores no state: a new owner gets the positions from the leaves.
+catalog stores no assignment per partition. Two tailers may briefly read the same partition when
+their catalog snapshots differ. That is harmless, because leaves apply each row only once (invariant
+I2). Leaves also reject the tailer with the older assignment as soon as they see the newer one
+(``tailer.partition.fence``). A tailer without a lease owns no partition. A tailer stores no state:
+a new owner gets the positions from the leaves.
 """
 
 import asyncio
@@ -130,7 +131,7 @@ class Tailer:
     async def describe(
         self, request: tailer_pb2.DescribeTailerRequest, timeout_s: float | None = None
     ) -> tailer_pb2.DescribeTailerResponse:
-        """The partitions read here, with progress and errors."""
+        """Reports the progress and errors of the partitions that this tailer reads."""
         asked = [
             key
             for key, (work, _) in self._partitions.items()
@@ -191,7 +192,7 @@ class Tailer:
     async def reach(
         self, request: tailer_pb2.ReachRequest, timeout_s: float | None = None
     ) -> tailer_pb2.ReachResponse:
-        """Checks whether a collection's topics and files still have all the records it read.
+        """Checks whether the topics and files still have all records that a collection read.
 
         Raises AlderError: UNKNOWN_COLLECTION, or UNAVAILABLE if the brokers don't respond.
         """

@@ -7,9 +7,9 @@ from alder.common_errors import invalid
 from tailer.decode import DecodeLimits
 
 RANGES_MAX: Final = 2
-"""The ranges that a lane holds at once: one being pushed, and one read ahead."""
+"""How many batches a partition reader holds at once: one being pushed, and one read ahead."""
 LOG_READ_BYTES_MIN: Final = 64 << 10
-"""The smallest read. Below it, the fixed cost of decoding outweighs the memory saved."""
+"""The minimum read size. Below it, the fixed cost of decoding outweighs the memory saved."""
 CHANGED_FILES: Final = ("refuse", "reread")
 LOST_RECORDS: Final = ("stop", "quarantine")
 
@@ -42,13 +42,13 @@ class TailerSettings:
     decode: DecodeLimits = field(default_factory=DecodeLimits)
     """Limits of a document and of a collection's fields."""
     batch_size_bytes_max: int = 8 << 20
-    """The size of the raw records in one read. A larger record is read alone."""
+    """The maximum size of the raw records in one read. A larger record is read alone."""
     read_ahead_bytes_max: int = 64 << 20
-    """The total size of raw records that busy log partitions hold. They share it equally."""
+    """The maximum size of buffered raw records, shared equally by all busy log partitions."""
     batch_rows_max: int = 50_000
     """The most records in one push."""
     push_size_bytes_max: int = 32 << 20
-    """The Arrow size above which a push is split. One message may be twice as large."""
+    """A push whose Arrow data exceeds this size is split. One message may be twice this size."""
     quarantine_prefix_bytes_max: int = 64 << 10
     """How much of an oversized record is kept in quarantine."""
     read_wait_ms: int = 1_000
@@ -58,8 +58,8 @@ class TailerSettings:
     slow_leaf_s: float = 5.0
     """How long a leaf may be unresponsive before the other leaves continue without it.
 
-    A separate lane decodes every record a second time, so a push that briefly waits for sealing
-    should not cause one.
+    The slow leaf then gets a separate reader, which decodes every record a second time. So this
+    value should be longer than the time that a push may wait while the leaf seals a segment.
     """
     ask_timeout_s: float = 5.0
     """The timeout for requesting positions from a leaf."""
@@ -68,13 +68,13 @@ class TailerSettings:
     retry_delay_s_max: float = 1.0
     """The longest delay between two retries."""
     audit_interval_s: float = 1.0
-    """How often idle partitions are compared with the leaves, which may have lost rows."""
+    """How often the leaves' positions in idle partitions are polled, to detect lost rows."""
     look_interval_s: float = 1.0
     """How often the end offsets of partitions are polled, to compute the lag."""
     discovery_interval_s: float = 2.0
     """How often a glob is listed for new files."""
     discovery_settle_s: float = 0.2
-    """How long a new file must keep its size and time before it is read."""
+    """How long a new file's size and modification time must stay the same before it is read."""
     discovery_interval_s_max: float = 60.0
     """The longest delay after failed listings. The delay doubles with each failure."""
     changed_files: str = "refuse"
@@ -86,7 +86,7 @@ class TailerSettings:
     kafka: KafkaSettings = field(default_factory=KafkaSettings)
     """How Kafka topics are read."""
     worker_threads: int = 2
-    """Threads that decode and read files."""
+    """The number of threads that decode records and read files."""
 
     def __post_init__(self) -> None:
         if self.changed_files not in CHANGED_FILES:
@@ -95,7 +95,7 @@ class TailerSettings:
             )
 
     def log_read_bytes(self, partitions: int) -> int:
-        """The read size for one partition when ``partitions`` busy ones share the memory limit."""
+        """The read size per partition, when this many busy partitions share the memory limit."""
         share = self.read_ahead_bytes_max // (RANGES_MAX * max(1, partitions))
         return min(self.batch_size_bytes_max, max(share, LOG_READ_BYTES_MIN))
 

@@ -1,7 +1,7 @@
-"""Decoding: records in, one typed column per path and type out.
+"""Decodes records into one typed column per path and type.
 
-``JsonDecoder`` decodes JSON, ``TableDecoder`` tables that have types already (Parquet, CSV read as
-Arrow). Both return ``Decoded``.
+``JsonDecoder`` decodes JSON. ``TableDecoder`` decodes tables that already have types (Parquet, or
+CSV read as Arrow). Both return ``Decoded``.
 """
 
 from tailer.decode.json.decoder import JsonDecoder

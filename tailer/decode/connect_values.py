@@ -31,11 +31,17 @@ _NANOSECONDS: Final = f"make_timestamp_ns({_NUMBER})"
 _DAY_MS: Final = 86_400_000
 _DEPTH_MAX: Final = 100
 _SCALE_MAX: Final = 1 << 17
-"""No database has a larger scale. Without a limit, a few bytes could expand to gigabytes."""
+"""The largest scale that a decimal may have. No database uses a larger one.
+
+Without this limit, a few bytes of input could expand to gigabytes of digits.
+"""
 
 
 def _clock(moment: str, per_ms: int) -> str:
-    """SQL for a time of day; NULL for durations, which MySQL stores in the same column type."""
+    """Returns SQL that converts a number to a time of day.
+
+    MySQL stores durations in the same column type. A number outside one day gives NULL.
+    """
     return f"IF({_NUMBER} BETWEEN 0 AND {_DAY_MS * per_ms - 1}, ({moment})::TIME, NULL)"
 
 
@@ -90,7 +96,7 @@ def decimal_text(unscaled: bytes, scale: int) -> str:
 
 @lru_cache(maxsize=64)
 def value_schema(text: str) -> Schema:
-    """Parses a Connect schema; the result is empty if no value needs conversion."""
+    """Parses a Connect schema. Returns an empty schema if it has no logical type to convert."""
     try:
         schema: Schema = orjson.loads(text)
     except ValueError:
@@ -100,7 +106,10 @@ def value_schema(text: str) -> Schema:
 
 @lru_cache(maxsize=64)
 def row_schema(envelope_schema: str) -> Schema:
-    """Extracts the row schema from an envelope schema; empty if no value needs conversion."""
+    """Extracts the schema of the table row from the schema of a Debezium envelope.
+
+    Returns an empty schema if the row has no logical type to convert.
+    """
     try:
         schema = orjson.loads(envelope_schema)
     except ValueError:
@@ -131,7 +140,10 @@ def _has_logical_type(schema: object, depth: int = 0) -> bool:
 
 
 def _members(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
-    """Converts the members of objects. Member order and members without a schema are kept."""
+    """Converts the members of JSON objects to their logical types.
+
+    The order of the members is preserved. A member without a schema is left unchanged.
+    """
     schemas = {
         str(field.get("field")): field for field in schema["fields"] if _has_logical_type(field)
     }

@@ -1,7 +1,7 @@
 """A private DuckDB connection that evaluates SQL expressions over one column of a batch.
 
-An error may leave a connection unusable (DuckDB invalidates the database after an internal error),
-so ``reset`` makes a new one.
+DuckDB invalidates its database after an internal error. So after an error, callers use ``reset`` to
+get a new connection.
 """
 
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ class Engine:
         try:
             table = self._connection.sql(f"SELECT {selected} FROM cells").to_arrow_table()
         except UnicodeDecodeError as error:
-            # DuckDB cuts the text that it quotes in a message, also in the middle of a character.
+            # DuckDB truncates the input that it includes in an error, even inside a character.
             raise duckdb.InvalidInputException("a text can't be read as JSON") from error
         finally:
             self._connection.unregister("cells")
@@ -66,10 +66,10 @@ class Engine:
 
 
 def one_array(column: pa.ChunkedArray) -> pa.Array:
-    """The chunks of a column as one array."""
+    """Combines the chunks of a column into one array."""
     return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
 
 
 def sql_text(text: str) -> str:
-    """A SQL string literal."""
+    """Quotes a string as a SQL literal."""
     return "'" + text.replace("'", "''") + "'"

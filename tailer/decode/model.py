@@ -1,6 +1,7 @@
 """The decoder's inputs and outputs: limits, decoded columns and rejected rows.
 
-Every input row is in exactly one of ``kept`` and ``rejected.rows``: nothing is lost on bad input.
+Every input row is either in ``Decoded.kept`` or in ``Decoded.rejected``, so bad input is never
+lost.
 """
 
 from collections.abc import Sequence
@@ -39,7 +40,10 @@ class Rejected:
 
 
 class NewPath(NamedTuple):
-    """A new path, the index of the first row that has it, and its order in that document."""
+    """A path that the decoder sees for the first time.
+
+    ``row`` is the first row that has the path, and ``place`` the path's index within that document.
+    """
 
     path: str
     row: int
@@ -48,13 +52,13 @@ class NewPath(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Decoded:
-    """The columns of a batch.
+    """The typed columns that a batch of records was decoded into.
 
-    ``batch`` has one column per (tag, path), named by ``alder.catalog.field_types.column_name`` and
-    sorted by name; each is ``len(kept)`` long and null where the document has no such value.
-    ``kept`` holds the input indices (int64, ascending) of the rows of ``batch``. ``overflow`` says
-    that a path was given no column because ``collection_fields_max`` was reached. ``first_seen``
-    has the paths that the decoder sees for the first time; their values may all be null.
+    ``batch`` has one column per type and path, named by ``alder.catalog.field_types.column_name``
+    and sorted by name. A column is null where the document has no value of that type at that path.
+    ``kept`` has the input index (int64, ascending) of each row of ``batch``. ``overflow`` is true
+    if a path got no column because ``collection_fields_max`` was reached. ``first_seen`` has the
+    paths that the decoder saw for the first time, even if all their values are null.
     """
 
     batch: pa.Table

@@ -13,7 +13,7 @@ from tailer.decode.model import Mask, RowIndices, make_table
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Some rows of a batch: their ascending indices, and their columns by physical name."""
+    """A subset of a batch's rows: their ascending indices, and their columns by column name."""
 
     rows: RowIndices
     columns: dict[str, pa.Array]
@@ -32,7 +32,7 @@ NOTHING: Final = Part(np.zeros(0, dtype=np.int64), {})
 
 
 def interleave(parts: Sequence[Part]) -> Part:
-    """Merges parts with disjoint rows into one part, in row order."""
+    """Merges disjoint subsets of a batch's rows into one subset, in row order."""
     parts = [part for part in parts if len(part.rows)]
     if len(parts) == 1:
         return parts[0]
@@ -51,7 +51,10 @@ def interleave(parts: Sequence[Part]) -> Part:
 
 
 def join_parts(parts: Sequence[Part]) -> tuple[RowIndices, pa.Table]:
-    """Concatenates consecutive parts. Returns the row indices and a table sorted by column name."""
+    """Concatenates consecutive subsets of a batch's rows.
+
+    Returns the row indices, and a table whose columns are sorted by name.
+    """
     parts = [part for part in parts if len(part.rows)]
     if len(parts) == 1:
         rows, names = parts[0].rows, sorted(parts[0].columns)

@@ -1,4 +1,4 @@
-"""Runs the discovery of each source for which a tailer is responsible."""
+"""Runs the tasks that look for new partitions, one for each source assigned to this tailer."""
 
 import asyncio
 import logging
@@ -25,7 +25,7 @@ class Discoveries:
     def __init__(
         self, catalog: CatalogClient, kafka: KafkaClients, settings: TailerSettings, start: Start
     ) -> None:
-        """``start`` creates a task from a collection id and a coroutine."""
+        """``start(collection_id, coroutine)`` must run the coroutine as a new task."""
         self._catalog = catalog
         self._kafka = kafka
         self._settings = settings

@@ -1,9 +1,11 @@
 """Polls sources for the end offsets of their partitions, from which the lag is computed.
 
 Partitions that are not being read, because a leaf is slow or the source is paused, are polled too:
-their lag matters most. One call covers all partitions of a Kafka topic. The embedded log returns
-the end offset with each read, so only its partitions without a read in progress are polled.
-Partitions with a long-waiting read are polled only when the lag is requested.
+their lag matters most. One call covers all partitions of a Kafka topic.
+
+The embedded log returns the end offset with each read, so a log partition is polled regularly only
+while no read is in progress. A partition whose read has long been waiting for records is polled
+only when the lag is requested.
 """
 
 import asyncio
@@ -25,7 +27,7 @@ from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.log import READ_TIMEOUT_S
 
 LOG_CALLS_MAX: Final = 8
-"""The limit on concurrent calls to the log, so that appends don't queue behind thousands."""
+"""The limit on concurrent polls of the log, so that appends don't queue behind many polls."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +53,10 @@ class EndOffsets:
     def follow(
         self, partitions: Mapping[Hashable, FollowedPartition], before: Iterable[Hashable]
     ) -> None:
-        """Polls ``partitions`` instead of ``before``, and keeps the offsets already known."""
+        """Replaces the polled partitions that have the keys ``before`` by ``partitions``.
+
+        A partition that is in both keeps its known end offsets.
+        """
         known = {key: self._partitions.pop(key)[1] for key in before}
         for key, one in partitions.items():
             self._partitions[key] = one, known.get(key) or EndsSeen()

@@ -1,8 +1,8 @@
 """Finds the files of a source and registers them as partitions.
 
-A file is registered once its size and modification time are the same in two listings in a row. If
-it changes later, that is reported as an error; with ``changed_files = "reread"`` the new version is
-registered as another partition. The content of a partition never changes.
+A file is registered once its size and modification time are the same in two consecutive listings. A
+later change of the file is reported as an error. With ``changed_files = "reread"``, the new version
+is registered as another partition instead. So the content of a partition never changes.
 """
 
 import asyncio
@@ -80,7 +80,11 @@ class Discovery:
         return listing
 
     def _as_registered(self, found: dict[str, str]) -> dict[str, str]:
-        """Keeps the registered identity of an object whose time differs but whose bytes don't."""
+        """Returns the listing, with the registered identity for each file that is unchanged.
+
+        An object store may report a different modification time for the same bytes. That must not
+        count as a change.
+        """
         return found | {
             entry.name: entry.identity
             for entry in self.source.current_partitions

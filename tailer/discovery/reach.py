@@ -15,15 +15,16 @@ from tailer.sources.files.storage import stored_file
 from tailer.sources.kafka.clients import KafkaClients
 
 NAMED_PARTITIONS_MAX: Final = 3
-"""The most partitions that one message names."""
+"""A message about missing records lists at most this many partitions."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """What one partition still has of the records that a collection read from it.
+    """Which of the records that a collection read from one partition can still be read again.
 
-    ``begin_offset`` is its first remaining offset, or 0 if nothing was removed. ``lost`` says why
-    none of the records can be read; it is empty if some can.
+    ``begin_offset`` is the partition's first remaining offset, or 0 if none of those records were
+    removed. ``lost`` is the reason why the whole partition is unreadable, or empty if it is
+    readable.
     """
 
     source: str
@@ -33,14 +34,14 @@ class Reach:
 
     @property
     def whole(self) -> bool:
-        """True if nothing is missing."""
+        """True if the partition still has every record that the collection read from it."""
         return not self.lost and not self.begin_offset
 
 
 def reach_of(source: Source, clients: KafkaClients) -> Iterator[Reach]:
-    """Checks each registered partition of a topic or file source. Blocks.
+    """Checks which records each partition of a topic or file source still has.
 
-    Raises AlderError(UNAVAILABLE) if the brokers don't respond.
+    This call blocks. Raises AlderError(UNAVAILABLE) if the brokers don't respond.
     """
     if source.is_topic:
         yield from _reach_of_topic(source, clients)
@@ -50,9 +51,10 @@ def reach_of(source: Source, clients: KafkaClients) -> Iterator[Reach]:
 
 
 def missing_of(collection: Collection, clients: KafkaClients) -> str:
-    """Describes what a collection's topics and files no longer have; empty if nothing. Blocks.
+    """Returns a message about the records that a collection's topics and files no longer have.
 
-    Raises AlderError(UNAVAILABLE) if the brokers don't respond.
+    The message is empty if nothing is missing. This call blocks. Raises AlderError(UNAVAILABLE) if
+    the brokers don't respond.
     """
     found = [
         _describe(source, one)
@@ -88,7 +90,7 @@ def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
 
 
 def _file_problem(name: str, identity: str) -> str:
-    """Why a file can't be read as it was registered; empty if it can."""
+    """Why a registered file can't be read again: it is unreadable or has changed. Else empty."""
     try:
         found = stored_file(name, identity).identity()
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Finds the offsets at which a source begins to read its topic, by ``start`` in its URL."""
+"""Finds the offsets at which a source begins to read its topic, from the URL's ``start`` option."""
 
 import time
 from collections.abc import Mapping
@@ -12,9 +12,10 @@ from tailer.sources.kafka.clients import KafkaClients
 def begin_offsets(
     source: Source, partitions: tuple[int, ...], clients: KafkaClients
 ) -> dict[int, int]:
-    """The first offset to read in each partition. Blocks.
+    """Returns the first offset to read in each partition. This call blocks.
 
-    Raises AlderError(UNAVAILABLE), also while the topic has not reached the configured start.
+    Raises AlderError(UNAVAILABLE) if the brokers don't respond, or if the topic has not yet reached
+    the configured start.
     """
     url = TopicUrl.parse(source.url)
     match url.start:

@@ -1,9 +1,9 @@
-"""Finds the partitions of a topic, or the topics of a pattern, and registers them.
+"""Finds the partitions of a Kafka topic, or the topics that match a pattern, and registers them.
 
-A topic is registered in one step, with its id and the start offset of each partition. The source is
-bound to that id from then on. Partitions that are added later are registered when they are found.
-If the brokers list fewer partitions, nothing is removed: the reader of a missing partition reports
-the error.
+A topic is registered in one step, with its id and the start offset of each partition. From then on,
+the source reads only the topic with that id. Partitions that are added later are registered when
+they are found. If the brokers list fewer partitions, nothing is removed: the reader of a missing
+partition reports the error.
 """
 
 import asyncio
@@ -73,7 +73,10 @@ class TopicDiscovery:
             self._listed = topics
 
     def _news(self) -> catalog_pb2.RegisterPartitionsRequest | None:
-        """The request that registers new partitions, or None. Raises AlderError."""
+        """Builds the request that registers new partitions; None if there are none.
+
+        Raises AlderError.
+        """
         source = self.source
         url = TopicUrl.parse(source.url)
         topic = self.clients.topic(url)

@@ -1,8 +1,9 @@
 """Detects replicas that lost their latest rows while their partition was idle.
 
-A leaf does not report such a loss, so the tailer polls its positions. The usual cause is a leaf
-restart, which shows in the catalog: then all collections are checked at once. Otherwise collections
-take turns, so that the cost of a round does not depend on their number.
+A leaf does not report such a loss, so the tailer polls the leaf's positions. The usual cause is a
+leaf restart, which is visible in the catalog; after one, all collections are checked at once.
+Otherwise each round checks only a few collections in turn, so that its cost does not grow with the
+number of collections.
 """
 
 import logging
@@ -23,7 +24,7 @@ Audited = PartitionLanes | PausedPartition
 
 
 class Audit:
-    """Compares the positions of a tailer's partitions with the leaves. Use from one event loop."""
+    """Polls the leaves' positions, to detect replicas that lost rows. Use from one event loop."""
 
     def __init__(self, directory: PushDirectory, timeout_s: float) -> None:
         self._calls = PositionCalls(directory, timeout_s, with_paths=False)

@@ -1,7 +1,8 @@
-"""Drives one lane's state machine: performs its effects and feeds the results back as events.
+"""Runs a lane: one reader of a partition, together with the replicas that the reader feeds.
 
-All decisions are made in ``tailer.partition.state_machine``. This module only reads, pushes,
-requests positions and waits, each in its own task. Events are handled one at a time.
+All decisions are made by the state machine in ``tailer.partition.state_machine``. This module only
+performs its effects (reads, pushes, position requests and waits), each in its own task. The results
+go back to the state machine as events, one at a time.
 """
 
 import asyncio
@@ -35,7 +36,10 @@ from tailer.sources.model import PartitionSource, Range
 
 @dataclass(frozen=True, slots=True)
 class Feed:
-    """What all lanes of a partition share. ``ends`` collects the observed end offsets."""
+    """The resources that all lanes (readers) of one partition share.
+
+    ``ends`` collects the end offsets observed for the partition.
+    """
 
     source: Source
     partition: SourcePartition
@@ -50,15 +54,18 @@ class Feed:
 
 
 class Owner(Protocol):
-    """The object that manages all lanes of a partition."""
+    """The object that manages all lanes (readers) of a partition."""
 
     collection: Collection
 
     def stepped(self, effects: Iterable[events.Effect]) -> None:
-        """Called after each event of a lane, to perform ``Release``."""
+        """Called after a lane (reader) has handled an event, with the resulting effects.
+
+        The owner must perform the ``Release`` effects, which move replicas to other lanes.
+        """
 
     def positions(self) -> events.Offsets:
-        """The last known position of each replica, across all lanes."""
+        """The last known position of each replica in this partition."""
 
 
 class Lane:
@@ -83,7 +90,7 @@ class Lane:
         self._unanswered: dict[str, float] = {}
         """For each leaf, when the oldest call without a response was sent."""
         self.owed = asyncio.Event()
-        """Set while the lane has several leaves and a response from one of them is pending."""
+        """Set while this lane feeds several leaves and awaits a response from one of them."""
         self._reading: asyncio.Task[None] | None = None
         self._reader_free = asyncio.Lock()
         self._is_closed = False
@@ -118,7 +125,7 @@ class Lane:
             self._reader.close()
 
     def close(self) -> None:
-        """Ignores all further events, because the lane no longer owns its replicas."""
+        """Makes this lane ignore all further events, because it no longer feeds its replicas."""
         self._is_closed = True
         self._note_busy(False)
 
@@ -129,7 +136,7 @@ class Lane:
 
     @property
     def status(self) -> LaneStatus:
-        """The state that decides whether this lane can merge with another."""
+        """The data needed to decide whether this lane (reader) can merge with another one."""
         reader = self._reader
         return LaneStatus(self.state, reader.reads_at_end, not reader.error, self._generations)
 
@@ -139,25 +146,38 @@ class Lane:
         return self.state.error or self._reader.error
 
     def note_crash(self, defect: str) -> None:
-        """Reports the crash of the previous task as this lane's error, until a read succeeds."""
+        """Reports ``defect`` as the error of this lane until a read succeeds.
+
+        ``defect`` says that the previous task for this partition crashed.
+        """
         self._reader.error = defect
 
     def unanswered_s(self, now_s: float) -> dict[str, float]:
-        """How long each leaf with a pending call has been silent. ``now_s`` is monotonic."""
+        """For each leaf with a pending call, the seconds waited so far. ``now_s`` is monotonic."""
         return {leaf: now_s - since_s for leaf, since_s in self._unanswered.items()}
 
     def change_map(self, shard_map: events.ShardMap, positions: events.Offsets) -> None:
-        """Switches to a new epoch or set of replicas. ``positions`` are of the added replicas."""
+        """Switches to a new epoch or set of replicas.
+
+        ``positions`` has the positions of the replicas that are added.
+        """
         keeps = all(covers(held, shard_map.replicas) for held in self._prepared.values())
         self._handle(events.MapChanged(shard_map, positions, keeps))
 
     def release(self, replicas: events.Replicas) -> None:
-        """Hands replicas back to the owner, unless that would leave the lane empty."""
+        """Stops feeding these replicas, so that the owner gives them separate lanes (readers).
+
+        Does nothing if no replica would remain in this lane.
+        """
         if replicas and replicas < self.replicas:
             self._handle(events.FellBehind(replicas))
 
     def observe(self, idle_at: int, answers: LeafPositions) -> None:
-        """Applies an audit's positions, if the lane has been idle since step ``idle_at``."""
+        """Applies the positions that a periodic poll of the leaves returned.
+
+        ``idle_at`` is the lane's sequence number when the poll began. If the lane has done anything
+        since, the positions may be stale and are ignored.
+        """
         if idle_at == self.state.sequence:
             known = self.state.positions
             silent = {one: at for one, at in known.items() if one.leaf in answers.errors}
@@ -165,7 +185,7 @@ class Lane:
                 self._handle(events.Observed(idle_at, positions))
 
     def progress(self) -> tailer_pb2.PartitionProgress:
-        """The lane's position, the partition's end offset and the memory held, for status."""
+        """Returns a status report with the position, the end offset and the memory in use."""
         ends = self._feed.ends.ages_us(time.monotonic())
         return tailer_pb2.PartitionProgress(
             collection=self._owner.collection.name,
@@ -195,7 +215,7 @@ class Lane:
         return 0
 
     def _forget_ranges(self) -> None:
-        """Frees the rows of finished ranges, and records the log time of the last applied row."""
+        """Frees the batches that are no longer needed, and records the last applied log time."""
         held = self.state.ranges
         for gone in sorted(self._prepared.keys() - set(held), key=lambda one: one.begin):
             times = self._prepared.pop(gone).log_times_us
@@ -234,7 +254,10 @@ class Lane:
             self._handle(events.RangeRead(effect.number, prepared.range))
 
     async def _next_range(self, offset: int) -> PreparedRange | None:
-        """Reads the next range, retrying on errors. Returns None if the source was replaced."""
+        """Reads the next range of records, and retries on errors.
+
+        Returns None if the topic or file was replaced by a different one.
+        """
         failures = 0
         while True:
             try:

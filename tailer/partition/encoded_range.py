@@ -1,8 +1,8 @@
 """A range of records, split by shard and encoded as Arrow IPC, ready to be pushed.
 
 A range is encoded as soon as it is decoded, while the previous range is still being pushed. A
-shard's part is sliced and encoded again only if the shard's position is inside the range (after a
-crash, or when another tailer pushes too).
+shard's rows are sliced and encoded a second time only if the shard already has the beginning of the
+range. That happens after a crash, or when another tailer pushes the same partition.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,9 +25,10 @@ from tailer.sources.model import Range
 
 @dataclass(frozen=True, slots=True)
 class ShardPart:
-    """A shard's rows and quarantined records of a range, ascending by offset, as Arrow IPC.
+    """The rows and quarantined records that one shard gets from a range of offsets.
 
-    Only the encoded form is kept, because every partition holds ranges in memory.
+    Both are sorted by offset and encoded as Arrow IPC. Only the encoded form is kept, to save
+    memory: every partition buffers such ranges.
     """
 
     rows: memoryview
@@ -36,7 +37,7 @@ class ShardPart:
 
 @dataclass(frozen=True, slots=True)
 class PreparedRange:
-    """A range ready to be pushed to any of its shards, from any offset inside it."""
+    """The records of an offset range, split by shard and encoded, ready to be pushed to leaves."""
 
     range: Range
     parts: Mapping[int, ShardPart]
@@ -58,7 +59,7 @@ class PreparedRange:
         return sum(len(part.rows) + len(part.quarantined) for part in self.parts.values())
 
     def rows(self, shard: int, begin: int) -> ShardRows:
-        """The part of a push for a shard whose position is ``begin``."""
+        """Returns what to push to one shard: its rows of this range from offset ``begin`` on."""
         part = self.parts[shard]
         rows, quarantined = part.rows, part.quarantined
         if begin > self.range.begin:
@@ -105,7 +106,7 @@ def without_empty_columns(table: pa.Table) -> pa.Table:
 
 
 def _from_offset(encoded: memoryview, column: str, begin: int) -> memoryview:
-    """The rows from an offset on, encoded again."""
+    """Drops the rows before offset ``begin`` from an encoded table, and encodes the rest again."""
     if not encoded:
         return encoded
     table = from_bytes(encoded)
@@ -118,14 +119,20 @@ def _encoded(table: pa.Table) -> memoryview:
 
 
 def covers(prepared: PreparedRange, replicas: events.Replicas) -> bool:
-    """False if a replica's shard was added after the range was prepared."""
+    """Whether the range was prepared for the shards of all these replicas.
+
+    That is false if one of the shards was added after the range was prepared.
+    """
     return all(one.shard in prepared.parts for one in replicas)
 
 
 def check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -> None:
-    """Raises AlderError(CONFLICT) if a shard inside a range has another generation of the log.
+    """Raises AlderError(CONFLICT) if a shard's history differs from the log's within this range.
 
-    The log itself compares only at the offset where a read begins. A range has one generation.
+    ``by_position`` maps each shard's position to the log generation of its last record. All records
+    of a range have one generation, so a shard whose position is inside the range must have that
+    generation too. The log can't check this, because it compares generations only at the offset
+    where a read begins.
     """
     for offset, generation in by_position.items():
         is_inside = prepared.range.begin < offset <= prepared.range.end

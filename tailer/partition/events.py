@@ -1,4 +1,7 @@
-"""The inputs (events) and outputs (effects) of a lane's state machine."""
+"""The inputs (events) and outputs (effects) of the state machine of a lane.
+
+A lane is one reader of a partition, together with the replicas that the reader feeds.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -23,7 +26,10 @@ Offsets = Mapping[ReplicaId, int]
 
 @dataclass(frozen=True)
 class ShardMap:
-    """The replicas that a lane feeds, and which of the collection's replicas are joining."""
+    """The replicas that one lane (a reader of a partition) feeds, at one epoch.
+
+    ``joining`` has the collection's replicas that are still being built and serve no queries yet.
+    """
 
     epoch: int
     replicas: Replicas
@@ -37,7 +43,7 @@ class ShardMap:
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """A shard's part of a range: the rows from ``begin`` up to the range's end."""
+    """The rows to push to one shard: those from offset ``begin`` to the end of the pushed range."""
 
     shard: int
     begin: int
@@ -45,10 +51,11 @@ class Slice:
 
 @dataclass(frozen=True, slots=True)
 class MapChanged:
-    """The lane has a new epoch or a new set of replicas.
+    """Event: the epoch or the set of replicas to feed has changed.
 
-    ``positions`` are those of the added replicas. ``keeps_ranges`` is false if the ranges that were
-    read have no rows prepared for an added replica.
+    ``positions`` has the positions of the added replicas. ``keeps_ranges`` is false if the buffered
+    ranges of records must be read again, because they were not prepared for an added replica's
+    shard.
     """
 
     shard_map: ShardMap
@@ -106,14 +113,18 @@ class PushFailed:
 
 @dataclass(frozen=True, slots=True)
 class WaitOver:
-    """A ``Wait`` or an ``AwaitAssignment`` has finished."""
+    """Event: the wait that a ``Wait`` or ``AwaitAssignment`` effect started is over."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """Positions that an audit requested while the lane was idle at step ``sequence``."""
+    """Event: a periodic poll of the leaves returned these positions.
+
+    ``sequence`` is the state machine's sequence number when the poll began, to detect stale
+    results.
+    """
 
     sequence: int
     positions: Offsets
@@ -121,14 +132,17 @@ class Observed:
 
 @dataclass(frozen=True, slots=True)
 class FellBehind:
-    """The lane should stop waiting for these replicas. They are never all of its replicas."""
+    """Event: these replicas are too slow, and the others should continue without them.
+
+    At least one other replica always remains.
+    """
 
     replicas: Replicas
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The source has become permanently unreadable."""
+    """Event: the source has become permanently unreadable."""
 
     error: str
 
@@ -149,14 +163,14 @@ Event = (
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """Request the shard positions from every leaf of the lane."""
+    """Effect: request the current positions of the replicas from their leaves."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Read from an offset. This cancels the previous read."""
+    """Effect: read records from an offset. This cancels the previous read."""
 
     number: int
     offset: int
@@ -164,7 +178,7 @@ class Read:
 
 @dataclass(frozen=True, slots=True)
 class Push:
-    """Send slices of a range to a leaf."""
+    """Effect: send the rows of an offset range to one leaf, with one slice per shard."""
 
     number: int
     leaf: str
@@ -174,7 +188,7 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Back off; the delay grows with the number of consecutive failures."""
+    """Effect: back off. The delay grows with the number of consecutive failures."""
 
     number: int
     failures: int
@@ -182,14 +196,17 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class AwaitAssignment:
-    """Wait until the catalog has a newer assignment than the one that a leaf refused."""
+    """Effect: wait until the catalog has a newer partition assignment than a leaf rejected."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Move these replicas to other lanes. ``positions`` has their known positions."""
+    """Effect: move these replicas to separate lanes (readers of the same partition).
+
+    ``positions`` has the known positions of these replicas.
+    """
 
     replicas: Replicas
     positions: Offsets

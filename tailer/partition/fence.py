@@ -12,7 +12,10 @@ from alder.runtime.signal import Signal
 
 
 class Fence:
-    """The assignment number under which this tailer owns a partition. Use from one event loop."""
+    """Holds the fencing number (``assignment``) that a tailer sends with a partition's pushes.
+
+    Leaves reject a push whose number is outdated. Use from one event loop.
+    """
 
     def __init__(self, holds_lease: Callable[[], bool], assignment: int) -> None:
         self.assignment = assignment
@@ -27,7 +30,7 @@ class Fence:
             self._changed.notify()
 
     async def newer_than(self, assignment: int) -> None:
-        """Waits until this tailer owns the partition under an assignment newer than this one."""
+        """Waits until this tailer's assignment number is greater than ``assignment``."""
         while self.assignment <= assignment:
             await self._changed.wait()
 

@@ -1,4 +1,7 @@
-"""Pure functions that group replicas into lanes and compare the progress of replicas."""
+"""Pure functions that group replicas into lanes and compare the progress of replicas.
+
+A lane is one reader of a partition, together with the replicas that the reader feeds.
+"""
 
 import sys
 from collections.abc import Mapping, Sequence
@@ -12,17 +15,20 @@ from tailer.partition.events import Offsets, ReplicaId, Replicas, ShardMap
 from tailer.partition.state_machine import PartitionState, Phase
 
 READS_AT_END_MAX: Final = 8
-"""A lane that still trails after this many consecutive reads to the end won't catch up."""
+"""After this many consecutive reads at the partition's end, a trailing lane (reader) is merged.
+
+Such a lane has no backlog, so waiting longer would not make it catch up with the lane ahead.
+"""
 UNNEEDED_LEAF_WAIT_FRACTION: Final = 0.2
-"""The fraction of ``slow_leaf_s`` that a lane waits for a leaf that no query needs."""
+"""The fraction of ``slow_leaf_s`` to wait for a slow leaf if queries don't depend on that leaf."""
 
 
 @dataclass(frozen=True, slots=True)
 class LaneStatus:
-    """The state of a lane, as needed to decide whether it can merge with another lane.
+    """The data needed to decide whether two lanes (readers of the same partition) can merge.
 
-    ``reads_at_end``: how many consecutive reads reached the partition's end; 0 during a backlog.
-    ``generations``: the log generations at the positions of the lane's replicas.
+    ``reads_at_end`` counts the consecutive reads that reached the partition's end, and is 0 during
+    a backlog. ``generations`` has the log generations at the positions of the lane's replicas.
     """
 
     state: PartitionState
@@ -39,9 +45,10 @@ def map_of(collection: Collection) -> ShardMap:
 
 
 def apart(replicas: Replicas, joining: Replicas) -> list[Replicas]:
-    """Groups replicas into new lanes: one per leaf, since a leaf's replicas fail together.
+    """Splits replicas into groups that each get their own lane (reader of the partition).
 
-    Joining replicas open at different times, so each gets its own lane.
+    There is one group per leaf, because a leaf's replicas fail together. Each replica in
+    ``joining`` is a group by itself, because replicas that are being built open at different times.
     """
     groups: dict[object, set[ReplicaId]] = {}
     for one in sorted(replicas):
@@ -52,10 +59,10 @@ def apart(replicas: Replicas, joining: Replicas) -> list[Replicas]:
 def falling_behind(
     lane: ShardMap, unanswered_s: Mapping[str, float], slow_leaf_s: float
 ) -> Replicas:
-    """The replicas on slow leaves, for which the rest of their lane should stop waiting.
+    """Returns the replicas on slow leaves, which should no longer delay the other replicas.
 
-    ``unanswered_s`` is the time for which each leaf has not responded. The result is empty if all
-    leaves are slow, because then no leaf delays another.
+    ``unanswered_s`` says how long each leaf has not responded. The result is empty if all leaves
+    are slow, because then no leaf delays another.
     """
 
     def silent_for(limit_s: float) -> Replicas:
@@ -69,7 +76,10 @@ def falling_behind(
 
 
 def next_merge(lanes: Sequence[LaneStatus]) -> tuple[int, int] | None:
-    """Finds two lanes that can merge now: the index of the lane that stays, then the other."""
+    """Finds two lanes (readers of the same partition) that can merge now; None if none can.
+
+    Returns the index of the lane that stays, and the index of the lane that is merged into it.
+    """
     running = [
         at for at, one in enumerate(lanes) if one.state.phase is Phase.RUNNING and one.can_read
     ]
@@ -96,7 +106,10 @@ def _takes(lane: LaneStatus, other: LaneStatus) -> bool:
 
 
 def slowest_needed(collection: Collection, positions: Offsets) -> ReplicaId | None:
-    """The most advanced serving replica of the shard that is furthest behind."""
+    """Returns the replica that limits how fresh query results can be.
+
+    It takes the most advanced serving replica of each shard, and returns the slowest of those.
+    """
 
     def offset(one: ReplicaId) -> int:
         return positions.get(one, -1)
@@ -106,7 +119,10 @@ def slowest_needed(collection: Collection, positions: Offsets) -> ReplicaId | No
 
 
 def behind_peers(collection: Collection, positions: Offsets) -> Offsets:
-    """Maps each replica that is behind a peer with the same slots to that peer's position."""
+    """Finds the replicas that are behind another replica with overlapping slots.
+
+    Maps each of them to the highest position among those other replicas.
+    """
     known = {
         one: positions[key]
         for one in collection.fed_replicas()
@@ -122,6 +138,9 @@ def behind_peers(collection: Collection, positions: Offsets) -> Offsets:
 
 
 def maybe_behind(collection: Collection, positions: Offsets) -> Replicas:
-    """The replicas that may be behind a peer. A peer of unknown position counts as ahead."""
+    """Returns the replicas that may be behind another replica with overlapping slots.
+
+    A serving replica whose position is unknown is assumed to be ahead of all others.
+    """
     serving = (ReplicaId(one.shard, leaf) for one in collection.shards for leaf in one.leaves)
     return frozenset(behind_peers(collection, {**dict.fromkeys(serving, sys.maxsize), **positions}))

@@ -1,14 +1,14 @@
 """Feeds one partition to all replicas of a collection, so that no replica delays the others.
 
 A lane is one reader of the partition together with the replicas that it feeds. Replicas that keep
-up share a lane: each range of records is read once and pushed to all of them, and the next range
-waits for the last response. Replicas that are new, fail, lost rows or don't respond get separate
-lanes, which start at their positions. When two lanes meet, the older one takes over the replicas of
-the other.
+up share a lane: each range of records is read once and pushed to all of them, and the next range is
+pushed when all have responded. Replicas that are new, have failed, have lost rows or don't respond
+get separate lanes, which start at those replicas' positions. When one lane catches up with another,
+the older lane takes over the replicas of the newer one.
 
 Memory stays bounded however long a leaf is slow: a lane holds at most two ranges, and sends the
 next range only after the response to the previous one. Two lanes may briefly send the same rows;
-leaves apply each row once (I2).
+leaves apply each row only once (invariant I2).
 """
 
 import asyncio
@@ -25,7 +25,10 @@ from tailer.partition.leaf_calls import LeafPositions
 
 
 class PartitionLanes:
-    """The lanes of a partition, the oldest first. Each replica is in exactly one."""
+    """Manages the lanes of one partition. A lane is a reader that feeds a group of replicas.
+
+    Each replica is in exactly one lane. The lanes are ordered from oldest to newest.
+    """
 
     def __init__(self, collection: Collection, feed: Feed) -> None:
         """Raises AlderError if the source can't be opened."""
@@ -42,12 +45,12 @@ class PartitionLanes:
 
     @property
     def name(self) -> str:
-        """The partition in messages: collection/source/partition."""
+        """The partition's name in messages, as ``collection/source/partition``."""
         return f"{self.collection.name}/{self._feed.source.name}/{self._feed.partition.partition}"
 
     @property
     def error(self) -> str:
-        """The first error that blocks a lane; empty if there is none."""
+        """The first error that blocks one of the partition's readers; empty if there is none."""
         return next(filter(None, (lane.error for lane in self._lanes)), "")
 
     @property
@@ -73,7 +76,7 @@ class PartitionLanes:
                 await self._lanes_changed.wait()
 
     def change_map(self, collection: Collection) -> None:
-        """Switches to the collection's new shard map. Lanes keep their readers and ranges."""
+        """Switches to the collection's new shard map, without restarting the running readers."""
         before, self._map, self.collection = self._map, grouping.map_of(collection), collection
         if self._map == before:
             return
@@ -92,7 +95,11 @@ class PartitionLanes:
         return self._feed.partition in collection.source(self._feed.source.name).partitions
 
     def audit(self) -> tuple[Replicas, Callable[[LeafPositions], None]]:
-        """Returns the replicas of idle lanes, and the callback that receives their positions."""
+        """Prepares a poll of the leaves' positions, which detects lost rows.
+
+        Returns the replicas to poll, which are those with no push pending, and the callback that
+        receives their positions.
+        """
         idle = {lane: lane.state.sequence for lane in self._lanes if lane.state.idle}
 
         def observe(answers: LeafPositions) -> None:
@@ -102,7 +109,11 @@ class PartitionLanes:
         return frozenset().union(*(lane.replicas for lane in idle)), observe
 
     def stepped(self, effects: Iterable[Effect]) -> None:
-        """Gives released replicas new lanes, and merges lanes that have met."""
+        """Regroups the replicas after one lane (reader) has handled an event.
+
+        Replicas that the lane released get new lanes. Lanes that have caught up with each other
+        merge.
+        """
         for effect in effects:
             if isinstance(effect, Release):
                 self._add_apart(effect.replicas, effect)
@@ -121,7 +132,10 @@ class PartitionLanes:
         return {one: at for lane in self._lanes for one, at in lane.state.positions.items()}
 
     def progress(self) -> tailer_pb2.PartitionProgress:
-        """Reports the position of the slowest shard's best serving replica, and any errors."""
+        """Reports the partition's position and errors.
+
+        The position is that of the slowest shard, measured at its most advanced serving replica.
+        """
         first, positions = self._lanes[0], self.positions()
         slowest = grouping.slowest_needed(self.collection, positions)
         reports = {lane: lane.progress() for lane in self._lanes}
@@ -132,7 +146,7 @@ class PartitionLanes:
         told.records, told.quarantined = first.records, first.quarantined
         # A new lane has applied nothing yet.
         self._applied_us = told.applied_log_time_us = told.applied_log_time_us or self._applied_us
-        # The lag of every serving replica is computed from this, and must not be too small.
+        # The lag of every serving replica is computed from this time, so use the oldest one.
         asked = (one for lane, one in reports.items() if lane.replicas - self._map.joining)
         times_us = filter(None, (one.waiting_log_time_us for one in asked))
         told.waiting_log_time_us = min(times_us, default=0)
@@ -140,7 +154,10 @@ class PartitionLanes:
         return told
 
     def _errors(self, positions: Offsets) -> tuple[str, str]:
-        """Returns an error that blocks a whole shard, and else one that blocks a single replica."""
+        """Returns two errors: one that blocks a whole shard, and one that blocks only a replica.
+
+        At most one of the two is set, and the error of a whole shard takes precedence.
+        """
         errors = {one: lane.error for lane in self._lanes if lane.error for one in lane.replicas}
         for shard in self.collection.shards if errors else ():
             if all((shard.shard, leaf) in errors for leaf in shard.leaves):
@@ -152,7 +169,7 @@ class PartitionLanes:
         return "", ""
 
     async def _watch(self, lane: Lane) -> None:
-        """Moves the replicas of unresponsive leaves out of a lane."""
+        """Moves the replicas of unresponsive leaves from this lane (reader) to separate lanes."""
         slow_s = self._feed.settings.slow_leaf_s
         while True:
             # Most partitions are idle; they should not wake up again and again.

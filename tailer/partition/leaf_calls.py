@@ -17,9 +17,10 @@ from tailer.partition.events import ReplicaId, Replicas, ShardResult
 class LeafPositions:
     """The positions that leaves reported for their replicas, and the paths that have columns.
 
-    ``leader_epochs``: for each replica and partition, the leader epoch of the record just before
-    the position. ``errors``: the error of each leaf that did not report all replicas. ``complete``:
-    the replicas that serve queries, because they have all the rows that their shard ever served.
+    ``leader_epochs`` has, for each replica and partition, the leader epoch of the record just
+    before the position. ``errors`` has the error of each leaf that did not report all replicas.
+    ``complete`` has the replicas that may serve queries, because they have every row that their
+    shard ever served.
     """
 
     positions: Mapping[ReplicaId, PositionVector] = field(default_factory=dict)
@@ -73,12 +74,13 @@ class PositionCalls:
     ) -> LeafPositions:
         """Requests the positions of the open replicas on one leaf.
 
-        The leaf waits briefly for replicas in transit to open; with ``patient``, for all replicas.
+        If a replica that is being added or removed is not open, the leaf waits briefly for it to
+        open. With ``patient``, the leaf waits in this way for every requested replica.
         """
         wanted = {one.shard for one in replicas if one.leaf == leaf}
         in_transit = {one.shard for one in collection.in_transit if one.leaf == leaf}
-        # A call that names shards fails if one is closed. One without names returns only serving
-        # ones.
+        # A call that lists shards fails if one of them is closed. A call without a list returns
+        # only the serving replicas.
         first = await self._shared(collection, leaf, ()) if wanted - in_transit else LeafPositions()
         missing = wanted.difference(one.shard for one in first.positions)
         named = missing if patient else missing & in_transit
@@ -127,7 +129,11 @@ class PositionCalls:
 
 
 def failure_of(leaf: str, error: AlderError) -> str:
-    """One message for failed pushes and position requests, which alternate during an outage."""
+    """Returns the error message for a failed call to a leaf.
+
+    Failed pushes and failed position requests alternate during an outage. Both get the same text,
+    so that the reported error does not keep changing.
+    """
     return f"can't push rows to leaf {leaf}: {error.message}"
 
 

@@ -1,9 +1,10 @@
 """Decides whether a replica may skip records that its log or topic no longer has.
 
 A replica that is refilled or rebuilt starts to serve queries when its positions reach a target. If
-it skipped records on the way, it would reach the target without rows that queries have seen (I8).
-So it stays in front of the loss. Its position is stored with its rows, so it remains incomplete
-after a restart, in a copy and in a backup, whenever the loss is first noticed.
+it skipped records on the way, it would reach the target without rows that queries have already
+seen, which violates invariant I8. So such a replica stops before the lost records. Its position is
+stored with its rows, so the replica still counts as incomplete after a restart, in a copy and in a
+backup, no matter when the loss is first noticed.
 
 Ranges that the catalog lists as skipped (``seek``, ``accept-loss``) are never read, and are not
 checked here.
@@ -19,7 +20,10 @@ from tailer.partition.leaf_calls import PositionCalls
 async def check_may_skip(
     push: Push, collection: Collection, positions: Offsets, calls: PositionCalls
 ) -> None:
-    """Raises AlderError unless no query can have seen the lost records that ``push`` skips."""
+    """Checks that ``push`` may skip records that the source no longer has.
+
+    Raises AlderError if an earlier query may have seen those records.
+    """
     lost = f"the source no longer has offsets {push.range.begin} to {push.range.end - 1}"
     if collection.topic:
         raise AlderError(
@@ -33,7 +37,7 @@ async def check_may_skip(
             f"a replica of shard {min(behind).shard} lacks records that only other replicas may "
             "still have; it waits for those replicas, or to be copied from one; see `alder shards`",
         )
-    # An earlier response may be from before the leaf lost its rows.
+    # Request the positions again: an earlier response may predate the leaf's loss of rows.
     response = await calls.ask(collection, push.leaf, replicas, patient=True)
     if error := response.errors.get(push.leaf):
         raise AlderError(error.reason, error.message)

@@ -1,4 +1,4 @@
-"""Decides which partitions a tailer owns, and for which collections to recompute that."""
+"""Decides which partitions a tailer owns, and detects when ownership must be recomputed."""
 
 from collections.abc import Sequence
 
@@ -13,8 +13,9 @@ def partitions_of(
 ) -> list[SourcePartition]:
     """The partitions of a source that the tailer ``node_id`` owns.
 
-    A log or topic has few partitions, so they are distributed evenly. Files are hashed one by one:
-    there are enough of them to balance out, and new files must not move existing ones.
+    A log or topic has few partitions, so they are distributed evenly over the tailers. Each file is
+    assigned by its own hash instead: there are enough files to balance the load, and a new file
+    must not cause other files to be reassigned.
     """
     things = {
         f"{collection_id}/{source.name}/{entry.partition}": entry
@@ -34,7 +35,10 @@ class CatalogChanges:
         self._repeated: set[int] = set()
 
     def repeat(self, collection_id: int) -> None:
-        """Marks a collection as changed, because one of its tasks ended or failed to start."""
+        """Makes the next :meth:`take` report this collection, so that its tasks are restarted.
+
+        This is called when one of the collection's tasks has ended or failed to start.
+        """
         self._repeated.add(collection_id)
 
     def take(self, snapshot: Snapshot) -> dict[int, Collection | None]:

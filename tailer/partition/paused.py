@@ -1,7 +1,7 @@
-"""A partition of a paused source: no shard advances, but the lag is still reported.
+"""Handles a partition of a paused source: no shard advances, but the lag is still reported.
 
-A replica that is behind a peer with the same slots is fed up to that peer's position. Otherwise a
-new replica could not serve queries until the source is resumed.
+A replica that is behind another replica of the same slots is still fed, up to that other replica's
+position. Otherwise a new replica could not serve queries until the source is resumed.
 """
 
 import asyncio
@@ -19,10 +19,16 @@ from tailer.sources.model import PartitionSource, RawBatch
 
 
 class PausedPartition:
-    """One paused partition. It is replaced whenever its collection changes in the catalog."""
+    """One partition of a paused source.
+
+    The tailer creates a new instance whenever the collection changes in the catalog.
+    """
 
     is_settled = False
-    """Always false: only audits supply the positions, so every audit round must include it."""
+    """Always false, so that the leaves' positions are polled in every round.
+
+    Those polls are the only way in which a paused partition learns the positions.
+    """
 
     def __init__(
         self, collection: Collection, feed: Feed, before: "PausedPartition | None"
@@ -36,7 +42,7 @@ class PausedPartition:
         self._lanes: dict[tuple[Replicas, int], tuple[Lane, asyncio.Task[None]]] = {}
 
     async def run(self) -> None:
-        """Keeps a lane for each replica that is behind, until cancelled."""
+        """Runs one reader for each replica that is behind another replica, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 await self._observed.wait()
@@ -49,11 +55,11 @@ class PausedPartition:
                     self._lanes[key] = lane, tasks.create_task(lane.run())
 
     def audit(self) -> tuple[Replicas, Callable[[LeafPositions], None]]:
-        """Returns the replicas to audit (all), and the callback that receives their positions."""
+        """Returns the replicas to poll (all of them), and the callback for their positions."""
         return self._map.replicas, self._observe
 
     def stepped(self, effects: Iterable[Effect]) -> None:
-        """Nothing to do: a lane never releases its only replica."""
+        """Does nothing: each reader here feeds one replica, so replicas are never regrouped."""
 
     def positions(self) -> Offsets:
         """The last known position of each replica."""

@@ -1,8 +1,9 @@
 """Logs source problems: one line when a problem starts, and one when it is resolved.
 
-Both lines wait for a grace period, to hide transient errors. For example, leaves learn of a new
-collection shortly after the tailer, and a dropped collection loses its log shortly before the
-catalog changes. Also, an error that disappears only between two retries is not resolved.
+A problem is logged only after it has lasted for a grace period, which suppresses transient errors.
+For example, leaves learn of a new collection shortly after the tailer does, and the log of a
+dropped collection is deleted shortly before the catalog changes. The same period must pass before a
+problem counts as resolved, because an error may disappear between two retries.
 """
 
 import logging
@@ -32,7 +33,10 @@ class ProblemLog:
         self._known: dict[Cause, _Problem] = {}
 
     def update(self, problems: Mapping[Cause, str], now_s: float) -> None:
-        """Takes the complete set of current problems. ``now_s`` is monotonic time."""
+        """Logs the problems that have started or ended.
+
+        ``problems`` must contain all current problems. ``now_s`` is monotonic time.
+        """
         for cause, line in problems.items():
             known = self._known.setdefault(cause, _Problem(now_s, now_s))
             known.last_seen_s = now_s

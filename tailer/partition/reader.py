@@ -1,7 +1,7 @@
-"""Reads a partition and prepares its records for pushing, one range at a time.
+"""Reads a partition and prepares its records for pushing, one range of offsets at a time.
 
-Reading and preparing overlap with the push of the previous range. At the end of a finite source,
-the reader frees its memory until the next read.
+Reading and preparing overlap with the push of the previous range. At the end of a file, the reader
+frees its memory until the next read.
 """
 
 import asyncio
@@ -23,19 +23,21 @@ from tailer.sources.model import PartitionSource, RawBatch, TimesUs
 
 TICK_FACTOR: Final = 5.0
 TICK_S_MAX: Final = 0.025
-"""At the end of a partition, the interval between reads is the time spent preparing the last range,
-multiplied by ``TICK_FACTOR``, up to this limit.
+"""The longest pause between two reads once the reader has caught up with the partition.
 
-A few records cost as much as a thousand, so batching them pays. On a busy machine preparing takes
-longer, so batches grow. A longer interval would dominate the time until rows are visible.
+The pause is ``TICK_FACTOR`` times the time spent preparing the last batch, up to this limit. It
+lets records accumulate, which pays because preparing a few records costs as much as preparing a
+thousand. On a busy machine preparing takes longer, so batches grow. A longer pause would dominate
+the latency until rows are visible.
 """
 
 
 def tick_s(log_times_us: TimesUs, prepared_in_s: float) -> float:
-    """The interval until the next read, after a read that reached the end of the partition.
+    """Returns the pause before the next read, after a read that reached the partition's end.
 
-    It is longest while appends arrive faster than pushes complete. A writer that waits for each
-    append to become visible before sending the next is not slowed down.
+    If that read returned several appends, they arrive faster than pushes complete, and the pause is
+    ``TICK_S_MAX`` so that they are batched. Otherwise the pause is proportional to the time spent
+    preparing, so that a client that waits for each append to become visible is not slowed down.
     """
     count = len(log_times_us)
     # The records of one append are at most a microsecond apart.
@@ -44,7 +46,7 @@ def tick_s(log_times_us: TimesUs, prepared_in_s: float) -> float:
 
 
 class PartitionReader:
-    """Produces ranges of one partition that are ready to push. One call at a time."""
+    """Reads one partition and prepares its records for pushing. Calls must not overlap."""
 
     def __init__(
         self,
@@ -58,7 +60,10 @@ class PartitionReader:
         """The end offsets that the source returns are recorded in ``ends``."""
         self.source_end = -1
         self.reads_at_end = 0
-        """How many consecutive reads returned more records than they left unread."""
+        """How many consecutive reads were at or near the partition's end.
+
+        A read counts if it was empty, or returned more records than it left unread.
+        """
         self.error = ""
         """Why the last read failed; empty once the source has responded again."""
         self._ends = ends or EndsSeen()
@@ -83,8 +88,9 @@ class PartitionReader:
     ) -> PreparedRange:
         """Waits for records from ``offset`` on, and returns them as a non-empty range.
 
-        ``replicas`` is called after the wait, and the range has rows for its result.
-        ``leader_epoch`` is the epoch at ``offset``, if known. Raises the source's AlderError.
+        The rows are split for the replicas that ``replicas()`` returns. That function is called
+        after the wait, so that its result is current. ``leader_epoch`` is the epoch at ``offset``,
+        if known. Raises the source's AlderError.
         """
         loop = asyncio.get_running_loop()
         if self._pending and self._pending[0].range.begin == offset:
@@ -107,7 +113,10 @@ class PartitionReader:
         return sum(rows.table.nbytes for rows in self._pending)
 
     def change_gate(self, gate: asyncio.Semaphore) -> None:
-        """Releases the permit of the current semaphore; the next read acquires one of ``gate``."""
+        """Switches to another semaphore for limiting concurrent file reads.
+
+        Releases the permit of the current semaphore. The next read acquires a permit from ``gate``.
+        """
         if gate is not self._gate:
             self._leave_gate()
             self._gate = gate
@@ -115,7 +124,7 @@ class PartitionReader:
                 self._queued.reschedule(0)
 
     def close(self) -> None:
-        """Releases the builder, the permit and the source."""
+        """Closes the source, and releases the row builder and the permit for file reads."""
         self._release()
         self._source.close()
 
@@ -166,8 +175,8 @@ class PartitionReader:
     ) -> tuple[PreparedRange, list[Rows]]:
         # A cancelled read may still be running in its thread.
         with self._preparing:
-            # A builder reports each field once, and a replica that lost rows lost those reports
-            # too.
+            # A builder reports each new field only once. A replica that lost rows also lost those
+            # reports, so rereading needs a new builder.
             if self._builder is None or raw.begin < self._built_to:
                 self._builder = self._make_builder()
             self._built_to = raw.end
@@ -180,7 +189,7 @@ class PartitionReader:
         self._leave_gate()
 
     async def _enter_gate(self) -> None:
-        """Acquires a permit. Returns without one if the semaphore is replaced meanwhile."""
+        """Acquires a permit to read a file. Gives up if the semaphore is replaced meanwhile."""
         gate = self._gate
         try:
             async with asyncio.timeout(None) as self._queued:

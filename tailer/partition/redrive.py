@@ -1,10 +1,13 @@
 """Reads quarantined records again with the current settings, and applies those that now decode.
 
-A record is read from its source, which has the whole record with its key and time. It is processed
-like any other record, except for the last step, because the shards are already past its offset. Its
-row is on disk in the row's shard before the record leaves the quarantine of another shard. If a
-redrive is interrupted in between, the record stays in quarantine, and the next redrive finds the
-row and removes the record. So nothing is lost or duplicated.
+A record is read from its source, which has the whole record with its key and time. It is decoded
+like any other record, but is sent to the leaves with a separate call, because the shards are
+already past its offset.
+
+The new row may belong to a different shard than the one that has the record in quarantine. The row
+is made durable first, and only then is the record removed from quarantine. If a redrive is
+interrupted between the two steps, the record stays in quarantine; the next redrive finds the row
+and removes the record. So nothing is lost or duplicated.
 
 All replicas get the same changes. Rows go to all replicas before any replica removes a record, so
 every replica's quarantine lists each record that some replica still lacks.
@@ -89,12 +92,15 @@ def _check_replicas_agree(
     positions: Mapping[ReplicaId, PositionVector],
     records: Iterable[quarantine_pb2.RecordPosition],
 ) -> None:
-    """Raises AlderError(CONFLICT, UNAVAILABLE) if one replica may refuse what another applies."""
+    """Checks that all replicas of a shard would accept or reject the same redriven records.
+
+    Raises AlderError(CONFLICT, UNAVAILABLE) otherwise.
+    """
     in_order = sorted(records, key=lambda one: one.offset)
     past = PositionVector({(one.source, one.partition): one.offset + 1 for one in in_order})
     wanted = {one.shard: past for one in positions}
     if collection.key_path:
-        # Whether a late row of a key is taken depends on the rows after it.
+        # Whether a shard accepts a redriven row depends on the later rows with the same key.
         if not all(source.paused for source in collection.sources):
             raise conflict(
                 f"{collection.name} has a key, so a redrive needs its sources paused; run "
@@ -172,7 +178,10 @@ class Redriver:
     def _requests(
         self, rows: Rows, settled: Sequence[int]
     ) -> tuple[dict[int, ShardRedrive], dict[int, ShardRedrive]]:
-        """Returns the requests that apply rows, and the later ones that clear the quarantine."""
+        """Builds two sets of requests by shard, to be sent one after the other.
+
+        The first set applies the rows. The second removes the applied records from quarantine.
+        """
         first: defaultdict[int, ShardRedrive] = defaultdict(ShardRedrive)
         others: defaultdict[int, ShardRedrive] = defaultdict(ShardRedrive)
         row_shards: defaultdict[int, set[int]] = defaultdict(set)
@@ -231,7 +240,10 @@ class Redriver:
 
 
 def chosen_of(raw: RawBatch, wanted: Offsets) -> RawBatch:
-    """The records of a batch at these offsets, which ascend and are in its range."""
+    """Keeps only the records of a batch at the ``wanted`` offsets.
+
+    The offsets must be ascending, and within the batch's range.
+    """
     mask = np.isin(raw.offsets, wanted)
     members = set(wanted.tolist())
     return replace(

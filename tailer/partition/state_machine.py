@@ -1,18 +1,21 @@
-"""One lane of a partition as a pure state machine: events in, effects out, no I/O and no clock.
+"""The logic of a lane as a pure state machine: events in, effects out, no I/O and no clock.
 
-The invariant is exactly once (I2), and the leaf enforces it: a shard accepts a slice only if the
-slice begins at the shard's position. The positions known here may therefore be wrong without harm
-(lost responses, a restarted leaf, another tailer on the same partition); every response from a leaf
-corrects them. Ranges are contiguous, and a slice never begins before its range, so no slice can
-skip a row.
+A lane is one reader of a partition, together with the replicas that the reader feeds. It reads
+ranges of offsets, and pushes to each shard a slice: that shard's rows of the range.
+
+Every row must be applied exactly once (invariant I2), and the leaf enforces that: a shard accepts a
+slice only if the slice begins at the shard's position. The positions known here may therefore be
+wrong without harm (lost responses, a restarted leaf, another tailer on the same partition); every
+response from a leaf corrects them. Ranges are contiguous, and a slice never begins before its
+range, so no slice can skip a row.
 
 A round sends the first range to every leaf that has a shard behind the range's end, and waits for
-all responses. If the lowest position is then past the range, the next range follows. If it is
-inside the range, the range is sent again to the shards that are behind. If it is before the range,
-reading restarts there.
+all responses. If the lowest position is then past the range, the next range follows. If that
+position is inside the range, the range is sent again to the shards that are behind. If it is before
+the range, reading restarts at that position.
 
-Between rounds the lane releases the replicas that would delay the others: those that failed, lost
-rows or are far behind. It waits or reads again only if that applies to all of its replicas.
+Between rounds the lane gives up the replicas that would delay the others: those that failed, lost
+rows or are far behind. The lane itself backs off or rereads only if all of its replicas need that.
 """
 
 import enum
@@ -51,7 +54,7 @@ from tailer.sources.model import Range
 
 
 class Phase(enum.Enum):
-    """What the machine waits for."""
+    """What the state machine is currently waiting for."""
 
     ASKING = "positions from the leaves"
     WAITING = "a delay, a newer assignment, or a new map"
@@ -61,11 +64,12 @@ class Phase(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class PartitionState:
-    """The whole state of a lane. ``sequence`` numbers the effects, to detect late responses.
+    """The whole state of a lane: one reader of a partition, and the replicas that it feeds.
 
-    ``spread_max`` is the largest allowed distance between the positions of the lane's replicas.
-    ``failed`` and ``went_back`` have the replicas that failed or lost rows in the current round.
-    ``trouble`` makes the whole lane back off after the round.
+    ``sequence`` numbers the effects, so that late responses can be detected. ``spread_max`` is the
+    largest allowed distance between the positions of the lane's replicas. ``failed`` and
+    ``went_back`` have the replicas that failed or lost rows in the current round of pushes. If
+    ``trouble`` is set, the whole lane backs off after that round.
     """
 
     shard_map: ShardMap
@@ -86,7 +90,7 @@ class PartitionState:
 
     @property
     def next_offset(self) -> int:
-        """The lowest known position of the lane's replicas."""
+        """The lowest known position among the replicas being fed."""
         return min(self.positions.values(), default=0)
 
     @property
@@ -96,11 +100,15 @@ class PartitionState:
 
 
 Transition = tuple[PartitionState, list[Effect]]
-"""The next state of a lane, and the effects to perform."""
+"""The next state of the state machine, and the effects to perform."""
 
 
 def start(shard_map: ShardMap, spread_max: int, released: Release | None = None) -> Transition:
-    """The initial state and effects of a lane. Released replicas start with one failure."""
+    """Returns the initial state and effects of a lane (a reader that feeds some replicas).
+
+    ``released`` is given if the replicas come from another lane that they delayed. The new lane
+    then starts with their known positions, and with a failure count of 1.
+    """
     state = PartitionState(shard_map, spread_max)
     if released is not None:
         state = replace(state, positions=_of(released.positions, shard_map.replicas), failures=1)
@@ -269,7 +277,7 @@ def _without(pushes: Mapping[int, Push], number: int) -> Mapping[int, Push]:
 
 
 def _advance(state: PartitionState) -> Transition:
-    """Starts the next round if the last one is over, and the next read if there is room."""
+    """Starts the next round of pushes if the last is over, and reads ahead if there is room."""
     if state.phase is not Phase.RUNNING:
         return state, []
     effects: list[Effect] = []
@@ -301,7 +309,7 @@ def _release(state: PartitionState) -> Transition:
 
 
 def _staying(state: PartitionState) -> Replicas:
-    """The replicas that stay in this lane; always at least one."""
+    """Returns the replicas that can keep sharing this lane (reader); always at least one."""
     replicas = state.shard_map.replicas
     if state.fenced:
         return replicas

@@ -8,7 +8,7 @@ from alder.catalog.model import Collection
 from tailer.settings import TailerSettings
 
 EMPTY_READS_MAX: Final = 32
-"""The target for empty log reads per ``read_wait_ms``, summed over all partitions."""
+"""The target number of empty log reads per ``read_wait_ms``, summed over all partitions."""
 WAIT_MS_MAX: Final = 60_000
 """The longest wait that the embedded log supports."""
 
@@ -21,21 +21,26 @@ class Workload:
             lambda: asyncio.Semaphore(2 * settings.worker_threads)
         )
         self.busy: set[object] = set()
-        """The lanes that are not idle. They share the read-ahead memory."""
+        """The lanes (partition readers) that are not idle. They share the read-ahead memory."""
         self.log_lanes = 0
-        """How many lanes read the embedded log."""
+        """How many lanes (partition readers) read the embedded log."""
         self._wait_ms = settings.read_wait_ms
 
     def file_gate(self, collection: Collection, leaves: frozenset[str]) -> asyncio.Semaphore:
-        """The semaphore that limits concurrent file reads for these leaves of a collection.
+        """Returns the semaphore that limits concurrent file reads for these leaves of a collection.
 
-        A waiting lane keeps its permit, because it keeps its memory. So lanes that feed only some
-        of the leaves use separate semaphores, and can't block file reads for the other leaves.
+        A reader that waits for a slow leaf keeps its permit, because it still holds the rows in
+        memory. With one shared semaphore, a slow leaf could therefore block all file reads. To
+        prevent that, readers that feed only some of the collection's leaves use separate
+        semaphores.
         """
         is_common = leaves.issuperset(collection.shards_by_leaf())
         return self._file_gates[frozenset() if is_common else leaves]
 
     def log_wait_ms(self) -> int:
-        """How long a read of the embedded log waits. A record ends the wait at once."""
+        """How long a read of the embedded log waits for a record; longer with many partitions.
+
+        The read returns as soon as a record arrives.
+        """
         shared_ms = self._wait_ms * self.log_lanes // EMPTY_READS_MAX
         return max(self._wait_ms, min(shared_ms, WAIT_MS_MAX))

@@ -1,15 +1,15 @@
-"""Reads a database's changes as Debezium writes them: envelopes in, documents and deletions out.
+"""Converts Debezium change events (envelopes) to documents and deletions.
 
 An envelope is an object with ``op``, ``before`` and ``after``, alone or as the ``payload`` beside a
 ``schema`` (https://debezium.io/documentation/reference/stable/connectors/postgresql.html, "Data
-change events"). Each becomes a document, a deletion or a quarantined record:
+change events"). Each envelope becomes a document, a deletion or a quarantined record:
 
-- Creations, updates and reads of a snapshot (c, u, r) have the document in ``after``.
+- Creations, updates and snapshot reads (c, u, r) have the document in ``after``.
 - Deletions (d) have the key in ``before``, or else in the record's key.
-- The tombstone after a deletion deletes the key again. This matters only if compaction has removed
-  the deletion.
+- The Kafka tombstone that follows a deletion deletes the key again. This matters only if compaction
+  has removed the deletion.
 
-A record's key holds the key columns of its table; a schema wrapper around it is removed. With
+A record's key holds the key columns of its table; a schema wrapper around the key is removed. With
 ``_key`` as the key path, all of these columns together are the document's key.
 """
 
@@ -50,7 +50,8 @@ def unwrapped(
 ) -> Split:
     """Extracts the documents and deletions from a batch of Debezium envelopes.
 
-    ``version_path`` is where an envelope has the version; empty if the collection has none.
+    ``version_path`` is the path of the document's version within an envelope. It is empty if the
+    collection does not use versions.
     """
     if not len(raw.records):
         return Split(raw)
@@ -116,7 +117,7 @@ def no_version(path: str, what: str) -> str:
 def _envelope_fields(
     records: pa.Array, pointers: list[str], engine: Engine
 ) -> tuple[list[pa.Array], pa.Array]:
-    """Extracts the JSON values at these pointers from each envelope, and its schema.
+    """Returns the values at these JSON pointers in each Debezium envelope, and its schema.
 
     Absent values are null.
     """
@@ -142,9 +143,10 @@ def _keys(
     rules: Rules,
     engine: Engine,
 ) -> pa.Array:
-    """The key of each record, null if there is none.
+    """Returns the document key that each record refers to, or null if it has none.
 
-    For a deletion, it is taken from ``before`` if it is there; otherwise from the record's key.
+    A deletion takes the key from the envelope's ``before``, if present. In all other cases the key
+    comes from the Kafka record's key.
     """
     own = pc.if_else(pa.array(is_deletion), before, None)
     keys = rules.text_at(split(key_path), own, engine)

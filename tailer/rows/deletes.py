@@ -1,8 +1,9 @@
-"""Separates deletions from documents, in batches of a collection with a key.
+"""Separates deletions from documents, for collections that have a key.
 
-A deletion is a record with a key and an empty value (a Kafka tombstone is one). It becomes a row
-without a document. In the embedded log, a record's key is the document's key. In a Kafka topic, it
-is what the producer wrote: if that is an object, one of its fields may be the document's key.
+A deletion is a record with a key and an empty value, such as a Kafka tombstone. It becomes a row
+without a document. In the embedded log, a record's key is the document's key. In a Kafka topic, the
+record's key is whatever the producer wrote. If that is a JSON object, one of its fields may be the
+document's key.
 """
 
 from dataclasses import dataclass
@@ -23,11 +24,13 @@ Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """A batch separated into documents (``raw``), deletions and refused records.
+    """A batch separated into documents (``raw``), deletions and rejected records.
 
-    ``deletes`` are rows without a document, in any order; None if there are none. The last three
-    fields are for documents that were taken out of envelopes, and None for others. They have one
-    entry per document: its key (string), its version (int64) and its whole record (binary).
+    ``deletes`` has one row without a document per deletion, in any order, or is None.
+
+    ``keys``, ``numbers`` and ``originals`` are set only if the documents came from Debezium
+    envelopes. They have one entry per document: its key (string), its version (int64) and its whole
+    record (binary).
     """
 
     raw: RawBatch
@@ -90,7 +93,7 @@ def is_delete(raw: RawBatch) -> Mask:
 def delete_rows(
     offsets: Offsets, log_times_us: TimesUs, keys: pa.Array, numbers: pa.Array | None = None
 ) -> pa.Table:
-    """Rows that delete keys; ``numbers`` are the versions of the deletions, if there are any."""
+    """Builds the rows that delete these keys. ``numbers`` has their versions, if any."""
     times = pa.array(log_times_us).view(pa.timestamp("us"))
     columns = {
         "_offset": pa.array(offsets),

@@ -12,7 +12,7 @@ Times = tuple[NDArray[np.int64], NDArray[np.bool_]]
 """Microseconds since 1970 UTC, and a mask of the entries that are valid times."""
 _INT64_BELOW: Final = 9.2e18
 _FINER: Final = ((1e14, 1_000, 1), (1e17, 1, 1), (_INT64_BELOW, 1, 1_000))
-"""Numbers below 10^14 are milliseconds, below 10^17 microseconds, and above that nanoseconds."""
+"""The unit of an epoch number by its size: ms below 10^14, µs below 10^17, and otherwise ns."""
 _PLAIN: Final = ((1e11, 1_000_000, 1), *_FINER)
 _OF_DATABASE: Final = ((1e6, 86_400_000_000, 1), *_FINER)
 
@@ -23,8 +23,9 @@ def epoch_times(column: pa.Array) -> Times:
 
 
 def database_times(column: pa.Array) -> Times:
-    """Like :func:`epoch_times`, for database columns, which Debezium never writes as seconds.
+    """Converts epoch numbers from Debezium to times.
 
+    Unlike :func:`epoch_times`, it never assumes seconds, because Debezium does not write them.
     Numbers below one million are days, which is how Debezium writes dates.
     """
     return _scaled(column, _OF_DATABASE)

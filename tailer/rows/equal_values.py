@@ -18,9 +18,12 @@ from alder.catalog.paths import json_pointer
 from tailer.decode.engine import Engine, sql_text
 
 _DIGITS_MAX: Final = 40
-"""Longer integers stay in scientific notation."""
+"""An integer with more digits than this is written in scientific notation."""
 _DIFFERS: Final = re.compile(rb"\d[.eE]|-0\b|\d{19}")
-"""Matches numbers that orjson would not write canonically. A match in a string is harmless."""
+"""Matches numbers that orjson would not write in canonical form.
+
+A false match inside a string is harmless: it only selects the slower parser.
+"""
 _INEXACT: Final = r"[0-9][0-9.]{15}|[0-9][eE]"
 """Matches numbers whose digits DuckDB may have changed by reading them as doubles."""
 _NESTED: Final = r"^\s*(\{\s*[\"}]|\[)"
@@ -97,7 +100,10 @@ _AS_SENT: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson
 
 
 def _sent(document: str, keys: Sequence[str]) -> str:
-    """The JSON text at this key path, which must exist, with its numbers exactly as sent."""
+    """Returns the JSON text at a key path, with its numbers exactly as the document has them.
+
+    The path must exist in the document.
+    """
     value: Json = _AS_SENT.decode(document)
     for key in keys:
         assert isinstance(value, dict | list)

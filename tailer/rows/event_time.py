@@ -22,7 +22,7 @@ _DAY_US: Final = 86_400_000_000
 def event_times(
     columns: pa.Table, time_path: str, log_times_us: TimesUs, rules: Rules, engine: Engine
 ) -> TimesUs:
-    """Microseconds since 1970 UTC (int64), one per row of the decoded ``columns``."""
+    """Returns the event time of each decoded row, in microseconds since 1970 UTC (int64)."""
     times = log_times_us
     if not time_path:
         return times

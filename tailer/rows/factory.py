@@ -18,9 +18,10 @@ def builder_of(
     settings: TailerSettings,
     paths: Iterable[str],
 ) -> Builder:
-    """A builder for one partition of a source. ``paths`` have columns in the collection already.
+    """Creates the row builder for one partition of a source.
 
-    Raises AlderError for a transformation that this version can't run.
+    ``paths`` are the paths that already have columns in the collection. Raises AlderError for a
+    transformation that this version can't run.
     """
     kept = collection.settings
     spec = RowSpec(

@@ -1,8 +1,9 @@
-"""Decodes the documents that a leaf has merged from patches.
+"""Decodes the documents that a leaf produces by applying merge patches.
 
-Only the tailer has a decoder, and a leaf does not import the tailer. So the program that starts the
-leaf injects this class. A merged document gets the same columns and event time as if it had been
-sent whole. A leaf that splits a shard also uses it to compute each row's routing value.
+Only the tailer has a decoder, and a leaf must not import the tailer. So the program that starts the
+leaf injects :class:`MergedDocuments`. A merged document gets the same columns and event time as if
+it had been sent whole. A leaf that splits a shard also uses that class, to compute each row's
+routing value.
 """
 
 from collections.abc import Callable, Iterable
@@ -23,7 +24,10 @@ from tailer.rows.rules import rules_of
 
 
 class MergedDocuments:
-    """Implements :class:`alder.contract.interfaces.DocumentColumns`. One call at a time."""
+    """Decodes documents for a leaf, after the leaf has applied merge patches to them.
+
+    Implements :class:`alder.contract.interfaces.DocumentColumns`. Calls must not overlap.
+    """
 
     def __init__(
         self, limits: DecodeLimits, collection: Collection, known_paths: Iterable[str]
@@ -40,9 +44,11 @@ class MergedDocuments:
     def columns(
         self, documents: pa.Array, log_times_us: NDArray[np.int64]
     ) -> tuple[pa.Table, bool]:
-        """Returns ``_time`` and the field columns, and whether any value got no column.
+        """Decodes documents into a table with ``_time`` and the field columns.
 
-        The table has one row per document. A document that the decoder rejects has only nulls.
+        The table has one row per document. A document that the decoder rejects is null in all field
+        columns. The second result is true if any value got no column, because of a rejection or the
+        limit on fields.
         """
         decoded = self._decoder.decode(documents)
         places = np.full(len(documents), -1)
@@ -56,7 +62,10 @@ class MergedDocuments:
         return table, decoded.overflow or len(decoded.kept) < len(documents)
 
     def slot_texts(self, rows: pa.Table) -> pa.Array:
-        """The key of each row, or else its ``shard_by`` value; null where there is none."""
+        """Returns the text that determines each row's slot: its key, or else ``shard_by``.
+
+        The text is null for a row that has no such value.
+        """
         docs, rules = rows.column("_doc").combine_chunks(), self._rules
         if self._key_path:
             return rules.same_keys(key_texts(self._key_path, rows, docs, rules, self._engine))
@@ -66,8 +75,8 @@ class MergedDocuments:
 def merged_documents(
     limits: DecodeLimits,
 ) -> Callable[[Collection, Iterable[str]], MergedDocuments]:
-    """A function that makes :class:`MergedDocuments` for one collection.
+    """Returns a picklable factory for :class:`MergedDocuments`.
 
-    It takes the collection, and the paths that have columns already. It can be pickled.
+    The factory takes a collection, and the paths that already have columns in that collection.
     """
     return partial(MergedDocuments, limits)

@@ -1,8 +1,8 @@
-"""Reads the value at one path of each row, for keys, shard routing and deletion flags.
+"""Reads the value at one path of each row as text, for keys, shard routing and deletion flags.
 
-The text depends on the document alone. Most texts come from the decoded columns. If a value is in
-no column of a simple type, it is read from the document itself: an object, a list, a fraction, or
-any value of a path that got no column because the collection has too many.
+The text depends only on the document. Strings, integers and booleans are taken from the decoded
+columns. Other values are read from the document itself: objects, lists, floats, and any value whose
+path got no column because the collection has too many fields.
 """
 
 import json
@@ -43,9 +43,10 @@ def json_texts(
 def deletes_key(
     path: str, columns: pa.Table, docs: pa.Array, overflow: bool, rules: Rules, engine: Engine
 ) -> pa.Array:
-    """True for each document whose flag at this path marks it as a deletion of its key.
+    """Returns a mask of the documents whose deletion flag, at ``path``, is set.
 
-    ``overflow`` means that the flag may have no column, so the documents are read as well.
+    ``overflow`` means that the limit on fields was reached. The flag may then have no column, so it
+    is also looked up in the document texts.
     """
     if overflow:
         flags = json_texts(path, columns, docs, rules, engine)

@@ -1,8 +1,9 @@
-"""Finds the key of a document in the key of its Kafka record, as connectors write it.
+"""Extracts a document's key from the key of its Kafka record, as connectors write it.
 
-A record's key is a text or JSON, alone or as the ``payload`` beside a ``schema`` (JsonConverter,
-https://kafka.apache.org/documentation/#connect). If it is an object, its fields are the key columns
-of a table. The result depends on the record's key and the key path alone (I1).
+A record's key is plain text or JSON, alone or as the ``payload`` beside a ``schema``
+(JsonConverter, https://kafka.apache.org/documentation/#connect). If the key is an object, its
+fields are the key columns of a table. The result depends only on the record's key and the key path
+(invariant I1).
 """
 
 from typing import Final
@@ -29,9 +30,9 @@ happen to be valid UTF-8, such as small integers and schema registry keys.
 
 
 def bare_keys(keys: pa.Array, engine: Engine) -> pa.Array:
-    """Binary keys as strings, without a schema around them; null for a key that is not UTF-8.
+    """Converts Kafka record keys to strings, and removes Kafka Connect's schema wrapper.
 
-    An object keeps the order of its fields.
+    A key that is not UTF-8 becomes null. A key that is an object keeps the order of its fields.
     """
     payload = f"{_JSON} ->> '/payload'"
     is_wrapped = f"json_exists({_JSON}, '/schema') AND {payload} IS NOT NULL"
@@ -43,10 +44,10 @@ def bare_keys(keys: pa.Array, engine: Engine) -> pa.Array:
 
 
 def document_keys(path: str, keys: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
-    """The keys of documents (string), from the binary keys of their records; null if there is none.
+    """Derives each document's key (string) from the key of its Kafka record; null if it has none.
 
-    If a record's key is an object, the document's key is the value at ``path`` in it; if ``path``
-    is ``_key``, it is the whole object.
+    If the record's key is a JSON object, the document's key is the value at ``path`` in that
+    object. If ``path`` is ``_key``, the whole object is the document's key.
     """
     if path in RECORD_FIELDS:
         return bare_keys(keys, engine)

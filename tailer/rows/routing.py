@@ -1,7 +1,7 @@
 """Routes rows to shards: computes the slot of each row, and groups the rows by shard.
 
-A row's slot is a function of the row and the collection's definition alone, so every tailer routes
-it to the same shard, in every version (I1).
+A row's slot depends only on the row and the collection's definition. So every tailer, of every
+release, routes the row to the same shard (invariant I1).
 """
 
 from collections.abc import Iterable
@@ -19,7 +19,7 @@ RowIndices = NDArray[np.int64]
 
 
 def slots_of_texts(texts: pa.Array) -> Slots:
-    """The slots of values given as text without nulls; equal values are hashed once."""
+    """Hashes each string to its slot. The array must have no nulls."""
     encoded = texts.dictionary_encode()
     slots = slots_of_keys(text.encode() for text in encoded.dictionary.to_pylist())
     chosen: Slots = slots[encoded.indices.to_numpy()]
@@ -33,9 +33,10 @@ def slots_of_rows(
     keys: pa.Array | None,
     shard_by: pa.Array | None,
 ) -> Slots:
-    """int32 slots, one per row: by key, else by the ``shard_by`` value, else by offset.
+    """Returns the slot (int32) of each row.
 
-    A row without a ``shard_by`` value is routed by its offset.
+    The slot is computed from the row's key if the collection has keys. Otherwise it is computed
+    from the row's ``shard_by`` value, or from its offset if the row has no such value.
     """
     if keys is not None:
         return slots_of_texts(keys)
@@ -49,7 +50,10 @@ def slots_of_rows(
 
 
 def rows_by_shard(slots: Slots, shards: Iterable[Shard | Replica]) -> dict[int, RowIndices]:
-    """The ascending indices of each shard's rows. Shards may overlap, and be named repeatedly."""
+    """Returns the ascending indices of each shard's rows.
+
+    The slot ranges of the shards may overlap, and a shard may occur several times in ``shards``.
+    """
     ranges = {one.shard: (one.slot_begin, one.slot_end) for one in shards}
     # Between two neighbouring edges all slots belong to the same shards.
     edges = sorted({0, SLOTS}.union(*ranges.values()))
@@ -65,7 +69,7 @@ def rows_by_shard(slots: Slots, shards: Iterable[Shard | Replica]) -> dict[int, 
 
 
 def take_rows(table: pa.Table, rows: RowIndices) -> pa.Table:
-    """The rows at ascending indices; a view without copying where they are consecutive."""
+    """Selects rows by ascending indices. Consecutive rows are returned as a zero-copy slice."""
     if len(rows) == table.num_rows:
         return table
     if not len(rows):

@@ -1,8 +1,8 @@
 """Builds rows from raw records: decodes them, adds time, key and slot, and splits large batches.
 
-Each document of a raw batch becomes exactly one row or one quarantined record, of one shard;
-nothing is dropped (I7). What a row becomes depends on the record and the collection alone, never on
-its neighbours in the batch (I1).
+Each document of a raw batch becomes exactly one row or one quarantined record, in one shard;
+nothing is dropped (invariant I7). The result for a record depends only on that record and the
+collection, never on other records of the batch (invariant I1).
 """
 
 from collections.abc import Mapping, Sequence
@@ -43,9 +43,10 @@ _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
 
 @dataclass(frozen=True, slots=True)
 class RowSpec:
-    """The partition that rows come from, and the paths of key, time and other special fields.
+    """What a row builder needs to know: the source partition, and the paths of special fields.
 
-    With a key, ``shard_by_path`` is not used: all versions of a key must be on one shard.
+    If ``key_path`` is set, ``shard_by_path`` is ignored, because all versions of a key must be on
+    the same shard.
     """
 
     source: str
@@ -62,7 +63,7 @@ class RowSpec:
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """Rows and quarantined records of a range, ascending by offset, with their slots (int32).
+    """The rows and quarantined records of an offset range, sorted by offset, with their slots.
 
     ``first_seen`` has the fields that occur for the first time.
     """
@@ -82,7 +83,7 @@ class Builder(Protocol):
     """Builds the rows of one partition, one batch after the other."""
 
     def build(self, raw: RawBatch) -> list[Rows]:
-        """The rows of a batch that is not empty, in one or more consecutive ranges."""
+        """Converts a non-empty batch to rows, split into one or more consecutive offset ranges."""
         ...
 
 
@@ -160,7 +161,7 @@ class RowBuilder:
     def _table(
         self, raw: RawBatch, decoded: Decoded, docs: pa.Array
     ) -> tuple[pa.Table, pa.Array | None]:
-        """Builds the rows without their key columns, and returns their ``shard_by`` values too."""
+        """Returns the rows, still without their key columns, and their ``shard_by`` values."""
         spec, columns = self._spec, decoded.batch
         offsets, log_times = raw.offsets[decoded.kept], raw.log_times_us[decoded.kept]
         times = event_times(columns, spec.time_path, log_times, self._rules, self._engine)
@@ -185,7 +186,11 @@ class RowBuilder:
     def _with_keys(
         self, table: pa.Table, decoded: Decoded, docs: pa.Array, split: Split
     ) -> tuple[pa.Table, list[Quarantined]]:
-        """Adds keys, versions and deletions to rows; refuses documents without a key or version."""
+        """Adds keys, versions and deletion flags to the rows.
+
+        Returns the rows, and quarantine entries for the documents that lack a required key or
+        version.
+        """
         spec, columns = self._spec, decoded.batch
         kept = pa.array(decoded.kept)
         keys = key_texts(spec.key_path, columns, docs, self._rules, self._engine)
@@ -281,14 +286,17 @@ def refusal(offset: int, reason: str, record: bytes, settings: TailerSettings) -
 
 
 def _beside(decoded: Decoded, columns: pa.Table) -> pa.Table:
-    """Appends the columns of record keys and headers, whose names can't collide with fields."""
+    """Appends the columns with the Kafka record keys and headers to the decoded columns.
+
+    Their names can't collide with those of document fields.
+    """
     own = columns.take(pa.array(decoded.kept))
     names = [*decoded.batch.column_names, *own.column_names]
     return pa.table([*decoded.batch.columns, *own.columns], names=names)
 
 
 def _cut(whole: Rows, pieces: int) -> list[Rows]:
-    """Consecutive parts with about equally many rows. All rows of a record are in the same part."""
+    """Splits rows into consecutive ranges of about equal size. A record's rows stay together."""
     if pieces == 1:
         return [whole]
     offsets = whole.table.column("_offset").to_numpy()
@@ -315,7 +323,7 @@ def _cut(whole: Rows, pieces: int) -> list[Rows]:
 
 
 def _without_deleted(table: pa.Table, is_deleted: pa.Array) -> pa.Table:
-    """Removes the document from each row that deletes its key."""
+    """Sets ``_doc`` to null in the rows marked by ``is_deleted``, which makes them deletions."""
     place = table.column_names.index("_doc")
     documents = pc.if_else(is_deleted, None, table.column(place))
     return table.set_column(place, "_doc", documents)

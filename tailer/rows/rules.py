@@ -2,8 +2,8 @@
 
 Each collection stores its rules version (:attr:`alder.catalog.model.Collection.rules`). All code
 that builds rows uses these rules, so every process routes a document to the same shard. Any change
-in their results needs a new version; otherwise existing documents would no longer be found under
-their key.
+to what the rules return needs a new version; otherwise existing documents would no longer be found
+under their key.
 """
 
 from collections.abc import Callable, Sequence
@@ -26,14 +26,18 @@ Read = Callable[[Sequence[str], pa.Array, Engine], pa.Array]
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """One version of the rules.
+    """One version of the rules that derive a document's key, slot, time and deletion flag.
 
-    ``text_at`` returns strings unquoted and other values as JSON text; ``value_at`` returns all
-    values as JSON text. Documents with equal texts share a key or a slot. ``same_keys`` normalises
-    keys. ``text_times`` and ``text_versions`` parse strings as event times and as versions (int64),
-    and ``number_times`` parses numbers as event times. ``deleting``: the lowercase JSON texts that
-    mark a deletion. ``meanings``: Debezium values are converted to the logical types of their
-    schema. ``strict_record_keys``: a Kafka tombstone that does not name a document's key goes to
+    ``text_at`` and ``value_at`` read the value at a path. ``text_at`` returns strings unquoted and
+    other values as JSON text; ``value_at`` returns all values as JSON text. Documents with equal
+    texts share a key or a slot. ``same_keys`` normalises keys.
+
+    ``text_times`` and ``text_versions`` parse strings as event times and as versions (int64), and
+    ``number_times`` parses numbers as event times. ``deleting`` has the lowercase JSON texts that
+    mark a deletion.
+
+    If ``meanings`` is set, Debezium values are converted to the logical types of their schema. If
+    ``strict_record_keys`` is set, a Kafka tombstone that does not contain a document's key goes to
     quarantine.
     """
 

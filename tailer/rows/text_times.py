@@ -3,9 +3,9 @@
 A time without a zone is UTC. The result depends only on the string. Dates with an ambiguous order
 of day and month (``05/06/2024``) are not parsed, nor are numeric dates with two-digit years.
 
-Most strings have the one form that DuckDB parses. The others are grouped by *shape*: strings of one
-shape have digits, letters and punctuation at the same positions. So matching one string of a shape
-locates the fields in all of them.
+Most strings are in the ISO form that DuckDB parses. The others are grouped by *shape*: strings of
+one shape have digits, letters and punctuation at the same positions. So one regular expression
+match per shape locates the year, month and other fields in all strings of that shape.
 """
 
 import re
@@ -66,7 +66,7 @@ _ZONES: Final = {
     "pdt": "-07",
     "pst": "-08",
 }
-"""The zones that RFC 5322 names."""
+"""The UTC offsets of the time zone names that RFC 5322 defines."""
 _SHAPE: Final = np.arange(256, dtype=np.uint8)
 _SHAPE[ord("1") : ord("9") + 1] = ord("0")
 _SHAPE[ord("a") : ord("z") + 1] = ord("a")
@@ -114,7 +114,10 @@ def _of_other_forms(texts: pa.Array, engine: Engine, with_epochs: bool) -> pa.Ar
 
 
 def _rows_by_shape(texts: pa.Array) -> list[NDArray[np.int64]]:
-    """The rows of each shape; ``texts`` have no nulls."""
+    """Groups the rows whose strings have digits, letters and punctuation at the same positions.
+
+    ``texts`` must have no nulls.
+    """
     _, offsets, data = texts.buffers()
     shapes = _SHAPE[np.frombuffer(data, np.uint8)] if data else np.zeros(0, np.uint8)
     buffers = [None, offsets, pa.py_buffer(shapes)]
@@ -125,7 +128,11 @@ def _rows_by_shape(texts: pa.Array) -> list[NDArray[np.int64]]:
 
 
 def _iso(texts: pa.Array, found: re.Match[str]) -> pa.Array:
-    """Rewrites strings of one shape as ISO 8601. ``found`` is the match of the first string."""
+    """Rewrites time strings as ISO 8601.
+
+    All strings must have their fields at the same positions. ``found`` is the regular expression
+    match of the first string, which gives those positions.
+    """
     length = len(found.string)
     data = np.frombuffer(texts.buffers()[2], np.uint8)[: length * len(texts)]
     table = data.reshape(-1, length)
@@ -161,7 +168,10 @@ def _repeated(text: str, count: int) -> _Bytes:
 
 
 def _named(names: _Bytes, meanings: Mapping[str, str]) -> _Bytes:
-    """Looks up names case-insensitively. Unknown names become question marks, which don't parse."""
+    """Replaces month or zone names by their ISO 8601 text in ``meanings``, ignoring case.
+
+    An unknown name becomes question marks, so that parsing the time fails later.
+    """
     known = sorted((_code(name), text) for name, text in meanings.items())
     codes = np.array([code for code, _ in known])
     table = np.array([list(text.encode()) for _, text in known], np.uint8)
@@ -185,7 +195,7 @@ def _texts(table: _Bytes) -> pa.Array:
 
 
 def _epochs(texts: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
-    """Parses epoch numbers of one shape. 64-bit integers lose no digits."""
+    """Parses epoch numbers that all have the same notation. 64-bit integers lose no digits."""
     sample: str = texts[0].as_py()
     is_integer = sample.lstrip("+-").isdigit() and len(sample) <= 19
     plain = pc.ascii_ltrim(texts, "+")

@@ -1,10 +1,12 @@
 """Builds the rows of a collection with a transformation: records are transformed, then decoded.
 
-Records that are no valid documents are refused before the transformation, for the same reason as
-without one. If a record can't be transformed, or one of the documents made from it is refused, the
-original record goes to quarantine, and none of its documents becomes a row. Deletions have no
-document and are not transformed. The documents of a record are numbered before they are sent to
-shards, since each may go to another one.
+A record that is not a valid document is quarantined before the transformation, with the same reason
+as in a collection without one. If a record can't be transformed, or one of the documents made from
+it is rejected, the original record goes to quarantine, and none of its documents becomes a row.
+Deletions have no document and are not transformed.
+
+The documents made from one record may go to different shards, so they are numbered before they are
+routed.
 """
 
 from collections.abc import Mapping
@@ -22,7 +24,7 @@ from tailer.sources.model import RawBatch
 
 
 class TransformingBuilder:
-    """A :class:`tailer.rows.row_builder.Builder` that transforms records for another builder."""
+    """Transforms records, and passes the resulting documents to another row builder."""
 
     def __init__(
         self,
@@ -33,7 +35,7 @@ class TransformingBuilder:
         then: Builder,
         numbered: bool = False,
     ) -> None:
-        """``numbered``: a record may become several documents, so rows get an ordinal."""
+        """Set ``numbered`` if a record may produce several documents; rows then get an ordinal."""
         self._origin = source, partition
         self._transformation = transformation
         self._settings = settings
@@ -80,7 +82,11 @@ class TransformingBuilder:
     def _transformed(
         self, raw: RawBatch, good: NDArray[np.int64], made: Transformed, begin: int, end: int
     ) -> RawBatch:
-        """The batch from ``begin`` to ``end``, with new documents in place of the good records."""
+        """Returns offsets ``[begin, end)`` of the batch, with the records transformed.
+
+        ``good`` has the indices of the valid input records. Only those are replaced by their
+        output.
+        """
         first, last = np.searchsorted(raw.offsets, [begin, end])
         others = np.setdiff1d(np.arange(first, last), good)
         rows = np.concatenate([others, good[made.rows]])
@@ -112,7 +118,7 @@ class TransformingBuilder:
         )
 
     def _finished(self, rows: Rows, raw: RawBatch, good: NDArray[np.int64]) -> Rows:
-        """Quarantines each record with a rejected document, and numbers the other documents."""
+        """Quarantines each record that produced a rejected document; numbers the other rows."""
         rows = self._with_whole_records(rows, raw, good)
         if not self._numbered:
             return rows

@@ -1,7 +1,7 @@
 """Reads the version of each document as a number, from the collection's version path.
 
-Integers are taken as they are. Times in texts become microseconds since 1970 UTC. The number
-depends on the value alone.
+Integers are used as they are. A string that contains a time becomes microseconds since 1970 UTC.
+The number depends only on the value.
 """
 
 from typing import Final
@@ -35,7 +35,7 @@ def version_numbers(
 
 
 def numbers_in(pointer: str, docs: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
-    """The version numbers (int64) of documents that are not decoded; null where there is none."""
+    """Reads the version number (int64) from raw JSON documents; null where there is none."""
     at = sql_text(pointer)
     value = f"(v::JSON ->> {at})"
     kind = f"json_type(v::JSON, {at})"

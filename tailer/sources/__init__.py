@@ -1,1 +1,1 @@
-"""Sources: where a partition's records come from, all behind one protocol."""
+"""Readers for the log, Kafka topics and files, which all implement ``PartitionSource``."""

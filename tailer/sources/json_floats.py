@@ -1,4 +1,4 @@
-"""JSON has no NaN and no infinity, and orjson would write null for them."""
+"""Converts NaN and infinity to strings, because JSON lacks them and orjson would write null."""
 
 import math
 

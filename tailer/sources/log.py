@@ -1,10 +1,10 @@
-"""The embedded log as a source.
+"""Reads the embedded log as a source, using the log's own offsets.
 
-Offsets are the log's own. If retention removed the next records, reading stops, as it does for a
-Kafka topic; with ``kafka.lost_records = "quarantine"`` one quarantined record replaces them.
+If retention removed the next records, reading stops, as it does for a Kafka topic. With
+``kafka.lost_records = "quarantine"``, one quarantined record replaces the removed records instead.
 
 The log's generations have the role of Kafka's leader epochs: a shard stores the generation of its
-last record, and the log compares it at each read.
+last record, and each read makes the log verify that generation.
 """
 
 from collections.abc import Callable
@@ -33,15 +33,16 @@ from tailer.sources.model import (
 )
 
 READ_TIMEOUT_S: Final = 10.0
-"""How long a read may take beyond its wait before it counts as failed."""
+"""The timeout of a log read, in addition to the time that the read may wait for records."""
 
 
 @dataclass(eq=False)
 class LogSource:
     """Reads one partition of a collection's topic in the log.
 
-    ``size_bytes_max`` is called before each read: it may allow less than ``limits``. With
-    ``skip_expired``, records that retention removed are quarantined instead of an error.
+    ``size_bytes_max`` is called before each read, and can lower the size limit in ``limits``. With
+    ``skip_expired``, records that retention removed become one quarantine entry instead of causing
+    an error.
     """
 
     finite = False
@@ -155,5 +156,9 @@ def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
 
 
 def _lost(offset: int, end: int, reason: str) -> RawBatch:
-    """A loss whose quarantine entry has the last offset: its shard may be past the first."""
+    """Returns a batch that reports the offsets ``[offset, end)`` as lost.
+
+    Its quarantine entry has the last of those offsets. A shard may already be past the first one,
+    and would then not receive an entry at that offset.
+    """
     return replace(loss(end - 1, end, reason), begin=offset)

@@ -38,22 +38,22 @@ class Quarantined:
 
 @dataclass(frozen=True, slots=True)
 class RawBatch:
-    """Records of offsets ``[begin, end)``; ``begin == end`` means that there are none yet.
+    """The undecoded records at offsets ``[begin, end)``; ``begin == end`` if there are none yet.
 
     ``records`` is a binary array of JSON texts, or a table of typed columns. ``offsets`` (int64,
-    ascending) and ``log_times_us`` (int64, since 1970 UTC) have one entry per record. ``keys`` are
-    the log's own record keys (binary), null or empty where there is none; None where no record has
-    one.
-    ``columns`` has the keys and headers of records as physical columns
-    (:data:`alder.catalog.paths.RECORD_FIELDS`), one row per record.
-    ``schemas`` (string) has the Kafka Connect schema of records that are not JSON in the source.
-    ``types`` (string) has the types that the client declared (:mod:`alder.contract.sent_types`). In
-    both, a record without one has null, and the field is None if no record has one.
-    ``source_end`` is the end of the partition as far as the source knows it; -1 if it does not.
-    ``leader_epoch`` is Kafka's leader epoch of the last record before ``end``; -1 if it is not
-    known, or the source has none.
-    ``waited_s``: the partition still ended at ``begin`` this long after the read started.
-    ``is_loss``: the log or topic once had records in this range and no longer has them.
+    ascending) and ``log_times_us`` (int64, since 1970 UTC) have one entry per record.
+
+    Four optional fields also have one entry per record. Each is None if no record has such data.
+    ``keys`` has the record keys (binary), null or empty for a record without a key. ``columns`` has
+    the keys and headers as columns (:data:`alder.catalog.paths.RECORD_FIELDS`). ``schemas``
+    (string) has the Kafka Connect schema of a record that is not JSON in the source. ``types``
+    (string) has the types that the client declared (:mod:`alder.contract.sent_types`).
+
+    ``source_end`` is the partition's end offset, or -1 if it is unknown. ``leader_epoch`` is the
+    Kafka leader epoch or log generation of the last record before ``end``, or -1 if it is unknown
+    or the source has none. ``waited_s`` is how long the read waited for records; until then, the
+    partition ended at ``begin``. ``is_loss`` is true if the log or topic once had records in this
+    range and no longer has them.
     """
 
     begin: int
@@ -72,7 +72,7 @@ class RawBatch:
     is_loss: bool = False
 
     def where(self, mask: NDArray[np.bool_]) -> "RawBatch":
-        """Keeps the records for which the mask is true. The range and ``quarantined`` stay."""
+        """Keeps the records where the mask is true. The range and ``quarantined`` are unchanged."""
         flags = pa.array(mask)
         return replace(
             self,
@@ -86,7 +86,7 @@ class RawBatch:
         )
 
     def before(self, end: int) -> "RawBatch":
-        """The part of the batch before an offset; its leader epoch is not known."""
+        """Truncates the batch at offset ``end``. The result has no known leader epoch."""
         quarantined = tuple(entry for entry in self.quarantined if entry.offset < end)
         records = self.where(self.offsets < end)
         return replace(records, end=end, quarantined=quarantined, leader_epoch=-1)
@@ -94,9 +94,10 @@ class RawBatch:
 
 @dataclass(frozen=True, slots=True)
 class ReadLimits:
-    """Limits of one read: its size (one record may exceed it), its rows, and the size of a record.
+    """The limits of one read: total bytes, number of rows, and bytes per record.
 
-    ``prefix_bytes_max`` is how much is kept of a record that is too large.
+    A single record may exceed the limit on total bytes. If a record exceeds the limit per record,
+    only its first ``prefix_bytes_max`` bytes are kept.
     """
 
     size_bytes_max: int
@@ -119,11 +120,13 @@ class PartitionSource(Protocol):
         ...
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
-        """Records from ``offset`` on, after at most ``wait_ms`` if there are none yet.
+        """Returns the records from ``offset`` on. Waits up to ``wait_ms`` if there are none yet.
 
-        ``leader_epoch`` is that of the batch that ended at ``offset``; -1 if it is not known.
-        Raises AlderError: IDENTITY_CHANGED if the topic or file is no longer the one that was
-        registered, and others if a later try may succeed.
+        ``leader_epoch`` is the leader epoch of the batch that ended at ``offset``, or -1 if it is
+        unknown.
+
+        Raises AlderError. The reason IDENTITY_CHANGED means that the topic or file is no longer the
+        one that was registered. With any other reason, a retry may succeed.
         """
         ...
 
@@ -138,17 +141,17 @@ def empty_batch(offset: int, source_end: int = -1) -> RawBatch:
 
 
 def gap(offset: int, end: int, reason: str) -> RawBatch:
-    """Offsets ``[offset, end)`` that can't be read, as one quarantined record."""
+    """Returns a batch with one quarantine entry for the unreadable offsets ``[offset, end)``."""
     batch = empty_batch(offset)
     refused = Quarantined(offset, reason, b"", 0)
     return replace(batch, end=end, quarantined=(refused,))
 
 
 def loss(offset: int, end: int, reason: str) -> RawBatch:
-    """A :func:`gap` of records that an earlier read may have returned.
+    """Returns a :func:`gap` for records that the source once had and has since lost.
 
-    Such a range is not a function of the source, so not every replica may skip it; see
-    :mod:`tailer.partition.losses`.
+    An earlier read may have returned those records, so some replicas may have them while others
+    don't. Therefore not every replica may skip them; see :mod:`tailer.partition.losses`.
     """
     return replace(gap(offset, end, reason), is_loss=True)
 

@@ -30,11 +30,12 @@ def open_partition(
     busy_partitions: Callable[[], int],
     kafka: KafkaClients,
 ) -> PartitionSource:
-    """The reader of a partition; nothing is opened before the first read.
+    """Creates the reader of a partition. No file or connection is opened before the first read.
 
-    It leaves out the offsets that a user skipped. ``busy_partitions`` returns how many partitions
-    share the memory for reading logs at the moment.
-    Raises AlderError: UNSUPPORTED for a URL of another kind, INVALID_ARGUMENT for a wrong one.
+    The reader omits the offsets that a user skipped with ``seek``. ``busy_partitions`` returns how
+    many partitions currently share the read-ahead memory.
+
+    Raises AlderError: UNSUPPORTED for an unknown URL scheme, INVALID_ARGUMENT for a malformed URL.
     """
     limits = ReadLimits(
         settings.batch_size_bytes_max,

@@ -24,7 +24,11 @@ class WithoutSkipped(PartitionSource):
         return self._reads.finite
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
-        """The next records from ``offset`` on; in a skipped range, an empty batch up to its end."""
+        """Returns the next records from ``offset`` on.
+
+        If ``offset`` is in a skipped range, the batch has no records and extends to that range's
+        end.
+        """
         for one in self._skipped:
             if one.begin <= offset < one.end:
                 return replace(empty_batch(offset), end=one.end)

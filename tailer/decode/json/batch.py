@@ -1,10 +1,13 @@
 """Decodes one batch of a few thousand JSON documents from bytes to columns.
 
-Rows that are too long or not UTF-8 are rejected first. Rows with a known shape are decoded next.
-The remaining rows are checked for depth and number of keys, and take the vectorised path. Rows with
-rare or new keys fall back to the strict path, which parses them one by one. The strict path learns
-new keys, so after some rows the vectorised path is retried on the rest. The strict path keeps the
-input order, so only the input determines which fields get a column first.
+Rows that are too long or not UTF-8 are rejected first. Rows that match a known shape (a text
+template, see ``shape``) are decoded next. The remaining rows are checked for depth and number of
+keys, and DuckDB extracts their values in one vectorised statement.
+
+Rows with rare or new keys fall back to the strict parser, which parses them one by one in Python.
+That step also learns the new keys, so after some rows the vectorised extraction is retried on the
+rest. The strict parser reads rows in input order, so only the input determines which fields get a
+column first.
 """
 
 from bisect import bisect_left
@@ -41,7 +44,7 @@ from tailer.decode.json.typed_columns import type_cells
 from tailer.decode.model import DecodeLimits, Mask, NewPath, RowIndices
 from tailer.decode.parts import NOTHING, Part, interleave
 
-# How many rows the strict path parses before the vectorised path is retried on the rest.
+# How many rows are parsed in Python, to learn their keys, before DuckDB is retried on the rest.
 _LEARN_ROWS: Final = 128
 _LEARN_TRIES: Final = 4
 # A column with fewer cells is cheaper to type together with other columns.
@@ -55,8 +58,8 @@ class RoundResult:
     """The result of decoding one batch.
 
     ``part`` has the accepted rows, and ``reasons`` has the reason for each rejected row.
-    ``strict_count`` is the number of rows that took the strict path. ``first_seen`` lists the paths
-    that occurred for the first time.
+    ``strict_count`` is the number of rows that fell back to the slow row-by-row parser.
+    ``first_seen`` lists the paths that occurred for the first time.
     """
 
     part: Part
@@ -67,11 +70,12 @@ class RoundResult:
 
 @dataclass(frozen=True, slots=True)
 class _Texts:
-    """Documents for the strict path (``original``) and the vectorised path (``marked``).
+    """The documents of a batch, prepared for both the row-by-row parser and DuckDB.
 
-    In ``marked``, nulls are replaced by marks (see ``mark_nulls``). Only rows in ``fast`` may take
-    the vectorised path. ``keys`` and ``quotes`` are counts per row; ``quotes`` is right only for
-    rows in ``plain``, which have no backslash.
+    The row-by-row parser reads ``original``. DuckDB reads ``marked``, in which JSON nulls are
+    replaced by a marker string (see ``mark_nulls``). Only the rows in the mask ``fast`` may be
+    given to DuckDB. ``keys`` and ``quotes`` count the keys and quote characters of each row.
+    ``quotes`` is correct only for the rows in the mask ``plain``, which contain no backslash.
     """
 
     original: pa.Array
@@ -82,12 +86,16 @@ class _Texts:
     plain: Mask
 
     def at(self, rows: RowIndices) -> pa.Array:
-        """The marked texts of the given rows, which must be in ascending order."""
+        """Returns the given rows of ``marked``. The indices must be in ascending order."""
         return self.marked if len(rows) == len(self.keys) else self.marked.take(pa.array(rows))
 
 
 class Round:
-    """Decodes batches one at a time, and remembers the keys and shapes that it has seen."""
+    """Decodes batches of JSON documents one at a time.
+
+    It remembers the keys and text templates (shapes) of earlier batches, to decode later ones
+    faster.
+    """
 
     def __init__(self, limits: DecodeLimits, structure: Structure, fast_rows_min: int) -> None:
         self._limits = limits
@@ -100,7 +108,7 @@ class Round:
         self._shapes = Shapes(structure, self._engine, self._fast_rows_min * 3 // 2)
 
     def decode(self, values: pa.Array) -> RoundResult:
-        """Decode a binary column. Row indices in the result are those of ``values``."""
+        """Decodes a binary column of JSON documents. Result indices refer to ``values``."""
         reasons = _unreadable(values, self._limits)
         readable = _without(len(values), reasons)
         shaped = self._shaped(values, readable)
@@ -136,7 +144,7 @@ class Round:
         return RoundResult(part, reasons, strict_count, first_seen)
 
     def _shaped(self, values: pa.Array, readable: RowIndices) -> Part:
-        """Columns for the readable rows that have a known shape."""
+        """Decodes those of the ``readable`` rows that match a known shape (text template)."""
         whole = len(readable) == len(values)
         part = self._shapes.decode(values if whole else values.take(pa.array(readable)))
         return Part(readable[part.rows], part.columns)
@@ -166,7 +174,7 @@ class Round:
         }
 
     def _fast(self, texts: _Texts, rows: RowIndices) -> list[Part]:
-        """Columns for the rows that have no keys outside the plan."""
+        """Decodes with DuckDB the rows that have only frequent keys, and skips all other rows."""
         plan = self._structure.root.plan
         if plan is None or not plan.layers:
             return []
@@ -188,7 +196,7 @@ class Round:
                 found = found.filter(whole)
             part, refused = self._typed(rows[whole], found)
         except duckdb.Error:
-            # The strict path finds the row that DuckDB fails on.
+            # Parsing these rows one by one will find the row that DuckDB fails on.
             self._engine.reset()
             texts.fast[rows] = False
             return NOTHING
@@ -229,10 +237,10 @@ class Round:
         refused: dict[int, str],
         first_seen: list[NewPath],
     ) -> Part:
-        """Parses rows one by one and returns their columns; invalid rows go to ``refused``.
+        """Parses rows one by one and returns their columns. Adds invalid rows to ``refused``.
 
-        New paths are added to ``first_seen``. Only the strict path can find a new path, because the
-        other ways of decoding handle only paths in the plan or in a known shape.
+        New paths are added to ``first_seen``. Only this method can find a new path, because the
+        faster ways of decoding accept only rows whose paths are all known.
         """
         found = _Cells({})
         good: list[int] = []
@@ -251,7 +259,7 @@ class Round:
         return self._columns_of(np.asarray(good, dtype=np.int64), found, refused)
 
     def _walk(self, parent: Node, members: Members, place: int, found: "_Cells") -> set[str]:
-        """Adds an object's cells to ``found``, and returns the paths seen for the first time."""
+        """Adds the values of a JSON object to ``found``, and returns the paths that are new."""
         new: set[str] = set()
         for key, value in members:
             node = self._structure.child(parent, key)
@@ -269,7 +277,10 @@ class Round:
         return new
 
     def _columns_of(self, rows: RowIndices, found: "_Cells", refused: dict[int, str]) -> Part:
-        """Types the cells of all paths at once. If DuckDB fails, bisects to find the bad row."""
+        """Converts the JSON texts of all paths to typed columns in one step.
+
+        If DuckDB fails, the rows are bisected to find the bad row, which is added to ``refused``.
+        """
         try:
             return Part(rows, found.columns(len(rows), self._engine))
         except duckdb.Error as error:
@@ -289,7 +300,10 @@ class Round:
 
 @dataclass(frozen=True, slots=True)
 class _Cells:
-    """Cells of strictly parsed rows: by node, indices of rows (ascending) and texts."""
+    """The values of documents that were parsed row by row, grouped by path.
+
+    For each path's node, ``by_node`` has the ascending row indices and the values' JSON texts.
+    """
 
     by_node: dict[Node, tuple[list[int], list[str]]]
 
@@ -299,7 +313,7 @@ class _Cells:
         texts.append(text)
 
     def split(self, place: int) -> tuple["_Cells", "_Cells"]:
-        """The cells of the rows before ``place``, and of the others, renumbered from 0."""
+        """Splits the values at row ``place``. The rows of each half are numbered from 0."""
         before, after = _Cells({}), _Cells({})
         for node, (places, texts) in self.by_node.items():
             at = bisect_left(places, place)
@@ -308,7 +322,7 @@ class _Cells:
         return before, after
 
     def columns(self, row_count: int, engine: Engine) -> dict[str, pa.Array]:
-        """Typed columns by physical name. Raises duckdb.Error."""
+        """Converts the values to typed columns, keyed by column name. Raises duckdb.Error."""
         cells = LongCells()
         for node, (places, texts) in self.by_node.items():
             if places:
@@ -327,14 +341,14 @@ def _paths(parent: str, members: Members) -> Iterator[str]:
 
 
 def _marked(data: Bytes, offsets: Positions, nulls: Positions) -> pa.Array:
-    """The documents as a string column, with marks for nulls."""
+    """Returns the documents as a string column, with JSON nulls replaced by ``NULL_MARK``."""
     marked = mark_nulls(data, nulls)
     buffers = [None, pa.py_buffer(offsets.astype(np.int32)), pa.py_buffer(marked)]
     return pa.StringArray.from_buffers(len(offsets) - 1, buffers[1], buffers[2])
 
 
 def _unreadable(values: pa.Array, limits: DecodeLimits) -> dict[int, str]:
-    """Reasons for rows that are missing, too long or not UTF-8."""
+    """Returns a quarantine reason for each row that is empty, too long or not UTF-8."""
     lengths = pc.binary_length(values)
     sizes = (lengths.fill_null(0) if lengths.null_count else lengths).to_numpy()
     reasons = {int(row): EMPTY_REASON for row in np.flatnonzero(sizes == 0)}

@@ -1,8 +1,10 @@
-"""Types the values of many paths together, as one column of cells (JSON texts of values).
+"""Converts the JSON values of many paths to typed columns in one call.
 
-A value's type depends on the value alone, so the cells of all rare paths can be typed in one call
-and separated afterwards. Each call has a fixed cost. With one call per path, that would be most of
-the work for documents with hundreds of rare fields, for small batches and on the strict path.
+A cell is the JSON text of one value. A value's type depends only on its own text, so the cells of
+all rare paths can be concatenated, typed together and separated afterwards.
+
+Each typing call has a fixed cost. With one call per path, that cost would dominate for documents
+with hundreds of rare fields, for small batches, and for rows that are parsed one by one.
 """
 
 from dataclasses import dataclass, field
@@ -20,9 +22,11 @@ from tailer.decode.model import Mask, RowIndices
 
 @dataclass(frozen=True, slots=True)
 class LongCells:
-    """Cells of several nodes. The three lists have one entry per node, and each node only once.
+    """The JSON values of several paths, collected so that one call can type them all.
 
-    ``rows`` has the indices of the rows with a value, ``texts`` their cells (string, no nulls).
+    The three lists are parallel, with one entry per path. ``nodes`` has the path's node in the key
+    tree, ``rows`` the indices of the rows that have a value there, and ``texts`` the JSON texts of
+    those values (strings, no nulls).
     """
 
     nodes: list[Node] = field(default_factory=list)
@@ -37,9 +41,9 @@ class LongCells:
     def columns(
         self, row_count: int, engine: Engine, *, null_marks: bool
     ) -> tuple[dict[str, pa.Array], Mask | None]:
-        """Returns columns by physical name, and a mask of the rows with an invalid JSON cell.
+        """Returns the typed columns by name, and a mask of the rows that have invalid JSON.
 
-        Each column has ``row_count`` rows. The mask is None if all cells are valid. Raises
+        Each column has ``row_count`` rows. The mask is None if all values are valid. Raises
         duckdb.Error.
         """
         if not self.nodes:

@@ -1,12 +1,11 @@
-"""JSON documents in, typed columns out.
+"""Decodes JSON documents into typed columns.
 
 There are three ways to decode a row, and all give the same result:
 
-- A row whose text between the values matches a known shape is sliced without parsing
-  (``shape_matcher``).
-- Most other rows take the vectorised path (``extract``).
-- A row in which that path does not find every key takes the strict path, which parses one row at a
-  time in Python (``strict_parser``).
+- If the text between the values matches a known template (a shape), the values are sliced out
+  without parsing (``shape_matcher``).
+- For most other rows, DuckDB extracts the values in one vectorised statement (``extract``).
+- If DuckDB does not find every key of a row, the row is parsed in Python (``strict_parser``).
 
 Invariant: a row's columns and types, and whether it is rejected, depend only on its bytes and the
 limits, never on the rest of its batch. There is one exception: if there are more paths than the
@@ -25,22 +24,22 @@ from tailer.decode.json.key_tree import Structure
 from tailer.decode.model import Decoded, DecodeLimits, NewPath, rejected_rows
 from tailer.decode.parts import Part, join_parts
 
-# The size of one round: small enough to bound memory, and large enough to amortise the fixed cost
-# of a DuckDB statement.
+# The size of a piece that is decoded at once: small enough to bound memory, and large enough to
+# amortise the fixed cost of a DuckDB statement.
 _ROUND_BYTES_MAX: Final = 16 * 1024 * 1024
 _ROUND_ROWS_MAX: Final = 32_768
 _ROUND_ROWS_MIN: Final = 1_024
-# For fewer rows, the strict parser is faster than the vectorised path. Measured per row: 0.08
+# For fewer rows, parsing in Python is faster than extracting with DuckDB. Measured per row: 0.08
 # against 0.13 ms for 150 rows, 0.06 against 0.05 ms for 600.
 _FAST_ROWS_MIN: Final = 384
 
 
 class JsonDecoder:
-    """Decodes the documents of one collection from one partition, in order.
+    """Decodes the documents of one collection from one partition, in order. Not thread-safe.
 
-    ``known_paths`` are dotted paths that already have columns, so that a replacement decoder
-    creates columns for the same fields. Batches of fewer than ``fast_rows_min`` rows are parsed row
-    by row. Not thread-safe.
+    The number of columns is limited. ``known_paths`` are the dotted paths that already have
+    columns; passing them makes a new decoder choose the same fields as its predecessor. Batches of
+    fewer than ``fast_rows_min`` rows are parsed row by row.
     """
 
     def __init__(
@@ -57,8 +56,8 @@ class JsonDecoder:
     def decode(self, values: pa.Array | pa.ChunkedArray) -> Decoded:
         """Decodes a binary or string column with one JSON document per row.
 
-        Never raises for a bad document: it is in ``rejected``. Raises TypeError for a column of
-        another type.
+        A bad document raises no error, but is listed in the result's ``rejected``. Raises TypeError
+        for a column of another type.
         """
         self._structure.overflow = False
         parts: list[Part] = []
@@ -81,7 +80,7 @@ class JsonDecoder:
         return Decoded(table, kept, rejected_rows(reasons), overflow, tuple(first_seen))
 
     def _pieces(self, chunks: list[pa.Array]) -> Iterator[pa.Array]:
-        """Slices the chunks into pieces that each fit into one round."""
+        """Slices the input into pieces that are small enough to decode at once."""
         for chunk in chunks:
             start = 0
             while start < len(chunk):

@@ -1,17 +1,18 @@
-"""The vectorised path: one DuckDB statement extracts all common paths of a batch of documents.
+"""Vectorised decoding: one DuckDB statement extracts all frequent paths of a batch of documents.
 
 DuckDB's ``from_json`` returns a value of type JSON as its original text, so no value is converted.
 But it silently drops keys that are not in the requested structure. Therefore a row is accepted only
 if the number of keys extracted equals the number of keys in its text. Each extracted key is one key
-of the document, so the count is never too high. If the counts are equal, no key was dropped, hidden
-by a duplicate or misread.
+of the document, so the count is never too high. If the counts are equal, no key was dropped,
+shadowed by a duplicate or misread.
 
-A path that had almost only strings so far is read as VARCHAR, which is faster because nothing has
-to be quoted and unquoted. But VARCHAR turns other values into strings, too. To notice that, quotes
-are counted as well, in documents without a backslash: two for each key, two for each value read as
-VARCHAR, and those in the texts of all other values. A number or boolean that was read as VARCHAR
-makes the count two higher than the document's. Lists and objects have quotes of their own in their
-text, so they are recognised by their first byte instead.
+A path whose values were almost all strings so far is read as VARCHAR, which is faster because
+nothing has to be quoted and unquoted. But VARCHAR also turns numbers and booleans into strings. To
+detect that, the expected number of quote characters is computed for documents without a backslash:
+two for each key, two for each value read as VARCHAR, plus the quotes inside all other values. A
+number or boolean that was read as VARCHAR makes this count two higher than the document's real
+count. Lists and objects contain quotes of their own, so they are recognised by their first byte
+instead.
 """
 
 import json
@@ -38,11 +39,12 @@ _NEVER: Final = 1 << 40
 
 @dataclass(frozen=True, slots=True)
 class Extracted:
-    """The values that were found, and counts to check that no key was missed.
+    """The values that DuckDB extracted from a batch, and counts to check that no key was missed.
 
-    ``cells`` has a column of JSON texts for each node, ``strings`` a column of plain strings for
-    each node that was read as VARCHAR. ``keys`` is the number of keys found in each row, -1 if the
-    row is not valid JSON. ``quotes`` is the number of quotes, for plain documents only.
+    ``cells`` has a column of JSON texts for each path. ``strings`` has a column of unquoted strings
+    for each path that was read as VARCHAR. ``keys`` is the number of keys found in each row, or -1
+    if the row is not valid JSON. ``quotes`` is the number of quote characters that the row should
+    have; it is computed only for documents without a backslash.
     """
 
     cells: list[tuple[Node, pa.Array]]
@@ -52,7 +54,7 @@ class Extracted:
 
     @property
     def doubtful(self) -> Mask:
-        """Rows in which a list or an object, with keys of its own, may have been read as text."""
+        """A mask of the rows in which a list or object may have been read as a string."""
         return self.quotes >= _NEVER
 
     def filter(self, mask: Mask) -> "Extracted":
@@ -64,9 +66,9 @@ class Extracted:
 
 
 def extract(documents: pa.Array, plan: Plan, engine: Engine, *, plain: bool) -> Extracted:
-    """Extracts the paths of a plan from documents (string); if ``plain``, none has a backslash.
+    """Extracts the paths that ``plan`` lists from a string column of JSON documents.
 
-    Raises duckdb.Error.
+    Set ``plain`` only if no document contains a backslash. Raises duckdb.Error.
     """
     batch = _Batch(engine, len(documents), plain)
     structures = [sql_text(_structure(layer, plain)) for layer in plan.layers]
@@ -84,9 +86,10 @@ def extract(documents: pa.Array, plan: Plan, engine: Engine, *, plain: bool) -> 
 
 
 class _Batch:
-    """Collects cells and counts keys and quotes for one set of JSON objects.
+    """Collects the extracted values of a set of JSON objects, and counts their keys and quotes.
 
-    ``own_keys`` counts the keys that the plan names. Their quotes are not counted in ``quotes``.
+    ``own_keys`` counts only the keys that were requested from DuckDB. ``quotes`` does not include
+    the quotes around those keys.
     """
 
     def __init__(self, engine: Engine, row_count: int, plain: bool) -> None:
@@ -112,8 +115,8 @@ class _Batch:
         for slot, column in zip(level.values(), struct.flatten(), strict=True):
             if slot.inner:
                 present = self._add_struct(slot.inner, column)
-                # DuckDB returns an object without members also for a string or a list, so only
-                # members prove an object. The same object may have members in several layers.
+                # DuckDB also returns an empty struct for a string or a list, so a value is known to
+                # be an object only if it has members. Its members may be in several layers.
                 known = self._objects.get(slot.node)
                 self._objects[slot.node] = present if known is None else known | present
             else:
@@ -162,9 +165,9 @@ class _Batch:
             self.keys[rows] += count_keys(data, offsets)
 
     def _add_objects(self, plan: Plan, cells: pa.Array) -> int:
-        """Extracts the members of those cells that are objects, and returns their number.
+        """Extracts the members of the values that are objects. Returns the number of objects.
 
-        This is for a path that holds both objects and other values.
+        This is needed for a path that holds objects in some rows and other values in others.
         """
         objects = pc.starts_with(cells, "{").fill_null(False)
         rows = np.flatnonzero(objects.to_numpy(zero_copy_only=False))
@@ -181,9 +184,10 @@ class _Batch:
 
 
 def text_buffer(texts: pa.Array) -> tuple[npt.NDArray[np.uint8], npt.NDArray[np.int64]]:
-    """Returns the bytes of a string or binary column without nulls, and its row offsets.
+    """Returns the bytes and the row offsets of a string or binary column that has no nulls.
 
-    The bytes are padded for the scanner. There is one more offset (int64) than rows.
+    ``PADDING`` zero bytes are appended, so that a scan can look ahead without a bounds check. There
+    is one more offset (int64) than there are rows.
     """
     buffers = texts.buffers()
     wide = pa.types.is_large_string(texts.type) or pa.types.is_large_binary(texts.type)

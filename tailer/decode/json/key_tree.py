@@ -2,8 +2,9 @@
 
 The tree tracks two things. *Fields* are the paths that have columns. Paths become fields in the
 order in which they are first seen, up to a limit, and stay fields. *Heat* is how often a path
-occurred recently. DuckDB extracts the hot paths (the plan); a row with any other key takes the
-slower strict path. Both give the same columns, so heat affects only the speed.
+occurred recently. The hot paths form the *plan*, which DuckDB extracts from whole batches. A row
+with any other key is parsed in Python, which is slower. Both ways give the same columns, so heat
+affects only the speed.
 """
 
 import dataclasses
@@ -26,11 +27,11 @@ _LAYERS_MAX: Final = 4
 
 @dataclass(slots=True, eq=False, repr=False)
 class Node:
-    """One JSON key at one path in the documents.
+    """One node of the key tree: a JSON key at one path in the documents.
 
-    ``field``: the path has a column. ``seen``: this decoder has seen the path. ``atoms`` counts its
-    recent values, except for non-empty objects. ``strings`` counts the strings among these values,
-    and ``textual`` is true if nearly all of them are strings.
+    ``field`` is true if the path has a column, and ``seen`` if this decoder has seen the path.
+    ``atoms`` counts the recent values at the path, except for non-empty objects. ``strings`` counts
+    the strings among those values, and ``textual`` is true if nearly all of them are strings.
     """
 
     key: str
@@ -54,7 +55,11 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """A member of a ``from_json`` structure: JSON text, or an object if ``inner`` has slots."""
+    """One key in the structure argument of DuckDB's ``from_json``.
+
+    If ``inner`` is empty, the key's value is extracted whole. Otherwise the value is an object, and
+    ``inner`` has the keys to extract from it.
+    """
 
     node: Node
     inner: "dict[str, Slot]"
@@ -62,7 +67,11 @@ class Slot:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The ``from_json`` structures for one node's objects; each hot path is in exactly one."""
+    """The frequent paths to extract from the objects at one node, as ``from_json`` structures.
+
+    DuckDB rejects a structure with two keys that differ only in case, so there may be several
+    structures (``layers``). No path is in more than one.
+    """
 
     layers: list[dict[str, Slot]]
 
@@ -84,7 +93,10 @@ class Structure:
                 self.admit(node)
 
     def child(self, parent: Node, key: str) -> Node | None:
-        """Returns or creates the node of a key. If the tree is full, sets ``overflow`` instead."""
+        """Returns the child node for a key, and creates it if necessary.
+
+        If a new node is needed but the field limit is reached, sets ``overflow`` and returns None.
+        """
         node = parent.children.get(key)
         if node is None:
             if self._fields >= self._fields_max:
@@ -95,7 +107,7 @@ class Structure:
         return node
 
     def admit(self, node: Node) -> bool:
-        """Gives a node a column. If the tree is full, sets ``overflow`` and returns False."""
+        """Gives a path a column. At the field limit, sets ``overflow`` and returns False."""
         if not node.field:
             if self._fields >= self._fields_max:
                 self.overflow = True
@@ -105,7 +117,7 @@ class Structure:
         return True
 
     def observe(self, row_count: int) -> None:
-        """Counts ``row_count`` more rows, and rebuilds the plan if the hot paths changed."""
+        """Counts more rows, and rebuilds the extraction plan if the frequent paths changed."""
         self._rows += row_count
         changed = _heat(self.root, self._rows)
         if self._rows > _WINDOW_ROWS:
@@ -118,9 +130,9 @@ class Structure:
 
 
 def make_plan(node: Node) -> Plan:
-    """The plan for objects at ``node``.
+    """Builds the plan that extracts the frequent paths from the objects at ``node``.
 
-    Nodes below it that hold objects as well as other values get plans of their own.
+    A descendant that holds both objects and other values gets a separate plan.
     """
     layers: list[dict[str, Slot]] = []
     for chain in _hot_chains(node):
@@ -147,7 +159,10 @@ def _hot_chains(top: Node) -> Iterator[list[Node]]:
 
 
 def _insert(layer: dict[str, Slot], chain: list[Node]) -> bool:
-    """Adds a path to a structure. Returns False, and adds nothing, if two keys collide."""
+    """Adds a path to a ``from_json`` structure.
+
+    Returns False, and adds nothing, if a key of the path differs only in case from an existing key.
+    """
     level = layer
     for node in chain:
         slot = level.get(node.key.casefold())
@@ -163,7 +178,7 @@ def _insert(layer: dict[str, Slot], chain: list[Node]) -> bool:
 
 
 def _extractable(key: str) -> bool:
-    """DuckDB rejects an empty key in a structure, and truncates a key at NUL."""
+    """Whether DuckDB can extract this key: it rejects empty keys, and truncates keys at NUL."""
     return bool(key) and "\0" not in key
 
 

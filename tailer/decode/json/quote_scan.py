@@ -1,9 +1,11 @@
-r"""Scans the raw bytes of a batch with vectorised steps, before any parser reads them.
+"""Scans the raw bytes of a batch of JSON documents with vectorised steps, before any parsing.
 
-It counts each row's keys, finds explicit nulls, checks the depth, and marks the rows that need the
-strict parser. The count is exact for every row that is valid JSON and not marked: a key is a string
-followed by a colon, and a quote after an odd number of backslashes does not end a string. The count
-may be wrong for a row that is not valid JSON, which is harmless, since a parser refuses it later.
+The scan counts each row's keys, finds explicit nulls, checks the depth, and marks the rows that
+must be parsed in Python (``strict_parser``). A key is a string followed by a colon, and a quote
+after an odd number of backslashes does not end a string. So the key count is exact for every
+unmarked row that is valid JSON. For invalid JSON the count may be wrong, which is harmless because
+a parser rejects the row later.
+
 The time is linear in the number of bytes for every input.
 """
 
@@ -33,11 +35,11 @@ NULL_MARK: Final = b'"\x7f\x7f"'
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """The result of :func:`scan`, with one entry per row.
+    """The result of :func:`scan` for a batch of JSON documents.
 
-    ``keys`` is the number of keys (int64). The masks mark rows with an unpaired quote
-    (``unclosed``), rows nested too deeply (``deep``), and rows that need the strict parser
-    (``strict``). ``nulls`` has the buffer positions of members whose value is null.
+    ``keys`` is the number of keys in each row (int64). The masks mark rows with an unpaired quote
+    (``unclosed``), rows nested too deeply (``deep``), and rows that must be parsed in Python
+    (``strict``). ``nulls`` has the buffer position of each member value that is null.
     """
 
     keys: npt.NDArray[np.int64]
@@ -84,10 +86,11 @@ def count_keys(data: Bytes, offsets: Positions) -> npt.NDArray[np.int64]:
 
 
 def mark_nulls(data: Bytes, nulls: Positions) -> Bytes:
-    """Replaces null member values by the string ``NULL_MARK``, in a copy if there are any.
+    """Returns the bytes with the JSON null at each position in ``nulls`` replaced by a marker.
 
-    DuckDB returns SQL NULL both for an absent key and for a null value. With the mark, every key
-    that is present can be counted. Rows whose text may contain the mark take the strict path.
+    DuckDB returns SQL NULL both for an absent key and for a null value. With the marker string
+    ``NULL_MARK`` in place of null, every key that is present can be counted. Rows whose own text
+    may contain the marker are parsed in Python instead. ``data`` is not modified.
     """
     if not len(nulls):
         return data
@@ -115,7 +118,8 @@ def _unescaped_quotes(data: Bytes) -> tuple[Positions, Positions]:
 def skip_space(data: Bytes, positions: Positions) -> tuple[Positions, Mask]:
     """Advances each position to the next byte that is not whitespace.
 
-    The returned mask marks the positions at which the search gave up after too much whitespace.
+    Returns the new positions, and a mask of those where the search stopped early because the run of
+    whitespace was too long.
     """
     stuck = _IS_SPACE[data[positions]]
     if not stuck.any():
@@ -138,7 +142,10 @@ def _mark_rows(mask: Mask, offsets: Positions, positions: Positions) -> None:
 
 
 def _mark_reserved(strict: Mask, data: Bytes, offsets: Positions, backslashes: Positions) -> None:
-    r"""Marks rows with DEL (used in the null mark) or ``\u0000`` (DuckDB truncates keys there)."""
+    r"""Marks the rows that DuckDB must not decode, because they contain DEL or ``\u0000``.
+
+    The DEL character is reserved for ``NULL_MARK``, and DuckDB truncates keys at ``\u0000``.
+    """
     _mark_rows(strict, offsets, np.flatnonzero(data == _DELETE))
     codes = backslashes[data[backslashes + 1] == ord("u")]
     codes = codes[(data[codes + 2] == ord("0")) & (data[codes + 3] == ord("0"))]
@@ -148,7 +155,7 @@ def _mark_reserved(strict: Mask, data: Bytes, offsets: Positions, backslashes: P
 
 
 def _mark_trailing_commas(strict: Mask, data: Bytes, offsets: Positions) -> None:
-    """Mark rows with a comma before a closing bracket: it is not valid, but DuckDB accepts it."""
+    """Marks rows with a comma before a closing bracket, which is invalid but accepted by DuckDB."""
     before = np.flatnonzero((data | 32) == ord("}")) - 1
     waiting = before
     for _ in range(_SPACE_RUN_MAX):

@@ -1,7 +1,7 @@
 """Reads exact decimals from JSON numbers that the client declared as decimals.
 
-JSON numbers are first decoded as doubles. A double identifies a decimal of up to 15 digits, so only
-documents with longer numbers are parsed again.
+JSON numbers are first decoded as doubles. A decimal of up to 15 digits can be recovered exactly
+from its double, so only documents with longer numbers are parsed again.
 """
 
 from collections.abc import Mapping
@@ -28,9 +28,10 @@ _NUMBER: Final = r"\A-?[0-9]+(?:\.[0-9]+)?\z"
 def decimals(
     found: Mapping[str, pa.Array], documents: pa.Array, path: str, kind: pa.DataType
 ) -> pa.Array:
-    """Converts the numbers at a path to a decimal type or a list of decimals.
+    """Converts the numbers at a path to ``kind``, which is a decimal type or a list of decimals.
 
-    Values that do not fit become null. ``found`` has the decoded JSON values at the path, by tag.
+    Values that do not fit become null. ``found`` maps each type name to the column of values that
+    were decoded as that type at the path.
     """
     made = pa.nulls(len(documents), kind)
     is_left = np.zeros(len(documents), dtype=np.bool_)
@@ -49,7 +50,7 @@ def decimals(
 
 
 def _of_doubles(values: pa.Array, kind: pa.Decimal128Type) -> pa.Array:
-    """Converts doubles that identify their decimal exactly; null for the others."""
+    """Converts doubles to decimals; null where the exact decimal can't be recovered."""
     if kind.scale > _POWER_MAX:
         return pa.nulls(len(values), kind)
     doubles = pc.fill_null(values, np.nan).to_numpy(zero_copy_only=False)
@@ -88,7 +89,10 @@ def _of_documents(documents: pa.Array, keys: list[str], kind: pa.DataType) -> pa
 
 
 def _parsed(documents: pa.Array, keys: list[str], kind: pa.DataType) -> pa.Array:
-    """The values at a path, null where there is none. Raises ArrowInvalid for any other type."""
+    """Parses the value at a path of each document as type ``kind``; null where it is absent.
+
+    Raises ArrowInvalid if a value has another type.
+    """
     inside = kind
     for key in reversed(keys[1:]):
         inside = pa.struct([(key, inside)])
@@ -108,7 +112,7 @@ def _parsed(documents: pa.Array, keys: list[str], kind: pa.DataType) -> pa.Array
 
 
 def _fitting(numbers: pa.Array, kind: pa.Decimal128Type) -> pa.Array:
-    """Numbers that the type holds with all their digits; null for the others."""
+    """Casts numbers to a decimal type. A number that would overflow or lose digits becomes null."""
     cut = numbers.cast(pa.decimal256(_WIDE.precision, kind.scale), safe=False)
     limit = pa.scalar(Decimal(10) ** (kind.precision - kind.scale), cut.type)
     fits = pc.and_(pc.equal(cut.cast(_WIDE), numbers), pc.less(pc.abs(cut), limit))

@@ -1,7 +1,7 @@
 """Applies the types that a client declared for its JSON documents to the decoded columns.
 
-A value gets its declared type if the conversion loses nothing; otherwise it keeps its JSON type.
-This depends only on the value and its record (I1).
+A value gets its declared type if the conversion is lossless; otherwise it keeps its JSON type. The
+result depends only on the value and its record, so it is deterministic (invariant I1).
 """
 
 from collections import defaultdict
@@ -30,7 +30,10 @@ _READ: Final = {
     BASE64: "TRY(from_base64({0}))",
     "float": "IF({0} IN ('NaN', 'Infinity', '-Infinity'), {0}::DOUBLE, NULL)",
 }
-"""SQL that parses a string, by type. The guards keep DuckDB from silently dropping precision."""
+"""For each declared type, the SQL that parses a string as that type.
+
+The ``IF`` conditions return NULL where DuckDB would silently drop precision.
+"""
 _IN_LIST: Final = _READ | {
     "float": "try_cast({0} AS DOUBLE)",
     "int": "try_cast({0} AS BIGINT)",
@@ -39,7 +42,7 @@ _IN_LIST: Final = _READ | {
 }
 _FROM_JSON: Final = "from_json(IF(json_type(v) = 'ARRAY', v, NULL), '[\"VARCHAR\"]')"
 _TEXTS: Final = {EMPTY_LIST: _FROM_JSON, "json": _FROM_JSON, "list<string>": "v"}
-"""SQL that returns a list of strings, by the tag of the decoded JSON list."""
+"""For each column type of a decoded JSON list, the SQL that returns it as a list of strings."""
 
 
 def with_sent_types(
@@ -146,7 +149,10 @@ def _typed(
     documents: pa.Array,
     engine: Engine,
 ) -> pa.Array | None:
-    """Converts the values at a path to the declared type. ``found`` has them by JSON tag."""
+    """Converts the values at a path to the declared type.
+
+    ``found`` maps each type name to the column of values that were decoded as that type.
+    """
     if "decimal" in tag:
         return decimals(found, documents, path, arrow_type(stored))
     if tag == "json":

@@ -1,14 +1,16 @@
-r"""The shape of a document: its text with holes in the place of the values.
+"""Shapes: text templates of JSON documents, with holes in place of the values.
 
-Programs write most events in a few fixed formats, so the texts of many documents differ in their
-values only. A shape has the exact bytes between the values, and the columns that the values belong
-to. If another document has the same bytes between its values, and each value has an allowed form,
-then it is valid JSON with the same keys, and its values can be cut out of its text.
+Programs write most events in a few fixed formats, so the texts of many documents differ only in
+their values. A shape has the exact bytes between the values (its literals), and the column that
+each value belongs to. If another document has the same bytes between its values, and each value has
+an allowed form, then that document is valid JSON with the same keys. Its values can be sliced out
+without parsing.
 
 A document has a shape only if it has no whitespace between tokens, no escapes, no control
 characters and no duplicate keys, and if its numbers have at most 18 digits before and 17 after the
-point. So the text of a value is exactly what a parser would give. A number can be a hole only if
-its end follows from the next quote or from the end of the document.
+point. These limits ensure that a sliced value is exactly what a parser would return. A number can
+be a hole only if its end can be computed from the position of the next quote or of the document's
+end.
 """
 
 import re
@@ -23,7 +25,10 @@ TEXT_BYTES_MAX: Final = 64 << 10
 STRING: Final = r'[^"\\\x00-\x1f\x7f]*'
 INTEGER: Final = r"(?:0|-?[1-9][0-9]{0,17})"
 NUMBER: Final = r"-?(?:0|[1-9][0-9]{0,17})(?:\.[0-9]{1,17})?"
-"""Regular expressions for the values that holes may have. Each integer has only one spelling."""
+"""Regular expressions for the values that may fill the holes of a shape (a text template).
+
+``INTEGER`` accepts only the canonical form of each integer.
+"""
 _STRING: Final = re.compile(f'"({STRING})"'.encode())
 _NUMBER: Final = re.compile(rf"{NUMBER}(?=[,}}\]])".encode())
 _WORD: Final = re.compile(rb"(?:true|false|null)(?=[,}\]])")
@@ -31,11 +36,11 @@ _WORD: Final = re.compile(rb"(?:true|false|null)(?=[,}\]])")
 
 @dataclass(frozen=True, slots=True)
 class Hole:
-    """The location of one value in a shape.
+    """The location of one value in a document template, relative to a quote character.
 
-    ``quote`` counts the document's quotes from 0. For a string, it is the opening quote. For a
-    number, it is the next quote after it, or -1 if there is none; the number ends ``ahead`` bytes
-    before that quote, or before the end of the document.
+    ``quote`` is an index into the document's quotes, from 0. For a string, it selects the opening
+    quote. For a number, it selects the first quote after the number, or is -1 if there is none. The
+    number ends ``ahead`` bytes before that quote, or before the end of the document.
     """
 
     is_string: bool
@@ -45,7 +50,10 @@ class Hole:
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """Text from ``begin`` to ``end``: each is the index of a literal and an offset in it."""
+    """A stretch of a document template, from ``begin`` to ``end``.
+
+    Each bound is a pair: an index into ``Shape.literals``, and a byte offset within that literal.
+    """
 
     begin: tuple[int, int]
     end: tuple[int, int]
@@ -53,11 +61,15 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """The fixed text of a document (``literals``), alternating with its values (``holes``).
+    """A document template: fixed text (``literals``) that alternates with values (``holes``).
 
-    There is one more literal than holes. ``quotes`` is the number of quotes in the literals. The
-    other fields pair a column name (in ``numbers``: a path) with its value: a hole, the holes of a
-    list of strings, the span of any other list, or a boolean.
+    There is one more literal than there are holes. ``quotes`` is the number of quote characters in
+    the literals.
+
+    The other fields say where each column gets its value. ``strings`` pairs a column name with a
+    hole, and ``numbers`` pairs a path with a hole. ``lists`` has the holes of each list of strings,
+    and ``texts`` the span of each other list. ``booleans`` has constants, because ``true`` and
+    ``false`` are part of the fixed text.
     """
 
     literals: tuple[bytes, ...]
@@ -69,15 +81,17 @@ class Shape:
     texts: tuple[tuple[str, Span], ...]
     booleans: tuple[tuple[str, bool], ...]
     integers_only: tuple[int, ...]
-    """Holes in lists that are stored as JSON text. Only integers match there, because other numbers
-    have several representations.
+    """The numeric holes inside lists that are stored as JSON text.
+
+    Only integers may fill these holes, because other numbers can be written in several ways.
     """
 
 
 def shape_of(document: bytes, root: Node) -> Shape | None:
-    """The shape of a valid document whose paths are all known as fields below ``root``.
+    """Derives the shape (text template) of a valid JSON document.
 
-    Returns None if the document has another path, or anything that a shape can't represent.
+    Returns None if a path of the document is not a field in the key tree ``root``, or if the
+    document has anything that a shape can't represent.
     """
     if len(document) > TEXT_BYTES_MAX:
         return None
@@ -88,12 +102,12 @@ def shape_of(document: bytes, root: Node) -> Shape | None:
 
 
 class _UnfitError(Exception):
-    """The document has no shape."""
+    """Raised when a document can't be represented as a shape (a text template)."""
 
 
 @dataclass(slots=True)
 class _Reader:
-    """Parses one document from left to right to find its shape."""
+    """Parses one document from left to right to derive its shape (text template)."""
 
     _text: bytes
     _at: int = 0
@@ -141,7 +155,7 @@ class _Reader:
         return holes
 
     def _object(self, node: Node | None) -> None:
-        """Reads an object with members. Within a list, ``node`` is None: values have no columns."""
+        """Reads a non-empty object. ``node`` is None inside a list, where values get no columns."""
         keys: set[str] = set()
         self._at += 1
         while True:

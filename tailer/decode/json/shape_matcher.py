@@ -1,13 +1,13 @@
-"""Decodes documents of known shapes without a parser.
+"""Decodes JSON documents that match a known shape (a text template), without a parser.
 
 All documents of a shape have the same bytes between their values (see ``shape``). So the columns of
 the whole batch can be sliced out at once: find all quotes, compare the bytes between the values,
 then slice out each column. In a small batch, documents are matched one by one instead
 (``shape_regex``).
 
-Every byte is either compared or part of a validated value. So a matching document is decoded
-exactly as a parser would decode it; all others are left to a parser. A trailing line ending is
-ignored, because documents from files have one.
+Every byte is either compared with the template or is part of a validated value. So a matching
+document is decoded exactly as a parser would decode it; all other documents are left to a parser. A
+trailing line ending is ignored, because documents from files have one.
 """
 
 from collections.abc import Iterable, Sequence
@@ -33,12 +33,12 @@ SHAPES_MAX: Final = 32
 _SAMPLE_ROWS: Final = 16
 _SAMPLE_FEW_ROWS: Final = 2
 _REMEMBERED: Final = 0.999
-"""Decay factor per row for the hit count of a shape, in small batches."""
+"""In small batches, the hit count of each document template decays by this factor per row."""
 _FIT_ROWS_MIN: Final = 32
-"""For fewer rows, parsing is faster than comparing them with a shape."""
+"""With fewer candidate rows than this, parsing is faster than matching a document template."""
 _BLOCK_BYTES: Final = 1 << 16
 _WINDOW_BYTES: Final = 32
-"""Literals are compared in pieces of this size."""
+"""The fixed text of a document template is compared in pieces of this many bytes."""
 _NUMBER_BYTES_MAX: Final = 37
 _QUOTE, _BACKSLASH, _SPACE, _DELETE = 34, 92, 32, 127
 _LINE_END: Final = b"\r\n"
@@ -46,20 +46,23 @@ _LINE_END: Final = b"\r\n"
 
 @dataclass(slots=True)
 class _Known:
-    """A shape, its recent hits, and its matcher for small batches, made when it is first needed."""
+    """A cached document template (``shape``) with its recent hit count.
+
+    ``matcher`` is its regular expression for small batches, which is compiled on first use.
+    """
 
     shape: Shape
     hits: float
     matcher: Matcher | None = None
 
     def take(self, rows: FewRows) -> None:
-        """Decodes the rows that have the shape."""
+        """Decodes those of the rows that match this template, and counts them as hits."""
         self.matcher = self.matcher or Matcher.of(self.shape)
         self.hits += rows.take(self.matcher)
 
 
 class Shapes:
-    """Learns the shapes of one decoder's documents, and decodes documents that have them."""
+    """Learns the text templates (shapes) of documents, and decodes the documents that match one."""
 
     def __init__(self, structure: Structure, engine: Engine, rows_min: int) -> None:
         """A batch of fewer than ``rows_min`` rows is small: its rows are matched one by one."""
@@ -69,7 +72,7 @@ class Shapes:
         self._known: dict[Shape, _Known] = {}
 
     def learn(self, documents: pa.Array, rows: RowIndices) -> None:
-        """Learns shapes from a sample of the rows that no known shape matched."""
+        """Learns templates from a sample of the rows that no known template matched."""
         few = len(documents) < self._rows_min
         step = max(1, len(rows) // (_SAMPLE_FEW_ROWS if few else _SAMPLE_ROWS))
         for document in documents.take(pa.array(rows[::step])).to_pylist():
@@ -82,7 +85,7 @@ class Shapes:
                 self._known[shape] = _Known(shape, 1 if few else step)
 
     def decode(self, documents: pa.Array) -> Part:
-        """Columns for the rows of a binary column, all UTF-8, that have a known shape."""
+        """Decodes the documents that match a known template. All documents must be valid UTF-8."""
         if not self._known or not len(documents):
             return NOTHING
         if len(documents) < self._rows_min:
@@ -90,9 +93,9 @@ class Shapes:
         return self._many(*text_buffer(documents))
 
     def _few(self, documents: Sequence[bytes]) -> Part:
-        """Matches documents one by one.
+        """Matches the documents of a small batch one by one, with regular expressions.
 
-        Shapes seen only once are skipped, because compiling a pattern is expensive.
+        Templates that were seen only once are skipped, because compiling a pattern is expensive.
         """
         rows = FewRows([document.rstrip(_LINE_END) for document in documents])
         for known in sorted(self._known.values(), key=lambda one: one.hits, reverse=True):
@@ -121,10 +124,11 @@ class Shapes:
 
 
 class _Texts:
-    """The bytes of a batch, and where its quotes are.
+    """The bytes of a batch of documents, and the positions of its quote characters.
 
-    ``quote_counts`` is -1 for rows that can't have a shape, or have been matched already. ``ends``
-    says where each row ends, without its line end.
+    ``quote_counts`` has the number of quotes in each row. It is -1 for a row that can't match any
+    template, or has been matched already. ``ends`` has the end of each row, without its line
+    ending.
     """
 
     def __init__(self, data: Bytes, offsets: Positions) -> None:
@@ -154,7 +158,10 @@ class _Texts:
         self._windows = np.ndarray((windows,), f"V{_WINDOW_BYTES}", data, strides=(1,))
 
     def equal(self, begins: Positions, literal: bytes) -> Mask:
-        """Whether the bytes at each of ``begins`` equal ``literal``. That many bytes must exist."""
+        """For each position in ``begins``, whether ``literal`` occurs at that position.
+
+        The buffer must have at least ``len(literal)`` bytes from each position on.
+        """
         differs = np.zeros(len(begins), dtype=np.uint64)
         for place in range(0, len(literal), _WINDOW_BYTES):
             piece = literal[place : place + _WINDOW_BYTES]
@@ -179,10 +186,10 @@ class _Texts:
 
 @dataclass(frozen=True, slots=True)
 class _Fit:
-    """The rows (ascending) that match a shape, with the byte positions of their values.
+    """The rows (ascending) that match a document template, and the byte positions of their values.
 
-    ``begins`` and ``ends`` have one array per hole. ``numbers`` has the values of numeric holes, as
-    integers or as strings that still need a type.
+    ``begins`` and ``ends`` have one array for each value (hole) of the template. ``numbers`` has
+    the numeric values by hole index, either as integers or as strings that are not parsed yet.
     """
 
     shape: Shape
@@ -202,16 +209,19 @@ class _Fit:
         return _Fit(self.shape, self.rows[mask], begins, ends, numbers)
 
     def literal(self, number: int, offsets: Positions) -> Positions:
-        """The byte position at which literal ``number`` begins in each row."""
+        """The byte position in each row at which ``shape.literals[number]`` begins."""
         return self.ends[number - 1] if number else offsets[self.rows]
 
     def place(self, place: tuple[int, int], offsets: Positions) -> Positions:
-        """The byte position in each row of ``place``: a literal's index and an offset in it."""
+        """Converts a location in the template to a byte position in each row.
+
+        ``place`` is an index into ``Shape.literals``, and a byte offset within that literal.
+        """
         return self.literal(place[0], offsets) + place[1]
 
 
 def _fit(shape: Shape, texts: _Texts, rows: RowIndices) -> _Fit:
-    """The rows that have the shape. All rows given must have as many quotes as the shape."""
+    """Finds the rows that match a template. All ``rows`` must have as many quotes as it has."""
     first_quotes, row_ends = texts.first_quotes[rows], texts.ends[rows]
     begins: list[Positions] = []
     ends: list[Positions] = []
@@ -249,7 +259,7 @@ def _equal_literals(fit: _Fit, texts: _Texts) -> Mask:
 
 
 def _with_numbers(fit: _Fit, hole: int, texts: _Texts) -> _Fit:
-    """Keeps the rows that have a number in a hole, and records these numbers."""
+    """Keeps the rows whose value at index ``hole`` is a number, and records those numbers."""
     cells = texts.cut(fit.begins[hole], fit.ends[hole])
     integers = _integers(cells)
     if integers is not None:
@@ -260,7 +270,7 @@ def _with_numbers(fit: _Fit, hole: int, texts: _Texts) -> _Fit:
 
 
 def _with_integers(fit: _Fit, hole: int, texts: _Texts) -> _Fit:
-    """Keeps the rows that have an integer in a hole."""
+    """Keeps the rows whose value at index ``hole`` is an integer."""
     cells = texts.cut(fit.begins[hole], fit.ends[hole])
     return fit if _integers(cells) is not None else fit.filter(_matches(cells, INTEGER))
 
@@ -281,7 +291,7 @@ def _matches(cells: pa.Array, pattern: str) -> Mask:
 
 
 class _Columns:
-    """Assembles the columns of a batch from the rows that matched several shapes."""
+    """Assembles the columns of a batch whose rows matched different document templates."""
 
     def __init__(self, texts: _Texts, fits: Sequence[_Fit], engine: Engine) -> None:
         self._texts = texts
@@ -291,7 +301,7 @@ class _Columns:
         self._pieces: dict[str, list[tuple[RowIndices, pa.Array]]] = {}
 
     def part(self) -> Part:
-        """All columns that hold a value."""
+        """Returns the matched rows, with every column that has at least one value."""
         columns = {name: self._string(name) for name in self._string_names()}
         for fit, places in self._fits:
             for path, hole in fit.shape.numbers:

@@ -1,8 +1,10 @@
-r"""Decodes small batches of documents of known shapes, each document by a regular expression.
+"""Decodes small batches of JSON documents by matching each against a regular expression.
 
-Comparing a whole batch with a shape (``shape_matcher``) takes as long for one row as for a few
-hundred, and batches are small while a tailer keeps up with its stream. The pattern of a shape
-consists of its literals and one group per hole, which matches the values allowed there.
+Each regular expression is built from a shape (a text template, see ``shape``): its fixed text, with
+one capture group per value.
+
+The vectorised matcher (``shape_matcher``) takes as long for one row as for a few hundred. That
+makes it slow for small batches, which are the usual case while a tailer keeps up with its source.
 """
 
 import re
@@ -25,14 +27,14 @@ Cell = bytes | int | float | bool | tuple[bytes, ...]
 
 @dataclass(frozen=True, slots=True)
 class Matcher:
-    """A shape and its regular expression, which has one group for each hole."""
+    """A document template and its regular expression, which has one capture group per value."""
 
     shape: Shape
     pattern: re.Pattern[bytes]
 
     @classmethod
     def of(cls, shape: Shape) -> "Matcher":
-        """Compiles the regular expression for a shape."""
+        """Compiles the regular expression for a document template."""
         parts = [re.escape(shape.literals[0])]
         for number, (hole, literal) in enumerate(zip(shape.holes, shape.literals[1:], strict=True)):
             held = INTEGER if number in shape.integers_only else NUMBER
@@ -42,23 +44,23 @@ class Matcher:
 
 
 class FewRows:
-    """Collects the cells of a small batch of documents, one shape at a time."""
+    """Collects the values of a small batch of documents, trying one template at a time."""
 
     def __init__(self, documents: Sequence[bytes]) -> None:
         self._documents = documents
         self._left: dict[int, list[int]] = {}
-        """The rows that no shape has matched yet, grouped by their number of quotes."""
+        """The rows that no template has matched yet, grouped by their number of quotes."""
         for row, document in enumerate(documents):
             self._left.setdefault(document.count(b'"'), []).append(row)
         self._rows: list[int] = []
         self._cells: dict[str, dict[int, Cell]] = defaultdict(dict)
 
     def may_have(self, shape: Shape) -> bool:
-        """False if no unmatched row has the same number of quotes as the shape."""
+        """Whether some unmatched row has as many quotes as the template, and so could match it."""
         return bool(self._left.get(shape.quotes))
 
     def take(self, matcher: Matcher) -> int:
-        """Collects the cells of the documents that match the shape, and returns their number."""
+        """Collects the values of the documents that match a template; returns how many matched."""
         left, fullmatch = self._left[matcher.shape.quotes], matcher.pattern.fullmatch
         matches = {row: match for row in left if (match := fullmatch(self._documents[row]))}
         if matches:
@@ -90,7 +92,10 @@ class FewRows:
         self._rows += rows
 
     def _put_numbers(self, path: str, rows: list[int], texts: Sequence[bytes]) -> None:
-        """Numbers in holes have no exponent, and few enough digits for 64 bits."""
+        """Parses matched numbers into the int column or the float column of a path.
+
+        The pattern accepts no exponent, and only integers that fit in 64 bits.
+        """
         ints, floats = column_name("int", path), column_name("float", path)
         for row, text in zip(rows, texts, strict=True):
             if _POINT in text:
@@ -103,7 +108,10 @@ class FewRows:
 
 
 def _spanned(match: re.Match[bytes], span: Span) -> bytes:
-    """The text of a span: literal ``n`` begins where group ``n`` ends."""
+    """Returns the text of a span of the template in one matched document.
+
+    The template's literal ``n`` begins where capture group ``n`` ends.
+    """
     (first, begin), (last, end) = span.begin, span.end
     return match.string[_end(match, first) + begin : _end(match, last) + end]
 

@@ -1,8 +1,8 @@
-r"""The strict parser: one document at a time, in Python, accepting exactly RFC 8259.
+"""The strict parser: parses one JSON document at a time in Python, and accepts exactly RFC 8259.
 
-It handles every row that the vectorised path can't decode with certainty. A rejected row goes to
-quarantine with the reason; an accepted row is decoded from the parsed value. Numbers stay text, so
-no digit is lost here.
+It is the fallback for every row that DuckDB's vectorised extraction can't decode with certainty. A
+rejected row goes to quarantine with the reason; an accepted row is decoded from the parsed value.
+Numbers are kept as text, so no digit is lost here.
 """
 
 import json
@@ -39,7 +39,7 @@ class RefusedError(Exception):
 
 
 class StrictParser:
-    """Parses documents under limits. Keeps no state between documents."""
+    """Parses JSON documents and enforces the decode limits. Keeps no state between documents."""
 
     def __init__(self, limits: DecodeLimits) -> None:
         self._limits = limits
@@ -52,7 +52,7 @@ class StrictParser:
         )
 
     def parse(self, text: str) -> Members:
-        """The members of the document. Raises RefusedError."""
+        """Parses one document into its members. Raises RefusedError if it must be quarantined."""
         if not text.strip(_SPACE):
             raise RefusedError(EMPTY_REASON)
         self._keys = 0
@@ -95,7 +95,7 @@ def size_reason(size_bytes: int, limits: DecodeLimits) -> str:
 
 
 def text_of(value: Json) -> str:
-    """Minified JSON text of a value, with numbers and the order of keys as they were."""
+    """Serializes a value as minified JSON, preserving the text of numbers and the order of keys."""
     if value is None:
         return "null"
     if isinstance(value, bool):

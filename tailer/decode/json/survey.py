@@ -1,13 +1,13 @@
-r"""A fast first pass over the raw bytes of a batch, which counts the keys and quotes of plain rows.
+"""A fast first pass over the raw bytes of a batch, which counts the keys and quotes of each row.
 
-Most documents are plain: no backslash, no space before a colon or a closing bracket, no comma
-before a closing bracket. In such a row every quote begins or ends a string. A quote before a colon
-ends a key, unless it begins a string, which the byte before it shows. So keys and quotes can be
-counted by comparing whole buffers, without a look at each quote. For all other rows these counts
-are meaningless, and ``quote_scan`` counts again.
+The counts are valid only for *plain* documents, which most are: no backslash, no space before a
+colon or a closing bracket, and no comma before a closing bracket. In a plain document every quote
+begins or ends a string. A quote that is followed by a colon ends a key, unless the preceding byte
+shows that the quote opens a string. So keys and quotes can be counted by comparing whole buffers,
+without examining each quote. All other rows are counted again by ``quote_scan``.
 
-The time is linear in the number of bytes. Masks are made block by block, so that they stay in the
-processor's cache, and are kept as bits.
+The time is linear in the number of bytes. Masks are computed block by block, so that they stay in
+the processor's cache, and are stored as bits.
 """
 
 from dataclasses import dataclass
@@ -33,10 +33,12 @@ _BEFORE_STRING: Final = _IS_SPACE | np.isin(np.arange(256), list(b"{[,:"))
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """Counts of ``keys`` and ``quotes`` per row, exact for rows that are valid JSON and ``plain``.
+    """The number of ``keys`` and ``quotes`` in each JSON document of a batch.
 
-    ``quotes`` includes those of the marks that will replace nulls. ``nulls`` are the positions of
-    null values of keys in plain rows.
+    The counts are exact only for valid documents in the mask ``plain``, which have no backslashes
+    or unusual spacing. ``nulls`` has the byte positions of null member values in those documents.
+    Each such null is later replaced by a marker string, whose two quotes are included in
+    ``quotes``.
     """
 
     keys: npt.NDArray[np.int64]
@@ -49,7 +51,7 @@ def survey(data: Bytes, offsets: Positions, depth_max: int) -> Survey:
     """Counts keys and quotes in the rows ``data[offsets[i]:offsets[i + 1]]``.
 
     ``data`` must end with ``PADDING`` zero bytes. A row with more than ``depth_max`` opening
-    brackets does not count as plain.
+    brackets is excluded from the result's ``plain`` mask, so that the caller checks its depth.
     """
     size = len(data) - PADDING
     quotes, odd, opening = _Bits(size), _Bits(size), _Bits(size)
@@ -92,13 +94,13 @@ def count_byte(texts: pa.Array, byte: int) -> npt.NDArray[np.int64]:
 
 
 class _Bits:
-    """A mask over bytes, one bit each."""
+    """A bitmap with one bit for each byte of a buffer."""
 
     def __init__(self, size: int) -> None:
         self._words = np.zeros(size // _WORD_BITS + 1, dtype="<u8")
 
     def put(self, begin: int, mask: Mask) -> None:
-        """Sets the part of the mask from ``begin`` on, which is a multiple of 8."""
+        """Copies ``mask`` into the bitmap at bit ``begin``, which must be a multiple of 8."""
         packed = np.packbits(mask, bitorder="little")
         self._words.view(np.uint8)[begin // 8 : begin // 8 + len(packed)] = packed
 
@@ -106,13 +108,17 @@ class _Bits:
         """The number of bits set in each ``[offsets[i], offsets[i + 1])``."""
         before = np.cumsum(np.bitwise_count(self._words), dtype=np.int64)
         words = self._words[offsets // _WORD_BITS]
-        # The bits of the word from the offset on, which are not before it.
+        # Subtract the word's bits at and after the offset, to count only the bits before it.
         rest = np.bitwise_count(words >> (offsets % _WORD_BITS).astype(np.uint64))
         return np.diff(before[offsets // _WORD_BITS] - rest)
 
 
 def _nulls(data: Bytes, ends: Positions) -> tuple[Positions, Positions]:
-    """Finds the null values of the keys that end at ``ends``, and values that need a scan."""
+    """Examines the value after each key; ``ends`` has the positions of the keys' closing quotes.
+
+    Returns the positions of null values, and the positions of values that can't be examined here
+    because extra whitespace precedes them.
+    """
     values = ends + len('":')
     values = values + (data[values] == _SPACE)
     first = data[values]

@@ -1,8 +1,9 @@
-r"""From JSON text to typed columns: one column of cells in, one column per type tag out.
+"""Splits a column of JSON texts into one typed column per type.
 
-A cell is the minified JSON text of one value, or null. Its tag depends on its own text alone, so
-it doesn't matter which cells share a batch. No value is coerced: "5" stays a string, 1.0 a float,
-and a number that no numeric type holds stays text under ``json``.
+A cell is the minified JSON text of one value, or null. A tag is the name of a type, such as
+``int``. A cell's tag depends only on its own text, so it doesn't matter which cells share a batch.
+No value is coerced: "5" stays a string, 1.0 stays a float, and a number that fits no numeric type
+stays text with the tag ``json``.
 """
 
 import json
@@ -60,11 +61,12 @@ _NOT_JSON_IN_LIST: Final = r"(?i)[\[,:]-?(?:nan|inf)"
 
 @dataclass(frozen=True, slots=True)
 class Typed:
-    """A column of cells, split into one typed column per tag.
+    """A column of JSON texts, split into one typed column per type.
 
-    Each of ``columns`` is as long as the input, and null where the value has another tag.
-    ``refused`` marks cells that are not valid JSON (such as NaN); it is None if all are valid.
-    Those cells are null in every column, and so are non-empty objects, which the caller decodes.
+    Each of ``columns`` is as long as the input, and null where the value has another type.
+    ``refused`` marks the values that are not valid JSON (such as NaN), and is None if all are
+    valid. Invalid values are null in every column. So are non-empty objects, which the caller
+    decodes.
     """
 
     columns: dict[str, pa.Array]
@@ -72,11 +74,11 @@ class Typed:
 
 
 def type_cells(cells: pa.Array, engine: Engine, *, null_marks: bool) -> Typed:
-    """Splits a string column of JSON cells into typed columns.
+    """Splits a string column of JSON texts into one typed column per type.
 
-    With ``null_marks``, the cells come from the vectorised path, and the string ``NULL_MARK`` means
-    null. Otherwise the cells have no marks, and their lists are normalised first. Raises
-    duckdb.Error if DuckDB fails on the batch.
+    Set ``null_marks`` if DuckDB extracted the texts; the string ``NULL_MARK`` then means null.
+    Otherwise lists are first normalised to the form that DuckDB returns. Raises duckdb.Error if
+    DuckDB fails on the batch.
     """
     if not len(cells):
         return Typed({}, None)
@@ -157,7 +159,7 @@ class _View:
         return kinds
 
     def pick(self, mask: Mask) -> pa.Array:
-        """The cells where the mask is set, null elsewhere."""
+        """Returns the column with null wherever the mask is not set."""
         if np.array_equal(mask, self._valid):
             return self._cells
         return pc.if_else(pa.array(mask), self._cells, pa.scalar(None, self._cells.type))
@@ -187,7 +189,7 @@ def _parsed(texts: pa.Array, expression: str, kind: pa.DataType, engine: Engine)
 
 
 def _normalised_lists(lists: pa.Array, engine: Engine) -> pa.Array:
-    """Normalises numbers and escapes in lists to the form that the vectorised path returns."""
+    """Rewrites the numbers and escapes in JSON lists as DuckDB's ``from_json`` writes them."""
     spelt = pc.match_substring_regex(lists, _NORMALISED)
     others = np.flatnonzero(~spelt.to_numpy(zero_copy_only=False))
     if not len(others):
@@ -228,7 +230,7 @@ def _numbers(cells: pa.Array, engine: Engine) -> dict[str, pa.Array]:
 
 
 def _lists(cells: pa.Array, engine: Engine) -> Typed:
-    """Type cells that are all lists (no nulls among them)."""
+    """Splits JSON texts that are all lists into typed columns. The input must have no nulls."""
     row_count = len(cells)
     columns: dict[str, pa.Array] = {}
     rows = np.arange(row_count)
@@ -279,7 +281,7 @@ def _wide_number_lists(cells: pa.Array, numeric: Mask) -> dict[str, pa.Array]:
 
 
 def _int64s(numbers: list[str | None]) -> list[int | None] | None:
-    """The integers, or None if one doesn't fit."""
+    """Parses the texts as integers. Returns None if any of them does not fit in 64 bits."""
     if any(number is not None and len(number) > 20 for number in numbers):
         return None
     values = [None if number is None else int(number) for number in numbers]
@@ -288,7 +290,7 @@ def _int64s(numbers: list[str | None]) -> list[int | None] | None:
 
 
 def _doubles(numbers: list[str | None]) -> list[float | None] | None:
-    """The numbers as doubles, or None if an integer among them would change or one overflows."""
+    """Parses the texts as doubles; None if any overflows, or an integer would be rounded."""
     values: list[float | None] = []
     for number in numbers:
         if number is None:

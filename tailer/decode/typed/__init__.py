@@ -1,1 +1,1 @@
-"""Decodes tables that have types already into the same kind of columns as JSON."""
+"""Decodes typed tables, such as Parquet, into the same column layout as JSON documents."""

@@ -1,9 +1,9 @@
-"""Typed tables (Parquet, CSV read as Arrow) in, the same physical columns as from JSON out.
+"""Converts typed tables (Parquet, or CSV read as Arrow) to the same column layout as JSON.
 
 Structs become dotted paths. Values are kept without loss. If some values of a column don't fit the
-usual type (an unsigned integer above the largest signed one, a time with nanoseconds), these go to
-a second column of another type. Lists of scalars stay lists; lists of anything else, and maps,
-become JSON text. NaN is allowed here, since the source says that the column has floats.
+usual type (an unsigned integer above the largest signed one, a time with nanoseconds), those values
+go to a second column of another type. Lists of scalars stay lists; other lists and maps become JSON
+text. Unlike in JSON, NaN is allowed, because the source declares the column as float.
 """
 
 from collections.abc import Iterator
@@ -77,7 +77,7 @@ def _leaves(
 
 
 def _typed(path: str, column: pa.Array, engine: Engine) -> list[tuple[str, pa.Array]]:
-    """The values of a column by tag, each as long as the column."""
+    """Splits a column by Alder field type. Returns (type name, column) pairs of full length."""
     kind = column.type
     if is_list(kind):
         tag = _element_tag(column)
@@ -115,7 +115,7 @@ def _remainder(values: pa.Array, divisor: int) -> pa.Array:
 
 
 def _element_tag(column: pa.Array) -> str | None:
-    """The tag of a list's elements if they are scalars that all fit one type."""
+    """The field type of a list column's elements; None unless they fit one scalar type."""
     element = column.type.value_type
     if pa.types.is_dictionary(element):
         element = element.value_type
@@ -126,10 +126,11 @@ def _element_tag(column: pa.Array) -> str | None:
 
 
 def _as_physical(tag: str, values: pa.Array) -> tuple[pa.Array, list[int]]:
-    """Casts values losslessly to a tag's type. Returns them, and the rows that don't fit.
+    """Casts values losslessly to the field type ``tag``.
 
-    Those rows become null. An example is a time in seconds that overflows as microseconds. Raises
-    AlderError(UNSUPPORTED) if Arrow has no such cast.
+    Returns the cast values, and the indices of the values that don't fit, which become null. An
+    example is a time in seconds that overflows as microseconds. Raises AlderError(UNSUPPORTED) if
+    Arrow has no such cast.
     """
     target = arrow_type(tag)
     try:

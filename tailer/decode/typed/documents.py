@@ -1,7 +1,7 @@
-"""Writes each row of a typed table as a JSON document.
+"""Serializes each row of a typed table as a JSON document.
 
 The text depends only on the row's values and the names and types of the columns, never on other
-rows (I1).
+rows (invariant I1).
 """
 
 from collections.abc import Sequence
@@ -26,14 +26,17 @@ def documents(table: pa.Table, engine: Engine) -> pa.ChunkedArray:
     chunks = []
     for batch in table.to_batches():
         rows = _struct(batch.schema.names, batch.columns)
-        # Writing each column separately and joining the texts takes three times as long.
+        # Serializing column by column takes three times as long as serializing whole rows.
         whole = is_written_by_engine(rows.type, engine)
         chunks.append(json_texts(rows, engine) if whole else _joined(rows, engine))
     return pa.chunked_array(chunks, pa.string())
 
 
 def _joined(rows: pa.StructArray, engine: Engine) -> pa.Array:
-    """Writes each column separately and joins the texts, for types that DuckDB can't write."""
+    """Serializes rows as JSON column by column, and concatenates the columns' texts.
+
+    This is the fallback for tables that have a type that DuckDB can't serialize.
+    """
     pieces: list[pa.Array | pa.Scalar] = []
     for index, name in enumerate(rows.type.names):
         pieces.append(pa.scalar(("," if index else "{") + encode_basestring(name) + ":"))
@@ -50,7 +53,10 @@ def _struct(
 
 
 def _plain_throughout(column: pa.Array) -> pa.Array:
-    """The column without extension types, also in structs: DuckDB would write them differently."""
+    """Removes Arrow extension types from a column, including those nested in structs.
+
+    DuckDB would serialize an extension type differently from its underlying type.
+    """
     values = plain(column)
     if not pa.types.is_struct(values.type) or not values.type.num_fields:
         return values

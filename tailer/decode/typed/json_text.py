@@ -1,8 +1,8 @@
-"""JSON text of typed values.
+"""Serializes typed Arrow values as JSON text.
 
-DuckDB writes most of it. What DuckDB can't write as JSON is written here, value by value: NaN and
-infinite floats, maps (which may have equal keys), and structs whose field names differ in case
-only. Which of the two writes a value depends on the value and its type alone.
+DuckDB serializes most values. This module serializes the rest one by one: NaN and infinite floats,
+maps (which may have duplicate keys), and structs whose field names differ only in case. The choice
+between DuckDB and this module depends only on the value and its type.
 """
 
 import json
@@ -51,7 +51,7 @@ def json_texts(column: pa.Array, engine: Engine) -> pa.Array:
 
 
 def is_written_by_engine(kind: pa.DataType, engine: Engine) -> bool:
-    """Whether values of a type are written by DuckDB."""
+    """Whether DuckDB can serialize values of this type as JSON."""
     return not _has(kind, pa.types.is_map) and engine.takes(_WRITTEN, kind)
 
 
@@ -111,7 +111,7 @@ def _text(value: pa.Scalar) -> str:
 
 
 def _python_value(value: pa.Scalar) -> object:
-    """Converts to a Python value, or to a string if it is out of range (the year 100000)."""
+    """Converts a scalar to a Python value, or to a string if Python can't hold it (year 100000)."""
     try:
         return value.as_py()
     except (OverflowError, ValueError):

@@ -15,7 +15,7 @@ _NO_FILES: Final = ("__MACOSX/", ".DS_Store", "Thumbs.db")
 _NAMED_MAX: Final = 5
 _ENCRYPTED: Final = 1
 _BAD_ARCHIVE: Final = (zipfile.BadZipFile, pa.ArrowInvalid)
-"""The exceptions for a damaged archive. ArrowInvalid means an offset outside the file."""
+"""The exceptions that a damaged archive causes. ArrowInvalid means a seek outside the file."""
 _SPREADSHEET: Final = {"[Content_Types].xml", "META-INF/manifest.xml"}
 
 

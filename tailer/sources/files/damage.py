@@ -1,4 +1,4 @@
-"""Makes quarantined records for parts of a file that can't be read: no loss is silent (I7)."""
+"""Creates quarantine entries for the unreadable parts of a file, so that no loss is silent (I7)."""
 
 from typing import Final
 
@@ -14,11 +14,17 @@ def broken_reason(name: str, why: str) -> str:
 
 
 def damaged_rest(name: str, offset: int, why: str) -> RawBatch:
-    """One quarantined record for all rows from an offset on, whose number is unknown."""
+    """Returns one quarantine entry for the unreadable rest of a file, from ``offset`` on.
+
+    The number of lost rows is unknown, so the entry takes a single offset.
+    """
     return gap(offset, offset + 1, broken_reason(name, why))
 
 
 def damaged_rows(name: str, begin: int, end: int, why: str) -> RawBatch:
-    """One quarantined record for the rows ``[begin, end)``; the rows after them are read."""
+    """Returns one quarantine entry for the unreadable rows ``[begin, end)`` of a file.
+
+    The rows after that range are still read.
+    """
     reason = f"rows {begin} to {end - 1} of {name} can't be read ({why}); all others are kept"
     return gap(begin, end, reason)

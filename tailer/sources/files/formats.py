@@ -1,7 +1,8 @@
 """Chooses the reader for a file by its name and its first bytes.
 
-The offsets of records that are already indexed must never change. So each file keeps the version of
-the reading rules under which it was registered (:data:`RULES`).
+The offsets of records that are already indexed must never change, but a change to a reader could
+change them. So the reading rules have versions (:data:`RULES`), and each file is always read with
+the version under which it was registered.
 """
 
 import re
@@ -44,7 +45,10 @@ _EARLIER_RUNS: Final[dict[str, tuple[int, Runs]]] = {
     "orc": (2, partial(orc_runs, far_times=False)),
     "avro": (2, partial(avro_runs, all_values=False)),
 }
-"""By format: the rules version that changed its reader, and the reader for earlier versions."""
+"""The old readers for files that were registered under earlier reading rules.
+
+Maps each format to the rules version that changed its reader, and to the reader used before that.
+"""
 _SUFFIXES: Final = {
     ".csv": "csv",
     ".tsv": "csv",

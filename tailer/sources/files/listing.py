@@ -29,7 +29,10 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """File identities by name, sorted. ``is_cut``: the listing stopped at its limit."""
+    """The files found for a URL: each file's identity (size and modification time), sorted by name.
+
+    ``is_cut`` is true if the listing stopped at its limit, so that more files may exist.
+    """
 
     files: dict[str, str]
     is_cut: bool = False
@@ -51,7 +54,10 @@ def list_files(url: str, looked_at_max: int) -> Listing:
 
 
 def _local(url: str) -> Iterator[tuple[str, str]]:
-    """Yields each matching path with its identity, which is empty if it is not a regular file."""
+    """Yields each local path that matches the URL, with its identity (size and modification time).
+
+    The identity is empty for anything but a regular file.
+    """
     path = unquote(url.removeprefix(FILE_SCHEME))
     for name in glob.iglob(
         os.path.join(path, "*") if os.path.isdir(path) else path, recursive=True
@@ -65,9 +71,10 @@ def _local(url: str) -> Iterator[tuple[str, str]]:
 
 
 def _objects(url: str) -> Iterator[tuple[str, str]]:
-    """Yields all objects under the URL's folder; the identity is empty if the name doesn't match.
+    """Yields each S3 object under the URL's folder, with its identity (size, time and ETag).
 
-    An empty object does not count as a file: it has no rows, and is usually a folder marker.
+    The identity is empty if the object is to be ignored: its name does not match the URL, or it has
+    no content. An object without content has no rows, and is usually a folder marker.
     """
     bucket, pattern = split_url(url)
     parts = pattern.split("/")

@@ -1,7 +1,9 @@
-"""A file as a partition: the offset of a record is its row number, its time is the file's time.
+"""Reads a file as a partition.
 
-If the file's size or time has changed since it was registered, reading stops with an error, because
-the rows that shards already have would no longer be those of the file (I1).
+A record's offset is its row number, and its log time is the file's modification time.
+
+If the file's size or modification time has changed since it was registered, reading stops with an
+error. Otherwise the rows that shards already have would no longer match the file (invariant I1).
 """
 
 import asyncio
@@ -54,7 +56,7 @@ class FileSource(PartitionSource):
         return await loop.run_in_executor(self._executor, self._read, offset)
 
     def close(self) -> None:
-        """Drops the read position, which releases the open file."""
+        """Discards the batch iterator, which closes the open file."""
         self._batches = None
 
     def _read(self, offset: int) -> RawBatch:

@@ -1,8 +1,8 @@
-"""Where files are: on this machine, or in an S3-compatible store.
+"""Opens files on this machine or in an S3-compatible store.
 
-If a file can't be reached, the error is an OSError with an ``errno``, and reading is tried again
-later. If the content of a file is damaged, pyarrow raises an OSError without an ``errno``, and the
-damaged part goes to quarantine.
+If a file can't be reached, the error is an OSError with an ``errno``, and reading is retried later.
+If the content of a file is damaged, pyarrow raises an OSError without an ``errno``, and the damaged
+part goes to quarantine.
 """
 
 import os
@@ -19,7 +19,7 @@ class StoredFile(Protocol):
 
     @property
     def name(self) -> str:
-        """Its path or URL."""
+        """The file's path or URL."""
         ...
 
     def identity(self) -> str:
@@ -35,9 +35,10 @@ class StoredFile(Protocol):
 
 
 class LocalFile:
-    """A file of this machine.
+    """A file on this machine.
 
-    It is not memory-mapped: if it were truncated during a read, that would kill the process.
+    The file is not memory-mapped, because truncating a mapped file during a read would kill the
+    process.
     """
 
     def __init__(self, path: str) -> None:

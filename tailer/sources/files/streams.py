@@ -39,7 +39,11 @@ class _Opened(Protocol):
 
 
 class ByteStream(io.RawIOBase):
-    """Reads a file from its beginning. Raises OSError where the file itself can't be read."""
+    """Reads a file sequentially, and decompresses gzip and zstd.
+
+    Raises OSError if the file can't be accessed. Damaged content ends the stream and sets
+    ``broken``.
+    """
 
     def __init__(self, file: StoredFile) -> None:
         super().__init__()
@@ -52,8 +56,8 @@ class ByteStream(io.RawIOBase):
     def read(self, size: int = -1) -> bytes:
         """Reads ``size`` bytes, or fewer at the end; -1 reads all.
 
-        Raises ValueError for any other negative size. Damaged data can make a reader request such a
-        size, or terabytes, so memory is allocated only for bytes that the file has.
+        A parser of damaged data may request an absurd size. So any other negative size raises
+        ValueError, and memory is allocated only for bytes that the file really has.
         """
         if size < -1:
             raise ValueError(f"a size of {size} bytes")
@@ -89,7 +93,10 @@ class ByteStream(io.RawIOBase):
         super().close()
 
     def _read_part(self, size: int) -> bytes | None:
-        """Reads some bytes; empty at the end. Returns None if a smaller read must be tried."""
+        """Reads up to ``size`` bytes; the result is empty at the end of the file.
+
+        Returns None if the read hit damaged data. The caller then retries, and reads get smaller.
+        """
         most = self._step or _READ_BYTES_MAX
         wanted = min(size, most) if size >= 0 else most
         try:
@@ -115,7 +122,10 @@ class ByteStream(io.RawIOBase):
         return stream
 
     def _narrow(self, failed_size: int, reason: str) -> None:
-        """Reopens the file at the same position with smaller reads, to find the last good byte."""
+        """After a read hit damaged data, reopens the file and reduces the read size.
+
+        Repeating this finds the last readable byte. If a one-byte read failed, sets ``broken``.
+        """
         if failed_size == 1:
             self.broken = reason
             return
@@ -128,9 +138,10 @@ class ByteStream(io.RawIOBase):
 
 
 class _Gunzipped:
-    """Decompresses gzip data, including several members with zero padding, which pyarrow rejects.
+    """Decompresses gzip data.
 
-    Corrupt data raises an OSError without an errno.
+    Unlike pyarrow, it accepts files that have several gzip members with zero padding. Corrupt data
+    raises an OSError without an errno.
     """
 
     def __init__(self, opened: pa.NativeFile) -> None:

@@ -1,8 +1,9 @@
 """Converts text files from their encoding to UTF-8.
 
-The encoding is detected from a byte-order mark, or from the zero bytes of UTF-16. Other files count
-as UTF-8 until they have been read completely: a file is Windows-1252 only if it has more invalid
-bytes than valid non-ASCII characters. So one damaged character affects only its own row.
+The encoding is detected from a byte-order mark, or from the zero bytes of UTF-16. Any other file is
+first read completely as UTF-8. It counts as Windows-1252 only if it then has more invalid bytes
+than valid non-ASCII characters. So one damaged character in UTF-8 text affects only its own row,
+and not the encoding of the whole file.
 """
 
 import codecs
@@ -37,7 +38,10 @@ _DAMAGE: Final = re.compile(rb"\xef[\x9e\x9f][\x80-\xbf]")
 _ESCAPED: Final = re.compile(rb'\\(["\\])')
 _DAMAGE_BEGIN: Final = 0xF700
 _ESCAPES: Final = {b"\xed\xb2": b"\xef\x9e", b"\xed\xb3": b"\xef\x9f"}
-"""Maps the UTF-8 prefixes of Python's surrogate escapes to those of :data:`DAMAGE`."""
+"""Maps the UTF-8 prefixes of Python's surrogate escapes to those of the :data:`DAMAGE` characters.
+
+Both kinds of character represent an undecodable byte, but only the latter are valid UTF-8.
+"""
 _NOT_IN_WINDOWS: Final = tuple(
     chr(0xDC00 + byte).encode(UTF_8, "surrogatepass") for byte in b"\x81\x8d\x8f\x90\x9d\xff"
 )
@@ -71,9 +75,10 @@ class Utf8Stream(io.RawIOBase):
     def __init__(
         self, file: StoredFile, encoding: str | None, escapes_quotes: bool = False
     ) -> None:
-        """``encoding``: None if the file may be UTF-8 or Windows-1252.
+        """Opens the file. ``encoding`` is None if the file may be UTF-8 or Windows-1252.
 
-        ``escapes_quotes``: the file escapes quotes with a backslash; they are doubled instead.
+        Set ``escapes_quotes`` if the file escapes quotes with a backslash. The stream then converts
+        each escaped quote to a doubled quote, as in standard CSV.
         """
         super().__init__()
         self._escapes_quotes = escapes_quotes
@@ -92,7 +97,7 @@ class Utf8Stream(io.RawIOBase):
 
     @property
     def broken(self) -> str:
-        """Why the file can't be read further than this; empty if it can."""
+        """Why the rest of the file is unreadable; empty if no damage was found so far."""
         return self._bytes.broken
 
     @property
@@ -172,9 +177,10 @@ def _doubled(escaped: re.Match[bytes]) -> bytes:
 
 
 def begins_as_windows(head: bytes, is_whole: bool) -> bool:
-    """Whether a text is Windows-1252, judged by ``head``, which is its start or all of it.
+    """Guesses from ``head``, the start of a text or all of it, whether the text is Windows-1252.
 
-    If ``head`` is only the start, a few invalid bytes are not enough: they could be damage.
+    If ``head`` is only the start, more evidence is required: a few invalid bytes could also be
+    damage in a UTF-8 file.
     """
     if head.isascii():
         return False

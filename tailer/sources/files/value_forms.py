@@ -1,8 +1,8 @@
 """The formats that values in a text table can have: many notations of numbers, dates and times.
 
-A column has a format if all its values match it. No format accepts a value that parsing would
-change, such as a code with leading zeros, or a number with more digits than its type holds. All
-patterns behave the same in Python and in RE2.
+A column has a format if all its values match that format. No format accepts a value that would lose
+information when parsed, such as a code with leading zeros, or a number with more digits than its
+type holds. All patterns behave the same in Python and in RE2.
 """
 
 from collections.abc import Callable
@@ -25,12 +25,14 @@ MONTH: Final = "month"
 class Form:
     """One format of values: a regular expression, and a function that parses matching strings.
 
-    ``read`` raises pa.ArrowInvalid for an invalid value. ``assumes`` is the convention that the
-    format depends on, if any: the decimal sign (:data:`POINT` or :data:`COMMA`), or the date order
-    (:data:`DAY` or :data:`MONTH` first). ``proof``, if set, is a pattern that at least one value
-    must match. ``is_checked``: a matching string can still be invalid, such as 31 February.
-    ``clean``, if set, is applied first. Every value that matches the format ``widens`` matches this
-    format too.
+    ``read`` is that function, and raises pa.ArrowInvalid for an invalid value. ``clean``, if set,
+    is applied to the strings first. ``is_checked`` is true if a matching string can still be
+    invalid, such as 31 February.
+
+    ``assumes`` is the convention that the format depends on, if any: the decimal sign
+    (:data:`POINT` or :data:`COMMA`), or the date order (:data:`DAY` or :data:`MONTH` first).
+    ``proof``, if set, is a second pattern that at least one value of the column must match.
+    ``widens``, if set, is a narrower format: every value that matches it also matches this format.
     """
 
     kind: pa.DataType
@@ -71,10 +73,11 @@ _THOUSANDS: Final = {" ": f"[{SPACES}]", "'": "['’]", COMMA: ",", POINT: r"\."
 
 
 def _grouped(thousands: str, decimal: str) -> Form:
-    """The format of numbers with optional thousands separators.
+    """Creates the format of numbers with optional thousands separators.
 
-    Spaces and points also occur in phone numbers and IP addresses. With these separators, a column
-    counts as numeric only if at least one value can't be such a number or address.
+    Spaces and points also separate the digits of phone numbers and IP addresses. So with these
+    separators, a column counts as numeric only if at least one of its values can't be a phone
+    number or an IP address.
     """
     sign = _THOUSANDS[thousands]
     tail = rf"(?:{_THOUSANDS[decimal]}[0-9]{{1,17}})?{_EXPONENT}" if decimal else ""
@@ -110,9 +113,10 @@ _TIME: Final = (
 
 
 def dated(date_format: str, assumes: str = "", time: str = "", proof: str = "") -> Form:
-    """Creates a form from a strptime format. ``time`` is the pattern of a time after the date.
+    """Creates a date or timestamp format from a strptime string.
 
-    Raises ValueError if the format has an unsupported directive, or has no day.
+    ``time`` is the regular expression for a time of day after the date. Raises ValueError if
+    ``date_format`` has an unsupported directive, or has no day.
     """
     pattern = date_pattern(date_format) + time
     kind = pa.timestamp("us") if "<H>" in pattern else pa.date32()

@@ -27,11 +27,12 @@ _MINUS: Final = pa.array(["-", "−"])
 
 @dataclass(slots=True)
 class StrippedValues:
-    """Values with their spaces, units and sign notations removed.
+    """Values from which spaces, units and unusual sign notations were removed.
 
-    ``bare`` has plain numbers, and trimmed text for other values. ``units`` has the removed units,
-    with an empty string for numbers without one. ``doubtful`` marks ambiguous values, such as (12).
-    ``is_sure``: at least one value has no ambiguous sign.
+    ``bare`` has the numbers in plain notation, and other values as trimmed text. ``units`` has the
+    removed units, including an empty string if some number had none. ``doubtful`` marks the values
+    that might not be meant as numbers, such as "(12)" or "12 kg". ``is_sure`` is true if at least
+    one value has no ambiguous sign notation.
     """
 
     bare: Texts

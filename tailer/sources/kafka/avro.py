@@ -28,9 +28,13 @@ from tailer.sources.kafka.registry import (
 
 
 def avro_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
-    """The decoder of one schema. Raises SchemaUnknown, and AlderError as the registry does."""
-    # The library keeps the types that a schema refers to with records only, not with a union such
-    # as that of a topic's event types. A record of one field has the same bytes as that field.
+    """Returns the function that decodes values of the Avro schema with this id.
+
+    Raises SchemaUnknown, and AlderError(UNAVAILABLE) if the registry does not respond.
+    """
+    # fastavro keeps referenced types only if the top-level schema is a record, and not if it is a
+    # union, such as that of a topic's event types. So the schema is wrapped in a record with one
+    # field, which is encoded exactly like the field itself.
     schema = _parsed(registry, number, {}, _as_record)
 
     def decode(value: bytes) -> bytes:
@@ -49,7 +53,10 @@ def avro_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
 
 
 def avro_connect_schema(registry: SchemaRegistry, number: int) -> str:
-    """The Kafka Connect schema for an Avro schema, as JSON. Raises as :func:`avro_decoder`."""
+    """Returns the Kafka Connect schema for an Avro schema id, as JSON text.
+
+    Raises the same errors as :func:`avro_decoder`.
+    """
     named: dict[str, dict[str, object]] = {}
     return connect_schema(_parsed(registry, number, named), named)
 

@@ -16,9 +16,10 @@ class KafkaClients(Brokers):
         self.settings = settings
 
     def formats(self, url: TopicUrl) -> tuple[ValueFormat, SchemaKeys | None]:
-        """The formats of the topic's values and of its keys; the second is None for plain texts.
+        """Returns the decoders for the topic's values and for its keys.
 
-        Raises AlderError(INVALID_ARGUMENT) for an invalid login of the registry.
+        The key decoder is None unless the keys use a registry schema. Raises
+        AlderError(INVALID_ARGUMENT) if the login settings for the schema registry are invalid.
         """
         values: ValueFormat
         if url.value_format in REGISTRY_FORMATS:

@@ -11,16 +11,21 @@ import orjson
 
 
 def connect_schema(schema: object, named: Mapping[str, object]) -> str:
-    """The Connect schema as JSON text; empty if it has no logical types.
+    """Translates a parsed Avro schema to a Kafka Connect schema, as JSON text.
 
-    ``schema`` is parsed; ``named`` has the types that it refers to.
+    ``named`` has the named types that the schema refers to. The result is empty if the schema has
+    no Connect logical types.
     """
     text = orjson.dumps(_described(schema, dict(named), frozenset())).decode()
     return text if '"name":' in text else ""
 
 
 def _described(schema: object, named: dict[str, object], inside: frozenset[str]) -> dict[str, Any]:
-    """Translates one type. Definitions are added to ``named``; ``inside`` has enclosing records."""
+    """Translates one Avro type to its Kafka Connect form.
+
+    Record definitions are added to ``named``. ``inside`` has the names of the enclosing records, to
+    stop recursion.
+    """
     match schema:
         case str() if schema in named and schema not in inside:
             return _described(named[schema], named, inside)
@@ -42,7 +47,11 @@ def _described(schema: object, named: dict[str, object], inside: frozenset[str])
 
 
 def _named(schema: object) -> dict[str, object]:
-    """The Connect type name, unless the Avro reader already converts the value's logical type."""
+    """Returns the Connect logical type of an Avro type, as ``{"name": ...}``; empty if it has none.
+
+    The result is also empty for an Avro logical type, because the Avro reader converts those
+    itself.
+    """
     match schema:
         case {"logicalType": _}:
             return {}

@@ -1,8 +1,8 @@
-"""Classifies a broker's refusal of an offset: expired by retention, or a truncated log.
+"""Determines why a Kafka broker rejected an offset: retention, or a truncated log.
 
 Invariant: no lost record is skipped silently, and reading never continues in a log whose earlier
-records were replaced. Gaps inside a log (control records, compaction) are not losses: only the
-log's bounds count.
+records were replaced. Gaps inside a log (control records, compaction) are not losses, so only the
+log's first and end offsets are examined.
 """
 
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Expired:
-    """Offsets up to ``begin`` were removed before they were read."""
+    """Retention removed the offsets before ``begin`` while some of them were still unread."""
 
     begin: int
 
@@ -21,9 +21,10 @@ class Truncated:
 
 
 def judged(offset: int, begin: int, end: int) -> Expired | Truncated:
-    """Classifies the refusal of an offset by a Kafka log with the offsets ``[begin, end)``.
+    """Determines why a Kafka log that has the offsets ``[begin, end)`` rejected ``offset``.
 
-    An offset inside the log or at its end is refused if the leader epoch does not match: another
-    leader has written the records before it.
+    An offset before ``begin`` has expired. Any other rejection means that the log was truncated:
+    either the offset is past the end, or its leader epoch does not match because another leader
+    rewrote the preceding records.
     """
     return Expired(begin) if offset < begin else Truncated()

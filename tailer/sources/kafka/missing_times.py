@@ -1,7 +1,8 @@
-"""Gives a Kafka record without a timestamp the latest timestamp before it in the partition.
+"""Gives a Kafka record that has no timestamp the timestamp of the nearest earlier record.
 
-Otherwise the record would count as 1970, and a collection's retention would drop it. The time must
-not depend on where reading began (I1), so the earlier record is fetched from the topic if needed.
+Otherwise the record's time would be in 1970, and a collection's retention would drop the record.
+The time must not depend on where reading began (invariant I1), so the earlier record is fetched
+from the topic if needed.
 """
 
 from contextlib import closing
@@ -17,12 +18,18 @@ from tailer.sources.kafka.records import before_error, offsets_of, times_of
 from tailer.sources.model import TimesUs
 
 _WINDOW: Final = 1_000
-"""How many offsets the backward search reads first. Each further step doubles the number."""
+"""The number of offsets in the first step of the backward search for a timestamp.
+
+Each further step reads twice as many.
+"""
 _QUEUE_BYTES: Final = 1 << 20
 
 
 def filled(times_us: TimesUs, before_us: int) -> TimesUs:
-    """Replaces each negative time by the time before it; ``before_us`` comes before the first."""
+    """Replaces each missing (negative) timestamp by the nearest earlier valid one.
+
+    ``before_us`` is used where the array has no earlier valid timestamp.
+    """
     times = np.concatenate([[before_us], times_us])
     places = np.maximum.accumulate(np.where(times >= 0, np.arange(len(times)), 0))
     found: TimesUs = times[places[1:]]

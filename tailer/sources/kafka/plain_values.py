@@ -1,6 +1,7 @@
-"""Turns values that need no schema registry into JSON documents.
+"""Converts Kafka values in formats that need no schema registry to JSON documents.
 
-What a value becomes depends on it and on the URL alone, never on other records of its batch (I1).
+The result depends only on the value and the source's URL, never on other records of the batch
+(invariant I1).
 """
 
 from codecs import BOM_UTF8
@@ -37,20 +38,27 @@ _UNUSUAL_STARTS: Final = frozenset({*_ADVICE, BOM_UTF8[:1]})
 
 
 class CheckedJson:
-    """The ``json`` format. A value in another known format is quarantined with advice."""
+    """Handles Kafka values in the ``json`` format.
+
+    A value that looks like another supported format is quarantined, with a reason that names the
+    ``format`` option to use.
+    """
 
     def texts(self, values: Sequence[bytes]) -> Texts:
         """Returns the values without a byte-order mark."""
         if _UNUSUAL_STARTS.isdisjoint(map(itemgetter(slice(1)), values)):
             return Texts(values, {})
-        # A mark alone must not become empty: that would be a tombstone.
+        # A value with only a byte-order mark must not become empty, which means a tombstone.
         texts = [value.removeprefix(BOM_UTF8) or value for value in values]
         reasons = {at: _ADVICE[text[:1]] for at, text in enumerate(texts) if text[:1] in _ADVICE}
         return Texts(texts, reasons)
 
 
 class ConvertedValues:
-    """A format that is converted to JSON in batches. Failures are quarantined with ``reason``."""
+    """Converts Kafka values to JSON, a batch at a time.
+
+    A value that can't be converted is quarantined with ``reason``.
+    """
 
     def __init__(self, convert: Convert, reason: str) -> None:
         self._convert = convert
@@ -58,7 +66,7 @@ class ConvertedValues:
         self._engine = Engine()
 
     def texts(self, values: Sequence[bytes]) -> Texts:
-        """The JSON texts; a tombstone stays empty."""
+        """Converts the values to JSON texts. The empty value of a Kafka tombstone stays empty."""
         given = binary_array(values)
         made = self._convert(given, self._engine).cast(pa.binary())
         made = pc.if_else(pc.equal(pc.binary_length(given), 0), given, made)
@@ -67,7 +75,7 @@ class ConvertedValues:
 
 
 def plain_values(url: TopicUrl) -> ValueFormat:
-    """The format that a URL names."""
+    """Returns the decoder for the URL's value format, which must not need a schema registry."""
     if url.value_format == "json":
         return CheckedJson()
     if url.value_format == "csv":
@@ -119,7 +127,10 @@ def _csv(url: TopicUrl, values: pa.Array, engine: Engine) -> pa.Array:
 
 
 def _csv_value(field: str, kind: str) -> str:
-    """SQL for the JSON text of a CSV field; null if a numeric column has another value."""
+    """Returns SQL that converts a CSV field to JSON text.
+
+    The SQL gives null if the column is numeric and the field is not a number.
+    """
     text = f"""IF(starts_with({field}, '"'), replace({field}[2:-2], '""', '"'), {field})"""
     if kind == "text":
         return f"IF({field} = '', 'null', to_json({text})::VARCHAR)"

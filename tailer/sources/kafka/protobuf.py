@@ -1,9 +1,9 @@
-"""Turns Protobuf values into JSON texts.
+"""Converts Protobuf values to JSON texts.
 
-Fields have the names of the schema. Integers stay integers, also beyond 53 bits. Bytes are written
-in base64, values of enumerations by their names, and ``Timestamp`` and the other well-known types
-as in Protobuf's own JSON. A field that was not set is left out if Protobuf can tell that (field
-presence); otherwise it has its default value. Confluent's decimals become texts of digits.
+Field names are those of the schema. Integers stay integers, even beyond 53 bits. Bytes are written
+in base64, enumeration values by their names, and ``Timestamp`` and the other well-known types as in
+Protobuf's own JSON mapping. An unset field is omitted if Protobuf tracks its presence; otherwise it
+has its default value. Confluent's decimals become strings of digits.
 """
 
 import base64
@@ -46,7 +46,10 @@ _DEPTH_MAX: Final = 16
 
 
 def protobuf_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
-    """The decoder of one schema. Raises SchemaUnknown, and AlderError as the registry does."""
+    """Returns the function that decodes values of the Protobuf schema with this id.
+
+    Raises SchemaUnknown, and AlderError(UNAVAILABLE) if the registry does not respond.
+    """
     file = _file(registry, number)
     messages: dict[tuple[int, ...], type[Message]] = {}
 
@@ -72,7 +75,10 @@ def protobuf_decoder(registry: SchemaRegistry, number: int) -> PayloadDecoder:
 
 
 def _file(registry: SchemaRegistry, number: int) -> FileDescriptor:
-    """The schema's file, in a pool of its own: other schemas may use the same names."""
+    """Fetches a Protobuf schema, and returns its file descriptor.
+
+    Each schema gets its own descriptor pool, because other schemas may define the same names.
+    """
     pool = descriptor_pool.DescriptorPool()
     whole = registry.schema(number, _SERIALIZED)
     added: set[str] = set()
@@ -127,7 +133,7 @@ def _message_place(value: bytes) -> tuple[tuple[int, ...], int]:
 
 
 def _varint(value: bytes, at: int) -> tuple[int, int]:
-    """The zigzag-encoded number at a position, and where it ends."""
+    """Decodes the zigzag varint at position ``at``. Returns it and the position after it."""
     number = 0
     for shift, byte in enumerate(value[at : at + _VARINT_BYTES_MAX]):
         number |= (byte & 0x7F) << (7 * shift)
@@ -159,7 +165,7 @@ def _plain(message: Message) -> object:
 
 
 def _names_of(field: FieldDescriptor) -> Names | None:
-    """The names of a field's enumeration, also if the field is a map with such values."""
+    """The enumeration values, by number, of an enum field or a map of enums; otherwise None."""
     entry = field.message_type
     if entry is not None and entry.GetOptions().map_entry:
         return _names_of(entry.fields_by_name["value"])

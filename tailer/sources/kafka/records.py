@@ -20,13 +20,19 @@ from tailer.sources.model import Offsets, TimesUs
 
 Headers = list[tuple[str, str | bytes | None]] | dict[str, str | bytes | None]
 _TIME_MS_MAX: Final = 253_402_300_799_999
-"""The end of the year 9999. Producers can send any number as a time, so later ones are clamped."""
+"""The end of the year 9999. Producers can send any timestamp, so later timestamps are clamped."""
 _HARMLESS: Final = frozenset({KafkaError._PARTITION_EOF, KafkaError.GROUP_AUTHORIZATION_FAILED})
-"""Errors to ignore. The client looks up a group coordinator, but can read without one."""
+"""Consumer errors to ignore: the end of a partition, and a denied consumer group.
+
+The client always looks up a group coordinator, but can read without one.
+"""
 
 
 def before_error(messages: Sequence[Message]) -> tuple[Sequence[Message], KafkaError | None]:
-    """The records up to the first error, and that error; the end of the log is no error."""
+    """Returns the records before the first error, and that error or None.
+
+    Reaching the end of the partition does not count as an error.
+    """
     records: list[Message] = []
     for message, error in zip(messages, map(Message.error, messages), strict=True):
         if error is None:
@@ -42,14 +48,17 @@ def offsets_of(messages: Sequence[Message]) -> Offsets:
 
 
 def times_of(messages: Sequence[Message]) -> TimesUs:
-    """Microseconds since 1970 UTC, never beyond the year 9999; negative where there is none."""
+    """The timestamp of each message in microseconds since 1970 UTC; negative if it has none.
+
+    Timestamps after the year 9999 are clamped.
+    """
     times_ms = map(itemgetter(1), map(Message.timestamp, messages))
     found = np.fromiter(times_ms, np.int64, len(messages))
     return np.clip(found, -1, _TIME_MS_MAX) * 1_000
 
 
 def values_of(messages: Sequence[Message]) -> list[bytes]:
-    """The value of each record; that of a tombstone is empty."""
+    """The value of each record. A Kafka tombstone gives empty bytes."""
     return [value or b"" for value in map(Message.value, messages)]
 
 
@@ -60,10 +69,11 @@ def keys_of(messages: Sequence[Message]) -> pa.Array | None:
 
 
 def columns_of(messages: Sequence[Message], keys: pa.Array | None) -> pa.Table | None:
-    """Keys and headers as columns of the rows; None where no record has any.
+    """Converts the keys and headers of Kafka records to columns; None if no record has either.
 
-    A key is a string where it is valid UTF-8, else binary. Headers are a JSON object; values that
-    are no UTF-8 are in base64, and a name that comes more than once has a list of its values.
+    A key is a string if it is valid UTF-8, and binary otherwise. The headers of a record become one
+    JSON object. A header value that is not UTF-8 is written in base64, and a repeated header name
+    gets a list of its values.
     """
     columns: dict[str, pa.Array] = {}
     if keys is not None:
@@ -81,8 +91,8 @@ def columns_of(messages: Sequence[Message], keys: pa.Array | None) -> pa.Table |
 def _headers_of(messages: Sequence[Message]) -> list[Headers | None]:
     """The headers of each message, with a placeholder if a header name is not UTF-8.
 
-    The library raises for such a message. A second call on it would return an incomplete list, so
-    each message is read only once.
+    The client library raises an exception for such a message, and a second call for the same
+    message would return an incomplete list. So the headers of each message are read only once.
     """
     found: list[Headers | None] = []
     remaining = map(Message.headers, messages)

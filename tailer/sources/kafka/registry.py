@@ -15,7 +15,10 @@ if TYPE_CHECKING:
     from confluent_kafka.schema_registry import Schema
 
 PayloadDecoder = Callable[[bytes], bytes]
-"""Turns a value with its header into JSON text. Raises ValueError if it does not fit the schema."""
+"""Converts a Kafka value, including its schema id header, to JSON text.
+
+Raises ValueError if the value does not match the schema.
+"""
 HEADER_BYTES: Final = 5
 """The size of the header before the payload: a zero byte and the schema id."""
 _NOT_FOUND: Final = 404
@@ -23,7 +26,7 @@ _REFERENCES_MAX: Final = 1_000
 
 
 class SchemaUnknown(Exception):
-    """The registry has no such schema, or one that can't be read."""
+    """The registry does not have the requested schema, or that schema can't be parsed."""
 
 
 class SchemaRegistry:
@@ -46,7 +49,7 @@ class SchemaRegistry:
             ) from error
 
     def schema(self, number: int, form: str | None = None) -> "Schema":
-        """A schema as its text, or in the format that ``form`` names.
+        """Fetches the schema with this id: as text, or in the format that ``form`` names.
 
         Raises SchemaUnknown, and AlderError(UNAVAILABLE) if the registry does not respond.
         """
@@ -55,11 +58,10 @@ class SchemaRegistry:
     def referenced(
         self, schema: "Schema", form: str | None = None
     ) -> "Iterator[tuple[str, Schema]]":
-        """All schemas that a schema needs, with the names it uses for them.
+        """Yields the name and schema of everything that a schema references, transitively.
 
-        Each comes after the schemas that it needs itself. Raises SchemaUnknown, also for more
-        references than any sensible schema has, and AlderError(UNAVAILABLE) if the registry does
-        not answer.
+        Each schema is yielded after its own dependencies. Raises SchemaUnknown if a reference is
+        missing or there are too many, and AlderError(UNAVAILABLE) if the registry does not respond.
         """
         return self._walked(schema, form, set())
 

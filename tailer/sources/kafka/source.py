@@ -1,13 +1,14 @@
-"""A partition of a Kafka topic as a source; offsets are the topic's own.
+"""Reads one partition of a Kafka topic as a source, using the topic's own offsets.
 
-A batch ends at the consumer's position, not at its last record. So it covers offsets without a
-record, too (control records, aborted transactions, compacted records), also at the end of the log.
+A batch ends at the consumer's position, not at its last record. So a batch also covers offsets that
+have no record (control records, aborted transactions, compacted records), even at the end of the
+partition.
 
-The invariant: all batches come from the topic that the collection began to read, and from the same
-history of its log. The topic's id is checked after each read, to notice a topic that was deleted
-and created again. Each seek sends the leader epoch of the position, so that the brokers refuse it
-if the log was truncated meanwhile. If records are lost, reading stops; or, if the settings say so,
-the loss becomes one record in quarantine.
+Invariant: all batches come from the topic that the collection began to read, and from the same
+history of its log. The topic's id is checked after each read, to detect a topic that was deleted
+and created again. Each seek sends the leader epoch of the position, so that the brokers reject the
+seek if the log was truncated meanwhile. If records are lost, reading stops. With
+``kafka.lost_records = "quarantine"``, a loss to retention becomes one quarantined record instead.
 """
 
 import asyncio
@@ -64,10 +65,10 @@ class KafkaSource(PartitionSource):
         queue_bytes_max: int,
         added_us: int = 0,
     ) -> None:
-        """``added_us`` is when the source was added.
+        """``added_us`` is the time at which the source was added to its collection.
 
-        It is 0 for sources from earlier releases, whose records must decode as they did then: JSON
-        is not checked here, and a missing timestamp is 0.
+        It is 0 for sources that an earlier release added. Their records must decode as they did in
+        that release: JSON is not checked here, and a missing timestamp becomes 0.
         """
         self._clients = clients
         self._url = url
@@ -139,9 +140,9 @@ class KafkaSource(PartitionSource):
     def _consumer_at(self, offset: int, leader_epoch: int) -> Consumer:
         """Returns a consumer positioned at ``offset``.
 
-        Each seek uses a new consumer, because only a consumer's first position is reliably checked
-        against the leader epoch. If a rejected consumer is assigned the same position again, the
-        check may be skipped.
+        Each seek creates a new consumer, because the client library reliably checks only a
+        consumer's first position against the leader epoch. After a position was rejected, assigning
+        it to the same consumer again may skip the check.
         """
         if self._consumer is not None and self._can_continue and self._end == offset:
             return self._consumer

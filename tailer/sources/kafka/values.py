@@ -1,4 +1,4 @@
-"""Turns values and keys of records into texts: as they are, or with schemas of a registry.
+"""Converts the values and keys of Kafka records to text, unchanged or with a registry schema.
 
 A value with a schema begins with a zero byte and a four-byte schema id (Confluent's wire format). A
 record that can't be decoded is quarantined with the reason. The whole partition waits only if the
@@ -28,9 +28,11 @@ NO_SCHEMA_NUMBER: Final = "the record does not begin with the number of a schema
 
 @dataclass(frozen=True, slots=True)
 class Texts:
-    """The JSON text of each value, and by index the reason for each rejected value.
+    """The result of converting Kafka values to JSON.
 
-    ``schemas`` has the Kafka Connect schema of each value; None if no value has one.
+    ``texts`` has the JSON text of each value, and ``reasons`` maps the index of each rejected value
+    to the reason. ``schemas`` has the Kafka Connect schema of each value, or is None if no value
+    has one.
     """
 
     texts: Sequence[bytes]
@@ -39,10 +41,13 @@ class Texts:
 
 
 class ValueFormat(Protocol):
-    """How values become JSON texts."""
+    """The interface for converting the values of Kafka records to JSON texts."""
 
     def texts(self, values: Sequence[bytes]) -> Texts:
-        """The JSON texts of values; a tombstone stays empty. Raises AlderError(UNAVAILABLE)."""
+        """Converts values to JSON texts. The empty value of a Kafka tombstone stays empty.
+
+        Raises AlderError(UNAVAILABLE) if a schema registry does not respond.
+        """
         ...
 
 
@@ -55,7 +60,7 @@ class JsonValues:
 
 
 class SchemaValues:
-    """Values that name a schema of a registry; the decoder of each schema is made once."""
+    """Decodes values that begin with the id of a registry schema. Caches one decoder per schema."""
 
     def __init__(
         self,
@@ -103,9 +108,10 @@ class SchemaKeys:
         self._values = values
 
     def texts(self, keys: pa.Array) -> tuple[pa.Array, dict[int, str]]:
-        """The decoded keys (binary), null if a record has none; and by index why keys are refused.
+        """Decodes record keys. Returns the keys, and the reason for each rejected key by index.
 
-        Raises AlderError(UNAVAILABLE).
+        The keys are binary, and null for a record without a key. Raises AlderError(UNAVAILABLE) if
+        the registry does not respond.
         """
         found = self._values.texts([key or b"" for key in keys.to_pylist()])
         reasons = {place: f"the record's key: {why}" for place, why in found.reasons.items()}
@@ -123,7 +129,7 @@ def _bare(text: bytes) -> bytes:
 
 
 def schema_values(url: TopicUrl, registry: SchemaRegistry) -> SchemaValues:
-    """The format that a URL names, by its registry."""
+    """Returns the decoder for the URL's value format, which is Avro or Protobuf."""
     if url.value_format == "avro":
         return SchemaValues(registry, avro_decoder, avro_connect_schema)
     return SchemaValues(registry, protobuf_decoder)

@@ -30,16 +30,16 @@ _NO_RECORDS: Final = pa.array([], pa.binary())
 
 
 def comments_above(head: bytes) -> bytes:
-    """The lines of comments, or of a code fence, with which a text begins."""
+    """Returns the comment lines and Markdown code fence lines at the start of a text."""
     found = _COMMENTS.match(head)
     return found[0] if found else b""
 
 
 def holds_documents(head: bytes) -> bool:
-    """Whether a JSON text with this start is something other than one document per line.
+    """Whether a JSON file that starts with ``head`` has a layout other than JSON Lines.
 
-    That is so if it starts with an array of objects, with a multi-line object, or with several
-    objects on one line.
+    That is the case if it starts with an array of objects, with a multi-line object, or with
+    several objects on one line.
     """
     text = head.strip()
     if text.startswith(b"["):
@@ -68,9 +68,9 @@ def _is_json(text: bytes) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class JsonDocuments:
-    """A file with JSON documents one after the other, or in a list.
+    """Reads a file of JSON documents that are concatenated, or are the elements of an array.
 
-    ``encoding``: None to detect it. ``above``: leading bytes to skip, such as comments.
+    If ``encoding`` is None, it is detected. ``above`` has leading bytes to skip, such as comments.
     """
 
     file: StoredFile
@@ -81,7 +81,7 @@ class JsonDocuments:
     notes: tuple[str, ...] = ()
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        """Consecutive batches that cover the file; some may lie before ``offset``."""
+        """Yields consecutive batches for the whole file, including those before ``offset``."""
         with ByteStream(self.file) as stream:
             line = 1 + self.above.count(b"\n")
             pieces = _Pieces(self.file.name, self.log_time_us, self.limits, line)
@@ -97,7 +97,10 @@ class JsonDocuments:
 
 
 class _Pieces:
-    """Splits blocks into documents and the gaps between them, and buffers the unfinished piece."""
+    """Splits blocks of text into JSON documents and the gaps between them.
+
+    A document or gap that continues in the next block is buffered.
+    """
 
     def __init__(self, name: str, log_time_us: int, limits: ReadLimits, line: int) -> None:
         self._name = name
@@ -153,7 +156,7 @@ class _Pieces:
         return self._batch(begin, _NO_RECORDS, np.empty(0, np.int64), refused)
 
     def _keep(self, text: bytes, end: int, edges: Edges) -> None:
-        """Keeps the text after the last edge; only its beginning if it is too long."""
+        """Buffers the text after the last document boundary, truncated if it is too long."""
         self._line += text.count(b"\n", 0, end)
         self._rest = text[end:]
         if len(edges.places):
@@ -171,7 +174,10 @@ class _Pieces:
         return Quarantined(self._next - 1, reason, prefix, size)
 
     def _wrong_gaps(self, pieces: pa.Array, edges: Edges) -> list[int]:
-        """The indices of gaps that are neither a separator nor the start or end of an array."""
+        """Finds the gaps between documents that have invalid text, and returns their indices.
+
+        A valid gap has only whitespace, a comma, or the start or end of an array.
+        """
         gaps = np.flatnonzero(~edges.is_end)
         texts = pieces.take(pa.array(gaps)).dictionary_encode()
         separates = [text.strip() in _SEPARATORS for text in texts.dictionary.to_pylist()]

@@ -1,7 +1,7 @@
-"""Files of JSON lines.
+"""Reads JSON Lines files.
 
-The offset of a record is the number of its line, from 0. Blank lines are no records. Memory is
-bounded by the limit on a record: of a longer line only the beginning is kept.
+The offset of a record is its line number, from 0. Blank lines are not records. Memory is bounded by
+the record size limit: if a line exceeds that limit, only its beginning is kept.
 """
 
 from collections.abc import Iterator
@@ -37,7 +37,7 @@ class JsonLines:
     notes: tuple[str, ...] = ()
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        """Consecutive batches that cover the file from ``offset`` on; some may lie before it.
+        """Yields consecutive batches to the end of the file. The first may begin before ``offset``.
 
         In blocks that end before ``offset``, lines are only counted, which is much faster.
         """
@@ -98,7 +98,7 @@ class _Splitter:
         return lines, refused
 
     def passed(self, block: bytes, offset: int) -> bool:
-        """Skips the lines that end in this block if all are before ``offset``; else False."""
+        """Skips a block if all lines that end in it precede ``offset``. True if it did."""
         if self._oversize_bytes or self.next_line >= offset:
             return False
         feeds = int(np.count_nonzero(np.frombuffer(block, np.uint8) == ord("\n")))
@@ -109,7 +109,7 @@ class _Splitter:
         return True
 
     def finish(self, broken: str) -> tuple[pa.Array, tuple[Quarantined, ...]]:
-        """Returns an unterminated last line. If the file is damaged, that line is quarantined."""
+        """Returns the file's last line if it has no line ending, or quarantines it after damage."""
         if broken:
             size = self._oversize_bytes or len(self._unfinished)
             kept = self._unfinished[: self._limits.prefix_bytes_max]

@@ -26,9 +26,10 @@ _MARKS[_QUOTE] = True
 
 @dataclass(frozen=True, slots=True)
 class Edges:
-    """The alternating start and end positions of documents. Ends are exclusive.
+    """The document boundaries in a block of JSON text: start and end positions, alternating.
 
-    ``in_list``: whether the document is an element of a top-level array.
+    Ends are exclusive. ``in_list`` says for each boundary whether its document is an element of a
+    top-level array.
     """
 
     places: Places
@@ -36,14 +37,14 @@ class Edges:
     in_list: Flags
 
     def after_first(self) -> "Edges":
-        """The edges after the first one, with positions relative to the first."""
+        """Drops the first boundary, and makes the other positions relative to it."""
         return Edges(self.places[1:] - self.places[0], self.is_end[1:], self.in_list[1:])
 
 
 class Structure:
-    """Tracks bracket depth and string state from block to block.
+    """Finds document boundaries in JSON text, tracking brackets and strings across blocks.
 
-    ``is_lost``: an unmatched closing bracket was seen, after which no document is found.
+    ``is_lost`` is set after an unmatched closing bracket. No further documents are found then.
     """
 
     def __init__(self) -> None:
@@ -54,7 +55,7 @@ class Structure:
         self._is_escaped = False
 
     def edges(self, block: bytes) -> Edges:
-        """The edges of documents within the next block."""
+        """Returns the start and end positions of documents within the next block."""
         places, marks = self._brackets(np.frombuffer(block, np.uint8))
         steps = _STEPS[marks]
         after = self._depth + np.cumsum(steps)

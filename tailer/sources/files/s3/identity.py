@@ -1,4 +1,4 @@
-"""The identity of an object's version: ``size:mtime_ns:entity tag``."""
+"""The string that identifies one version of an S3 object: ``size:mtime_ns:ETag``."""
 
 from datetime import datetime
 
@@ -14,10 +14,10 @@ def is_empty(identity: str) -> bool:
 
 
 def same_version(one: str, other: str) -> bool:
-    """Whether two identities, of objects or of local files, refer to the same bytes.
+    """Whether two identity strings, of S3 objects or of local files, refer to the same bytes.
 
-    Objects are compared by size and ETag. Their times are unreliable: many stores return
-    milliseconds in listings, but whole seconds for HEAD.
+    Objects are compared by size and ETag. Their modification times are unreliable: many stores
+    return milliseconds in listings, but whole seconds for HEAD.
     """
     if one == other or min(one.count(":"), other.count(":")) < 2:
         return one == other

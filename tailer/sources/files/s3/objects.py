@@ -1,7 +1,7 @@
 """Lists and reads the objects of a file source in an S3-compatible store.
 
-Every read names the entity tag that the object had when it was registered, so it never returns
-bytes of another version.
+Every read is conditional on the ETag that the object had when it was registered, so a read never
+returns bytes of another version.
 """
 
 import functools
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 S3_SCHEME: Final = "s3://"
 _BLOCK_BYTES: Final = 4 << 20
-"""Minimum size of a fetch: the overhead of one request equals the transfer of about 1 MB."""
+"""The minimum size of a fetch. Each request has an overhead equal to transferring about 1 MB."""
 _LISTED_AT_ONCE: Final = 1000
 
 

@@ -1,7 +1,8 @@
-"""Reads objects whose keys are not valid paths, such as ``events//a.json``.
+"""Reads S3 objects whose keys are not valid paths, such as ``events//a.json``.
 
-S3 allows such keys, but obstore can't address them, and fails on a listing page that contains one.
-botocore can, but it is slower to import and to list with, so it is used only for these keys.
+S3 allows such keys, but the obstore library can't address them, and fails on a listing page that
+contains one. botocore handles them, but it is slower to import and to list with, so it is used only
+for these keys.
 """
 
 import errno
@@ -31,7 +32,10 @@ def identity(bucket: str, key: str) -> str:
 
 
 def read(bucket: str, key: str, tag: str, begin: int, end: int) -> bytes:
-    """Reads a byte range of the version with this ETag. Raises OSError, ESTALE if replaced."""
+    """Reads a byte range of the object's version that has this ETag.
+
+    Raises OSError. Its errno is ESTALE if the object was replaced.
+    """
     wanted = {"Range": f"bytes={begin}-{end - 1}"} | ({"IfMatch": tag} if tag else {})
     with _os_errors():
         return bytes(_client(bucket).get_object(Bucket=bucket, Key=key, **wanted)["Body"].read())
@@ -74,7 +78,10 @@ def _is_on(variable: str) -> bool:
 
 @contextmanager
 def _os_errors() -> Iterator[None]:
-    """Converts botocore errors to OSError. Only the code is kept: the rest may name the caller."""
+    """Converts botocore errors to OSError.
+
+    Only the store's error code is kept, because its message may reveal the caller's identity.
+    """
     from botocore.exceptions import BotoCoreError, ClientError
 
     try:

@@ -42,11 +42,11 @@ class ColumnForms:
     """Tracks the formats (:class:`Form`) that all values of a column have matched so far."""
 
     def __init__(self, forms: Iterable[Form], nulls: pa.Array = NULLS, strips: bool = True) -> None:
-        """``strips``: if no format matches, retry without surrounding spaces and units."""
+        """With ``strips``, values that match no format are retried without spaces and units."""
         self.has_values = False
         self.first = ""
         self.example: str | None = None
-        """The first value that the remaining forms read differently."""
+        """The first value that the remaining candidate formats would parse differently."""
         self.doubtful = ""
         """The first value from which a unit or an ambiguous sign was removed."""
         self.obstacle = ""
@@ -59,7 +59,7 @@ class ColumnForms:
         self._is_sure = False
 
     def add(self, column: pa.ChunkedArray) -> None:
-        """Narrows the formats with more values, given as a binary column."""
+        """Eliminates the candidate formats that these values (a binary column) don't match."""
         # A small sample usually proves that a column is text, and then the rest is skipped.
         for part in (column.slice(0, _SAMPLE_ROWS), column):
             if self._forms or not self.has_values:
@@ -108,7 +108,11 @@ class ColumnForms:
         return values, self._remaining(values)
 
     def _remaining(self, values: pa.Array) -> dict[Form, bool]:
-        """The remaining formats that also match these values, and whether each is confirmed."""
+        """Returns the candidate formats that also match these values.
+
+        Each format maps to whether it is confirmed: some value so far matched its ``proof``
+        pattern, or it needs no such match.
+        """
         known: set[Form] = set()
         if INTEGER in self._forms and _are_integers(values):
             known = {INTEGER, *GROUPED_INTEGERS.values()}
@@ -150,7 +154,10 @@ def _has_form(values: pa.Array, form: Form) -> bool:
 
 
 def _has_pattern(values: pa.Array, pattern: str) -> bool:
-    """Whether all values match; most patterns fail at the first one."""
+    """Whether all values match a regular expression.
+
+    The first value is tried alone, because that already rules out most patterns.
+    """
     if re.fullmatch(pattern, values[0].as_py()) is None:
         return False
     return bool(pc.all(pc.match_substring_regex(values, f"^(?:{pattern})$")).as_py())

@@ -1,8 +1,8 @@
-"""Chooses how the columns of a text table are read, by every value that they have.
+"""Chooses the format of each column of a text table, based on all of the column's values.
 
 Each column has a set of formats that all its values match (:mod:`column_forms`). The decimal sign,
-or the order of day and month, may remain ambiguous. Then the other columns of the file decide. If
-they can't, a default applies, and a note reports that.
+or the order of day and month, may remain ambiguous. The other columns of the file then decide. If
+those are ambiguous too, a default applies, and a warning reports that.
 """
 
 import re
@@ -111,9 +111,10 @@ class _Facts:
         return cls(delimiter, options, shown)
 
     def choose(self, forms: Sequence[Form], example: str | None) -> tuple[Form, str]:
-        """Chooses one of the formats, and returns a note too if the choice was only a default.
+        """Chooses one of the formats. Also returns a warning, if the choice was only a default.
 
-        ``example`` is a value that the formats parse differently, if there is one.
+        ``example`` is a value that the formats parse differently, or None if there is no such
+        value.
         """
         if example is None or len({form.assumes for form in forms}) == 1:
             return forms[0], ""
@@ -137,7 +138,10 @@ class _Facts:
         return POINT if self.delimiter == COMMA and _sign_in(example) == POINT else ""
 
     def order(self) -> str:
-        """Whether day or month comes first, according to options or other columns; or empty."""
+        """Whether day or month comes first, according to the options or other columns.
+
+        Returns an empty string if that is unknown.
+        """
         if self.options.dates in {DAY_FIRST, MONTH_FIRST}:
             return DAY if self.options.dates == DAY_FIRST else MONTH
         if len(self.shown & _ORDERS) == 1:
@@ -185,7 +189,10 @@ def _note_on_values(name: str, column: ColumnForms, form: Form | None, told: str
 
 
 def _note_on_text(name: str, column: ColumnForms, form: Form | None, is_ambiguous: bool) -> str:
-    """A note on how to read a text column as numbers or times; empty if queries coerce it."""
+    """Returns a hint on how to read a spreadsheet's text column as numbers or times.
+
+    The hint is empty if none is needed, for example because queries coerce such text implicitly.
+    """
     if form is None:
         return _note_on_values(name, column, None, "text")
     if form.kind == pa.string() or (form in EXACT_FORMS and not is_ambiguous):

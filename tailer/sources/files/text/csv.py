@@ -1,7 +1,7 @@
 """Reads text tables: CSV as written by programs, people and spreadsheets.
 
-The offset of a record is the number of its row below the header, from 0. Rows with another number
-of fields, or with invalid text, go to quarantine.
+The offset of a record is its row number below the header, from 0. A row goes to quarantine if its
+number of fields differs from the header's, or if its text can't be decoded.
 """
 
 from collections.abc import Collection, Iterator
@@ -30,9 +30,11 @@ _NOT_UTF_8: Final = (
 
 @dataclass(eq=False)
 class CsvRows:
-    """Reads a text table twice: to infer layout and types (:mod:`csv_survey`), then for rows.
+    """Reads a CSV file in two passes.
 
-    ``rules``: see :data:`formats.RULES`; ``texts``: see :func:`survey`.
+    The first pass infers the layout and column types (:mod:`csv_survey`), and the second returns
+    the rows. ``rules`` is the version of the reading rules (:data:`formats.RULES`). If the CSV was
+    converted from a spreadsheet, ``texts`` names the columns that have text cells.
     """
 
     file: StoredFile
@@ -49,7 +51,7 @@ class CsvRows:
         return self._survey.notes if self._survey is not None else ()
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        """Consecutive batches that cover the file; some may lie before ``offset``."""
+        """Yields consecutive batches for the whole file, including those before ``offset``."""
         numbers = RowNumbers()
         held: pa.Table | None = None
         try:

@@ -18,7 +18,7 @@ from tailer.sources.model import Quarantined
 _BLOCK_MARGIN_BYTES: Final = 1 << 20
 _RELEASE_S_MAX: Final = 10.0
 _FIRST_ROW_NUMBER: Final = 1
-"""The parser's number of the first row after the header."""
+"""The row number that pyarrow's CSV parser gives to the first row after the header."""
 
 
 class RowNumbers:
@@ -30,23 +30,24 @@ class RowNumbers:
         self._refused: dict[int, pcsv.InvalidRow] = {}
 
     def refuse(self, row: pcsv.InvalidRow) -> str:
-        """Keeps a row with a wrong number of fields.
+        """Records a row that has the wrong number of fields, and makes the parser skip it.
 
-        The parser calls this, maybe before :meth:`number` has counted the rows that come earlier.
+        The parser may call this before :meth:`number` has counted the preceding rows.
         """
         self._refused[row.number - _FIRST_ROW_NUMBER] = row
         return "skip"
 
     def ends_refused(self, rows: int) -> bool:
-        """True if a refused row comes after the next ``rows`` good ones."""
+        """True if a rejected row follows the next ``rows`` successfully parsed rows."""
         return any(row >= self._offsets(rows)[-1] for row in self._refused) if rows else False
 
     def number(
         self, rows: int, last: bool, prefix_bytes_max: int
     ) -> tuple[NDArray[np.int64], list[Quarantined]]:
-        """Returns the offsets of the next good rows, and the rejected rows before and among them.
+        """Assigns offsets to the next ``rows`` successfully parsed rows.
 
-        With ``last``, it also returns the rejected rows after them. Blank lines are not records.
+        Returns those offsets, and quarantine entries for the rejected rows before and between them.
+        With ``last``, the rejected rows after them are returned too. Blank lines are not records.
         """
         offsets = self._offsets(rows)
         self.good_rows += rows
@@ -73,9 +74,9 @@ class RowNumbers:
 def read_cells(
     stream: Utf8Stream, layout: Layout, record_size_bytes_max: int, numbers: RowNumbers
 ) -> Iterator[pa.Table]:
-    """All fields as binary, block by block; an empty field is null if it is not quoted.
+    """Parses CSV into blocks of binary columns. An empty field is null if it is not quoted.
 
-    Raises pa.ArrowException where the file can't be parsed further.
+    Raises pa.ArrowException at the point where the file can't be parsed further.
     """
     if not stream.skip(layout.begin):
         return
@@ -113,7 +114,11 @@ def read_cells(
 
 
 class _Callbacks:
-    """The callbacks given to pyarrow. Its finalizer signals that pyarrow's threads are done."""
+    """Holds the callbacks that pyarrow's CSV reader calls.
+
+    This object is finalized only when pyarrow's threads no longer use it, so its finalizer signals
+    that those threads are done.
+    """
 
     closed = False
 
@@ -124,13 +129,13 @@ class _Callbacks:
         self._refuse = refuse
 
     def read(self, size: int) -> "_Block":
-        """Returns the next bytes, which keep this object alive while pyarrow holds them."""
+        """Returns the next bytes, in a buffer that holds a reference to keep ``self`` alive."""
         block = np.frombuffer(self._read(size), np.uint8).view(_Block)
         block.owner = self
         return block
 
     def refuse(self, row: pcsv.InvalidRow) -> str:
-        """Forwards a rejected row. As a bound method, it keeps this object alive."""
+        """Forwards a rejected row. While pyarrow holds this method, the object stays alive."""
         return self._refuse(row)
 
 
@@ -148,7 +153,7 @@ def _without_padding(cells: pa.Table, layout: Layout) -> pa.Table:
 
 
 def filled_rows(cells: pa.Table) -> int:
-    """How many rows there are up to the last one with a value."""
+    """The number of rows in a block, not counting empty rows at its end."""
     size = 1
     while True:
         tail = cells.slice(max(0, cells.num_rows - size))

@@ -28,7 +28,10 @@ _NULLS: Final = pa.array(["", "NA"])
 
 
 def survey_by_first_rules(file: StoredFile, limits: ReadLimits) -> Survey:
-    """Reads the whole file. Raises OSError, and pa.ArrowInvalid if its header can't be read."""
+    """Infers a CSV file's layout and column types under version 0 of the reading rules.
+
+    Reads the whole file. Raises OSError, and pa.ArrowInvalid if the header can't be read.
+    """
     layout = _layout(file)
     columns = {name: ColumnForms(EXACT_FORMS, _NULLS, strips=False) for name in layout.names}
     with Utf8Stream(file, UTF_8) as stream:

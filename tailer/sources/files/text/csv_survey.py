@@ -32,11 +32,11 @@ _TABBED: Final = {".tsv", ".tab"}
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """How a file is to be read.
+    """The result of the first pass over a CSV file: its encoding, layout and column formats.
 
-    ``is_damaged``: some of the text could not be decoded. ``forms`` has the format of each result
-    column, None for text. ``rows`` is the number of good rows up to the last one with a value,
-    because spreadsheets write empty rows after it. ``nulls`` are the strings that mean NULL in
+    ``is_damaged`` is true if some of the text could not be decoded. ``forms`` has the format of
+    each column, or None for text. ``rows`` is the number of successfully parsed rows, without the
+    empty rows that spreadsheets write at the end. ``nulls`` are the strings that mean NULL in
     columns that are not text. ``notes`` are warnings about guesses.
     """
 
@@ -52,9 +52,10 @@ class Survey:
 def survey(
     file: StoredFile, limits: ReadLimits, options: ReadOptions, texts: Collection[str] | None = None
 ) -> Survey:
-    """Reads the whole file. Raises OSError, and pa.ArrowInvalid if the header can't be found.
+    """Infers the encoding, layout and column types of a CSV file, by reading the whole file.
 
-    ``texts`` are the columns with cells of text if the file was a spreadsheet.
+    If the CSV was converted from a spreadsheet, ``texts`` names the columns that have text cells.
+    Raises OSError, and pa.ArrowInvalid if the header can't be found.
     """
     encoding = options.encoding or marked_encoding(file)
     found, is_windows = _survey(file, encoding, limits, options, texts)
@@ -71,7 +72,10 @@ def _survey(
     options: ReadOptions,
     texts: Collection[str] | None,
 ) -> tuple[Survey, bool]:
-    """Surveys the file in one encoding. Also returns whether it turned out to be Windows-1252."""
+    """Infers layout and types, assuming one encoding.
+
+    The second result is true if the file turned out to be Windows-1252 instead.
+    """
     layout = _layout(file, encoding, options)
     columns = {name: ColumnForms(forms_for(name, options)) for name in layout.names}
     with Utf8Stream(file, encoding, layout.escapes_quotes) as stream:
@@ -92,7 +96,8 @@ def read_columns(
 ) -> tuple[int, pa.Table | None]:
     """Feeds all values of the file to the type inference of their columns.
 
-    Returns the number of good rows up to the last one with a value, and this row.
+    Returns the number of successfully parsed rows without trailing empty rows, and the last
+    non-empty row.
     """
     numbers = RowNumbers()
     rows, last = 0, None
@@ -107,7 +112,7 @@ def read_columns(
 
 
 def _readable(blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
-    """Yields the blocks up to the first damage. The second pass reports the damage."""
+    """Yields the blocks up to the first parse error. The second pass over the file reports it."""
     with contextlib.suppress(pa.ArrowException):
         yield from blocks
 

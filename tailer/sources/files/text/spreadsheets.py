@@ -1,8 +1,8 @@
-"""Reads Excel and LibreOffice spreadsheets, by converting a sheet to CSV and reading that.
+"""Reads Excel and LibreOffice spreadsheets, by converting a sheet to CSV and reading that CSV.
 
-So titles above the header are detected as in CSV files. Text cells stay text, unless the whole
-sheet is text, as some programs write it. Empty rows are skipped. The whole sheet must fit in
-memory.
+Titles above the header are therefore detected as in CSV files. Text cells stay text, unless every
+cell of the sheet is text, which is how some programs export data. Empty rows are skipped. The whole
+sheet must fit in memory.
 """
 
 import csv
@@ -50,7 +50,7 @@ class SpreadsheetRows:
     """Warnings about guesses that were made; available once reading has begun."""
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        """Consecutive batches that cover the sheet; some may lie before ``offset``."""
+        """Yields consecutive batches for the whole sheet, including those before ``offset``."""
         try:
             sheet, note = _chosen_sheet(_workbook(self.file), self.options.sheet)
         except SpreadsheetError as error:
@@ -68,13 +68,13 @@ class SpreadsheetRows:
 
 @dataclass(frozen=True, slots=True)
 class _SheetText:
-    """The text of a sheet as a file. Implements StoredFile."""
+    """Presents the CSV text of a sheet as an in-memory file. Implements StoredFile."""
 
     name: str
     text: bytes
 
     def identity(self) -> str:
-        """The sheet's name serves as identity, because the text never changes."""
+        """Returns the name as the version identifier, because the text never changes."""
         return self.name
 
     def open(self) -> pa.NativeFile:
@@ -136,14 +136,18 @@ def _listed(names: Sequence[str]) -> str:
 
 @dataclass(slots=True)
 class _Column:
-    """What a column's cells hold: any time of day, and the last row with non-null text."""
+    """What a first pass found in one column of a sheet.
+
+    ``has_clock`` is true if any cell has a date with a time of day. ``last_text`` is the index of
+    the last row that has a text cell, or -1; texts that mean NULL don't count.
+    """
 
     has_clock: bool = False
     last_text: int = -1
 
 
 class _Written:
-    """A sheet converted to CSV. A column with both dates and timestamps becomes timestamps."""
+    """A sheet converted to CSV. If a column mixes dates and timestamps, all become timestamps."""
 
     def __init__(self, sheet: "CalamineSheet", options: ReadOptions) -> None:
         self._sheet = sheet
@@ -161,7 +165,7 @@ class _Written:
         return replace(self._options, encoding="utf-8", delimiter=",", skip=skip)
 
     def texts(self, options: ReadOptions) -> frozenset[str]:
-        """The columns with cells of text, unless all of the sheet is text."""
+        """The names of the columns that have text cells; empty if the sheet has only text cells."""
         if not self._is_typed:
             return frozenset()
         is_whole = len(self.text) <= HEAD_BYTES

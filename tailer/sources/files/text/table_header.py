@@ -1,7 +1,7 @@
 """Finds the header row, if there is one, among the first rows of a table.
 
-People write titles, comments and empty rows above the names, and units below them. Programs may
-write no names at all.
+Files made by people may have titles, comments and empty rows above the column names, and a row of
+units below them. Files made by programs may have no column names at all.
 """
 
 import re
@@ -21,7 +21,10 @@ _NO_VALUE: Final = {"", "-"}
 _COMMENTS: Final = ("#", "//", "```")
 """The prefixes of comment lines that programs and chat tools write above a table."""
 _TITLED_COLUMNS: Final = 3
-"""The fewest columns under a title without delimiters. Two could be sentences with a comma."""
+"""A first line without delimiters counts as a title only above at least this many columns.
+
+What looks like two columns could be a single column of sentences that contain a comma.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,20 +74,24 @@ def is_value(cell: str) -> bool:
 
 
 def filled(row: Row) -> int:
-    """How many cells there are up to the last one with a value."""
+    """The number of cells in a row, not counting empty cells at its end."""
     if row and row[-1].strip():
         return len(row)
     return next((n for n in range(len(row), 0, -1) if row[n - 1].strip()), 0)
 
 
 def commonest(widths: Sequence[int]) -> int:
-    """The most common width; on a tie, the largest."""
+    """Returns the most common of these row widths; on a tie, the largest."""
     counts = Counter(widths)
     return max(counts, key=lambda width: (counts[width], width), default=0)
 
 
 def _names_row(rows: Sequence[Row]) -> int:
-    """The first row that is as wide as the table, if it looks like names; else the first row."""
+    """Returns the index of the likely header row.
+
+    That is the first row that is as wide as the table, if its cells look like column names.
+    Otherwise the result is 0.
+    """
     widths = list(map(filled, rows))
     usual = commonest([width for width in widths if width])
     index = next((n for n, width in enumerate(widths) if width >= usual), 0)
@@ -114,10 +121,10 @@ def _are_names(cells: Row) -> bool:
 
 
 def _value_in_names(first: Row, below: Sequence[Row]) -> str:
-    """Returns a cell that shows that the first row is data; empty if it may be a header.
+    """Returns a cell that shows that the first row is data; empty if that row may be a header.
 
-    The row is a header if a word is above values, or a date is above numbers. Column names may also
-    be years or consecutive numbers.
+    The row may be a header if it has a word above a column of numbers or dates, or a date above a
+    column of numbers. Years and consecutive numbers are also accepted as column names.
     """
     if not any(map(is_value, first)):
         return ""
@@ -140,7 +147,10 @@ def _value_in_names(first: Row, below: Sequence[Row]) -> str:
 
 
 def _unit_below(rows: Sequence[Row]) -> str:
-    """If the first row holds only the units of the columns below it, returns one of the units."""
+    """Detects whether ``rows[0]`` is a row of units, such as kg, for the values below it.
+
+    Returns one of the units, or an empty string if it is not such a row.
+    """
     if len(rows) < 3:
         return ""
     units = {place: cell.strip() for place, cell in enumerate(rows[0]) if cell.strip()}

@@ -31,9 +31,10 @@ class Layout:
     """The delimiter, column names and quoting of a text table.
 
     ``begin`` is the UTF-8 byte offset of the first data row. ``unnamed`` are the columns without a
-    name in the header; ``padded`` are those whose name follows a space. ``quotes_all``: even the
-    names are quoted, so a quoted empty field is NULL. ``escapes_quotes`` is passed to
-    :class:`Utf8Stream`. ``notes`` are warnings about guesses.
+    name in the header, and ``padded`` are the columns whose name starts with a space.
+    ``quotes_all`` is true if all column names are quoted; the writer then quotes every field, so a
+    quoted empty field is NULL. ``escapes_quotes`` is true if quotes are escaped with a backslash.
+    ``notes`` are warnings about guesses.
     """
 
     delimiter: str
@@ -47,10 +48,11 @@ class Layout:
 
 
 def find_layout(head: bytes, is_whole: bool, is_tabbed: bool, options: ReadOptions) -> Layout:
-    """The layout of the table that begins in ``head``; ``is_whole`` if that is the whole file.
+    """Detects the delimiter and header of a text table from ``head``, the file's first bytes.
 
-    ``is_tabbed``: the file's name says that the delimiter is a tab. Raises pa.ArrowInvalid if no
-    header ends in the head.
+    ``is_whole`` is true if ``head`` is the whole file. ``is_tabbed`` is true if the file's suffix
+    implies tabs as the delimiter. Raises pa.ArrowInvalid if ``head`` contains no complete header
+    row.
     """
     text = head.decode(errors="ignore")
     hint = _EXCEL_HINT.match(text)
@@ -73,7 +75,7 @@ def find_layout(head: bytes, is_whole: bool, is_tabbed: bool, options: ReadOptio
 
 
 def escapes_quotes(head: bytes) -> bool:
-    """Whether quotes in the fields of a table follow a backslash, and are not written twice."""
+    """Whether a CSV text escapes quotes inside fields with a backslash instead of doubling them."""
     return _ESCAPED_QUOTE.search(head) is not None
 
 
@@ -103,7 +105,11 @@ class _Table:
         self._cells = self._named()
 
     def rank(self) -> tuple[bool, float, float, int]:
-        """A sort key that is higher when more rows match the header and more cells hold values."""
+        """Scores this delimiter; the candidate with the highest score is chosen.
+
+        The score is higher if more rows have as many fields as the header, and if more cells are
+        numbers or times.
+        """
         width = len(self._cells)
         fits = [row for row in self._below if len(row) == width]
         share = len(fits) / len(self._below) if self._below else 1.0
@@ -146,7 +152,10 @@ class _Table:
         return self.rows[row - 1][1] if row else self._begin
 
     def _named(self) -> list[str]:
-        """The header cells, padded with empty names if rows have extra, always empty fields."""
+        """Returns the header's cells, padded with empty names if the data rows are wider.
+
+        The header is padded only if the extra fields are empty in all rows.
+        """
         usual = commonest([len(row) for row in self._below])
         if self._header.names is None:
             return [""] * usual
@@ -177,7 +186,7 @@ def _other_delimiter(layout: Layout, tables: Sequence[_Table]) -> Iterator[str]:
 
 
 def _rows(text: str, begin: int, is_whole: bool, delimiter: str) -> Iterator[tuple[list[str], int]]:
-    """Yields each non-empty row with its end position, except a row that may be truncated."""
+    """Yields each non-empty row with its end position. Omits a last row that may be truncated."""
     end = begin
 
     def lines() -> Iterator[str]:

@@ -1,6 +1,8 @@
-"""Reads both Arrow IPC formats: a file has one run per record batch, and a stream is one run.
+"""Reads Arrow IPC data, in both the file format and the stream format.
 
-A truncated file is read like a stream, which returns all batches before the truncation.
+In the file format, each record batch is read as a separate unit (a ``Run``). The stream format is
+read as one unit. A truncated file has no footer, so it is read like a stream, which returns all
+batches before the truncation.
 """
 
 from collections.abc import Iterator
@@ -20,7 +22,10 @@ _HEAD_BYTES: Final = 8
 
 
 def arrow_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
-    """Yields the record batches as written, assuming that the writer kept them small."""
+    """Yields the record batches of an Arrow IPC file as they were written.
+
+    The batches are not split, so this assumes that the writer kept them small.
+    """
     with ByteStream(file) as stream:
         is_file = stream.read(len(_MAGIC)) == _MAGIC
     if not is_file:

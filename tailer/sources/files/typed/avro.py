@@ -1,8 +1,9 @@
-"""Reads Avro object container files. They can only be read in order, so a file is one run.
+"""Reads Avro object container files, which can only be read sequentially from the start.
 
 Values keep their types (see ``avro_schema``). Some schemas have no Arrow type: those with unions of
-several types, with UUIDs or durations, or that contain themselves. Then rows are read as JSON
-documents, in which each value has its own type; bytes, decimals and NaN are strings there.
+several types, those with UUIDs or durations, and recursive ones. The rows of such a file are
+converted to JSON documents instead, in which each value has its own type. In those documents,
+bytes, decimals and NaN are strings.
 """
 
 import decimal
@@ -40,9 +41,10 @@ _DAMAGE: Final = (
 
 
 def avro_runs(file: StoredFile, limits: ReadLimits, *, all_values: bool = True) -> Iterator[Run]:
-    """Yields the whole file as one run, which is read block by block.
+    """Yields the whole Avro file as a single :class:`Run`, which is read block by block.
 
-    Without ``all_values``, a time outside Python's range counts as damage, and NaN in JSON is null.
+    ``all_values`` is false for files that were registered under earlier reading rules. A time
+    outside Python's range then counts as damage, and NaN becomes null in JSON documents.
     """
     yield Run(None, partial(_read, file, all_values))
 
@@ -89,7 +91,10 @@ def _json(row: object, all_values: bool) -> bytes:
 
 
 def _text(value: object) -> str:
-    """Bytes are written as in Avro's own JSON encoding: one character per byte."""
+    """Converts a value that JSON has no type for to a string.
+
+    Bytes become one character per byte, as in Avro's own JSON encoding.
+    """
     if isinstance(value, bytes):
         return value.decode("latin-1")
     return f"{value:f}" if isinstance(value, decimal.Decimal) else str(value)

@@ -24,14 +24,20 @@ _TIMES: Final = {
 
 
 def read_far_block(block: Any, schema_text: str) -> list[object]:
-    """All rows of a block of ``fastavro.block_reader``. Raises what fastavro raises for damage."""
+    """Reads all rows of an Avro block, keeping out-of-range times as raw values.
+
+    ``block`` comes from ``fastavro.block_reader``. Damaged data raises fastavro's own exceptions.
+    """
     schema = fastavro.parse_schema(json.loads(schema_text, object_hook=_lenient))
     block.bytes_.seek(0)
     return [fastavro.schemaless_reader(block.bytes_, schema) for _ in range(block.num_records)]
 
 
 def _lenient(schema: dict[str, Any]) -> dict[str, Any]:
-    """Gives time fields a private logical type, so that other users of fastavro are unaffected."""
+    """Changes a time type in an Avro schema to a variant that tolerates out-of-range values.
+
+    The variant is registered under a private name, so other users of fastavro are unaffected.
+    """
     logical = schema.get("logicalType")
     if logical not in _TIMES or (name := f"{_TIMES[logical]}-{logical}") not in LOGICAL_READERS:
         return schema

@@ -40,9 +40,10 @@ def row_type(schema: object) -> pa.StructType:
 
 
 def _type(schema: object, named: dict[str, object], inside: frozenset[str]) -> pa.DataType:
-    """Converts an Avro schema. ``named`` has the types defined so far, ``inside`` the enclosing.
+    """Converts an Avro schema to an Arrow type.
 
-    The reader has already added namespaces to names.
+    ``named`` has the named types defined so far. ``inside`` has the names of the enclosing records,
+    to detect recursion. fastavro has already added namespaces to all names.
     """
     match schema:
         case str() if schema in _PRIMITIVES:

@@ -1,4 +1,4 @@
-"""Reads ORC files; each stripe is one run of rows."""
+"""Reads ORC files, one stripe at a time."""
 
 import io
 from collections.abc import Callable, Iterator
@@ -16,9 +16,10 @@ T = TypeVar("T")
 
 
 def orc_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True) -> Iterator[Run]:
-    """Yields one run per stripe. A stripe's row count is known only after it is read.
+    """Yields one :class:`Run` per stripe. A stripe's row count is known only after it is read.
 
-    With ``far_times``, times outside the nanosecond range are read; otherwise they are damage.
+    With ``far_times``, times outside the range of nanosecond timestamps are read correctly. Without
+    it, such a time makes the stripe count as damaged.
     """
     with file.open() as opened:
         watched = _Watched(opened)
@@ -41,9 +42,10 @@ def _read(
 
 
 class _Watched(io.RawIOBase):
-    """Wraps a file and remembers I/O errors.
+    """Wraps a file and remembers its I/O errors.
 
-    The ORC reader replaces them by its own error, which would look like a damaged file.
+    The ORC reader replaces an I/O error by an error of its own. Without the original error, an
+    unreachable file would look like a damaged one.
     """
 
     def __init__(self, file: pa.NativeFile) -> None:
@@ -52,14 +54,14 @@ class _Watched(io.RawIOBase):
         self._failure: OSError | None = None
 
     def checked(self, work: Callable[[], T]) -> T:
-        """Calls ``work``. If it fails because the file could not be read, raises that error."""
+        """Calls ``work``. If it fails after an I/O error, raises that original I/O error."""
         try:
             return work()
         except (OSError, pa.ArrowInvalid) as error:
             raise self._failure or error from error
 
     def read(self, size: int = -1) -> bytes:
-        """Reads the next bytes, and remembers an I/O error, which the ORC reader would hide."""
+        """Reads the next bytes. Remembers an I/O error, because the ORC reader would mask it."""
         try:
             data: bytes = self._file.read(size)
         except OSError as error:

@@ -17,7 +17,7 @@ _ROWS_AT_ONCE: Final = 65_536
 class _Microseconds(TimestampConverter):
     @staticmethod
     def from_orc(seconds: int, nanoseconds: int, timezone: object) -> int:  # type: ignore[override]
-        """Returns microseconds as a number, because a datetime ends with the year 9999."""
+        """Returns integer microseconds, because a datetime can't exceed the year 9999."""
         return seconds * 1_000_000 + nanoseconds // 1_000
 
 

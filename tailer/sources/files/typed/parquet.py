@@ -1,8 +1,8 @@
-"""Reads Parquet files; each row group is one run of rows, and reading can begin at any of them.
+"""Reads Parquet files one row group at a time. Reading can begin at any row group.
 
-Old writers store times as INT96, which has a wider range than the nanoseconds that Arrow converts
-it to: 9999-12-31 would become a day in 1816. A row group with such a time is read in microseconds,
-except in files that were registered under earlier reading rules.
+Old writers store times as INT96. Arrow converts those to nanosecond timestamps, which have a
+smaller range: 9999-12-31 would become a day in 1816. So a row group with such a time is read in
+microseconds, except in files that were registered under earlier reading rules.
 """
 
 from collections.abc import Iterator
@@ -23,9 +23,9 @@ _NANOSECONDS_US: Final = (1 << 63) // 1_000
 
 
 def parquet_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True) -> Iterator[Run]:
-    """Yields one run per row group. Page checksums are verified if the file has them.
+    """Yields one :class:`Run` per row group. Page checksums are verified if the file has them.
 
-    With ``far_times``, times outside the nanosecond range are read correctly.
+    With ``far_times``, times outside the range of nanosecond timestamps are read correctly.
     """
     with ExitStack() as stack:
         opened = partial(pq.ParquetFile, page_checksum_verification=True)

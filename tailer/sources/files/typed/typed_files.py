@@ -1,10 +1,11 @@
 """Reads files whose rows have types: Parquet, Arrow IPC, ORC and Avro.
 
-A file is read in runs, which are rows that are read together, such as a row group of Parquet. The
-offset of a record is the number of its row; types are kept as they are. A run that can't be read
-goes to quarantine as one record. The next run is read only if the file says how many rows were
-lost, because otherwise the offsets of later rows are unknown. A row with an invalid value, such as
-text that is not UTF-8, goes to quarantine alone.
+A file is read in runs. A run is a group of rows that are read together, such as a Parquet row
+group. The offset of a record is its row number, and types are kept as they are.
+
+A run that can't be read goes to quarantine as one record. Reading continues with the next run only
+if the file says how many rows the lost run had, because otherwise the offsets of later rows are
+unknown. If only one value is invalid, such as text that is not UTF-8, only its row is quarantined.
 """
 
 from collections.abc import Callable, Iterator
@@ -19,16 +20,17 @@ from tailer.sources.files.storage import StoredFile, is_damage
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 
 _SUSPECT_ROWS: Final = 1024
-"""If some records are invalid, rows are checked in pieces of this size."""
+"""A batch that fails validation is searched for its invalid rows in pieces of this many rows."""
 Records: TypeAlias = "pa.RecordBatch | pa.Array"
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """Rows that are read together, as record batches or JSON texts (binary).
+    """A group of rows of a file that are read together, such as a Parquet row group.
 
-    ``rows`` is how many there are, None if that is known only after reading. ``read`` raises
-    pa.ArrowException and OSError; it need not be called for a run that is skipped.
+    ``rows`` is the number of rows, or None if that is known only after reading. ``read`` yields the
+    rows as record batches or as binary JSON texts, and raises pa.ArrowException and OSError. To
+    skip the rows, don't call ``read``.
     """
 
     rows: int | None
@@ -50,7 +52,7 @@ class TableRows:
         self._limits = limits
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        """Consecutive batches, from the run of rows that holds ``offset`` on."""
+        """Yields consecutive batches to the file's end. The first may begin before ``offset``."""
         row = 0
         try:
             for run in self._runs(self._file, self._limits):
@@ -104,7 +106,7 @@ class TableRows:
 
 
 def _validation_error(records: Records) -> str:
-    """What is wrong with some of the records; empty if nothing is."""
+    """Validates Arrow data, and returns the error message; empty if the data is valid."""
     try:
         records.validate(full=True)
     except pa.ArrowInvalid as error:
