@@ -33,7 +33,7 @@ class Audit:
         self._nodes: Mapping[str, Node] = {}
 
     def follow(self, collection_ids: Iterable[int], partitions: Iterable[Audited]) -> None:
-        """Replaces the audited partitions of the given collections."""
+        """Replaces the partitions whose positions are polled for the given collections."""
         for number in collection_ids:
             self._turns.pop(number, None)
         for one in partitions:
@@ -41,13 +41,13 @@ class Audit:
             self._urgent.add(one.collection.collection_id)
 
     def follow_nodes(self, nodes: Mapping[str, Node]) -> None:
-        """Schedules all collections for the next round if a node joined, left or restarted."""
+        """Schedules a check of all collections if a node joined, left or restarted."""
         if nodes != self._nodes:
             self._nodes = nodes
             self._urgent.update(self._turns)
 
     async def run_round(self) -> None:
-        """Checks the collections marked as urgent, and the next ones in round-robin order."""
+        """Polls the positions of the urgent collections, and of a few others in turn."""
         turns = list(islice(self._turns, TURNS_PER_ROUND))
         for number in turns:
             self._turns.move_to_end(number)
@@ -61,7 +61,7 @@ class Audit:
         await self._calls.close()
 
     async def _compare(self, partitions: Sequence[Audited]) -> bool:
-        """Checks one collection. Returns False if the next round must check it again."""
+        """Polls one collection's positions. Returns False if the poll must be repeated soon."""
         audits = [one.audit() for one in partitions]
         are_settled = all(one.is_settled for one in partitions)
         idle = frozenset(one for replicas, _ in audits for one in replicas)

@@ -131,7 +131,7 @@ class Lane:
 
     @property
     def replicas(self) -> events.Replicas:
-        """The replicas that this lane feeds."""
+        """The replicas to which this reader pushes rows."""
         return self.state.shard_map.replicas
 
     @property
@@ -142,7 +142,7 @@ class Lane:
 
     @property
     def error(self) -> str:
-        """The error that blocks this lane; empty if there is none."""
+        """The error that blocks reading or pushing; empty if there is none."""
         return self.state.error or self._reader.error
 
     def note_crash(self, defect: str) -> None:

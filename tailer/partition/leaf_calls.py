@@ -43,7 +43,7 @@ class LeafPositions:
 
 
 def joined(answers: Sequence[LeafPositions]) -> LeafPositions:
-    """Merges several responses into one."""
+    """Merges the position responses of several calls into one ``LeafPositions``."""
     return LeafPositions(
         {one: vector for answer in answers for one, vector in answer.positions.items()},
         frozenset().union(*(answer.paths for answer in answers)),

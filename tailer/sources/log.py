@@ -58,7 +58,7 @@ class LogSource:
     """Where the last batch ended, and its generation."""
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
-        """The next records from ``offset`` on. The log responds as soon as it has one."""
+        """Returns the records from ``offset`` on. Waits up to ``wait_ms`` if there are none."""
         if leader_epoch <= 0:
             leader_epoch = self._last[1] if self._last[0] == offset else -1
         request = log_pb2.ReadRequest(

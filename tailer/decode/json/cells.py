@@ -69,7 +69,7 @@ class LongCells:
 
 
 def _places(rows: RowIndices, group: npt.NDArray[np.intp], row_count: int) -> pa.Array:
-    """For each row, the index of its value, null for a row without one."""
+    """Builds ``take`` indices that put value ``group[i]`` in row ``rows[i]``; null elsewhere."""
     indices = np.zeros(row_count, dtype=np.int64)
     absent = np.ones(row_count, dtype=np.bool_)
     indices[rows] = group

@@ -65,7 +65,7 @@ class ArchivedFile:
         self._part = part
 
     def identity(self) -> str:
-        """The identity of the enclosing archive."""
+        """Returns the version identifier (size and modification time) of the archive."""
         return self._archive.identity()
 
     def open(self) -> pa.NativeFile:

@@ -92,7 +92,7 @@ class KafkaSource(PartitionSource):
         """True once the brokers have returned a record or an end of partition to this consumer."""
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
-        """The next records from ``offset`` on; waits up to ``wait_ms`` for one."""
+        """Returns the records from ``offset`` on. Waits up to ``wait_ms`` if there are none."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._thread, self._read, offset, wait_ms, leader_epoch)
 

@@ -115,7 +115,7 @@ class _Pieces:
         self._in_list = False
 
     def add(self, block: bytes) -> RawBatch:
-        """The documents that end in this block. Invalid text between them is quarantined."""
+        """Returns the documents that end in this block, and quarantines invalid text in it."""
         begin = self._next
         edges = self._structure.edges(block)
         refused: list[Quarantined] = []

@@ -25,7 +25,7 @@ def is_odd(key: str) -> bool:
 
 
 def identity(bucket: str, key: str) -> str:
-    """The identity of the object's newest version. Raises OSError."""
+    """Returns ``size:mtime_ns:ETag`` of the object's newest version. Raises OSError."""
     with _os_errors():
         found = _client(bucket).head_object(Bucket=bucket, Key=key)
     return object_identity(found["ContentLength"], found["LastModified"], found.get("ETag"))

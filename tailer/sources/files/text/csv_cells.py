@@ -1,4 +1,4 @@
-"""Parses a text table into fields, all of them still as bytes, and numbers its rows."""
+"""Splits a text table into fields, which are returned as bytes, and numbers its rows."""
 
 import threading
 import weakref
