@@ -66,7 +66,7 @@ class VerifyRouter:
                     return [request.leaf]
                 if not request.leaf:
                     await scatter.surveyor.refresh([collection])
-                    best = scatter.router.fittest(Route(collection), shard.shard, shard.leaves)
+                    best = scatter.router.healthiest(Route(collection), shard.shard, shard.leaves)
                     return sorted(shard.leaves, key=lambda leaf: leaf not in best)
         where = f" on {request.leaf}" if request.leaf else ""
         raise invalid(

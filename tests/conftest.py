@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+import volume
 from fork_server import FRESH_VARIABLE, fork_workers
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadScopeScheduling
@@ -25,12 +26,6 @@ os.environ.update(ALDER_PG_PORT="off", ALDER_CREDENTIALS="")
 for _name in ("TOKEN", "TOKEN_FILE", "TLS_CA", "TLS_CERT", "TLS_KEY"):
     os.environ.pop(f"ALDER_{_name}", None)
 
-# An example may take as long as the machine needs.
-settings.register_profile(
-    "unhurried", settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
-)
-settings.load_profile("unhurried")
-
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=("quick", "slow"), help="run only the tests of this tier")
@@ -42,7 +37,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if config.getoption("--long"):
+    volume.IS_LONG = config.getoption("--long")
+    # An example may take as long as the machine needs.
+    patient = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+    settings.register_profile("alder", patient, max_examples=volume.cases(100))
+    settings.load_profile("alder")
+    if volume.IS_LONG:
         os.environ[FRESH_VARIABLE] = "1"
     elif sys.platform == "linux":
         fork_workers()

@@ -119,7 +119,7 @@ class Router:
         It uses as few leaves as possible. Each of the shards must have a replica on another leaf.
         """
         spares = {shard: route.spares(shard, leaf) for shard in shards}
-        best = {shard: self.fittest(route, shard, leaves) for shard, leaves in spares.items()}
+        best = {shard: self.healthiest(route, shard, leaves) for shard, leaves in spares.items()}
         has = Counter(one for leaves in best.values() for one in leaves)
         chosen = {
             shard: min(leaves, key=lambda one: (-has[one], self.in_flight[one], one))
@@ -147,7 +147,7 @@ class Router:
             (one, leaf_of(leaf)) in unhealthy for leaf in by_leaf for one in by_leaf[leaf]
         )
 
-    def fittest(self, route: Route, shard: int, leaves: Sequence[str]) -> list[str]:
+    def healthiest(self, route: Route, shard: int, leaves: Sequence[str]) -> list[str]:
         """Returns the leaves among ``leaves`` that have the healthiest replicas of a shard."""
         known = self._known[route.collection.collection_id]
         nodes, now_s = self._snapshot().nodes, self._clock_s()
@@ -183,7 +183,7 @@ class Router:
             known.homes = homes_of(whole.shards, known.homes)
         known.shards = whole.shards
         replicas = {one.shard: one.leaves for one in covered.shards}
-        best = {shard: self.fittest(route, shard, leaves) for shard, leaves in replicas.items()}
+        best = {shard: self.healthiest(route, shard, leaves) for shard, leaves in replicas.items()}
         chosen = {
             shard: self._least_busy(leaves, known.homes[shard]) for shard, leaves in best.items()
         }

@@ -23,11 +23,11 @@ _PROBE_S: Final = 1.0
 
 def connect(server: str | None, token: str | None = None) -> Connection:
     """Like :func:`alder.client.connect`, but first waits for a server that is still starting."""
-    wait_until_heard(server)
+    wait_until_listening(server)
     return client.connect(server, token=token)
 
 
-def wait_until_heard(server: str | None) -> str:
+def wait_until_listening(server: str | None) -> str:
     """Waits for a starting server, and returns the first address that accepts a connection.
 
     The wait lasts only while all addresses refuse connections, and at most :data:`WAIT_S_MAX`. If

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from alder.common_errors import invalid
 from alder.contract import arrow_ipc
-from alder.contract.sent_types import SIZE_BYTES_MAX, types_told
+from alder.contract.sent_types import SIZE_BYTES_MAX, declared_types
 from alder.errors import AlderError
 
 VALUE: Final = "value"
@@ -123,7 +123,7 @@ def _check_types(types: pa.ChunkedArray) -> None:
         try:
             if len(text.encode()) > SIZE_BYTES_MAX:
                 raise ValueError(f"it is longer than {SIZE_BYTES_MAX} bytes")
-            types_told(text)
+            declared_types(text)
         except ValueError as error:
             message = (
                 f"the types of a record can't be used: {error}; send an object of paths and "

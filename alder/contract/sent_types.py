@@ -34,7 +34,7 @@ _DIGITS_MAX: Final = 38
 
 
 @lru_cache(maxsize=1024)
-def types_told(text: str) -> Mapping[str, str]:
+def declared_types(text: str) -> Mapping[str, str]:
     """Parses a type declaration to a tag for each path. Raises ValueError if it is invalid."""
     try:
         told = orjson.loads(text)

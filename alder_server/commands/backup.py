@@ -15,7 +15,7 @@ from alder.backup.plan import Plan, log_ends
 from alder.backup.store import BackupStore
 from alder.catalog.model import Snapshot
 from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
-from alder.cli.connecting import wait_until_heard
+from alder.cli.connecting import wait_until_listening
 from alder.cli.errors import CommandError
 from alder.cli.options import format_option, plain, print_json, print_table, server_option
 from alder.client.credentials import credentials_for
@@ -49,7 +49,7 @@ def create(store: str, form: str, server: str | None) -> None:
     that is already in STORE is not copied again.
     """
     opened = BackupStore(store)
-    address = wait_until_heard(server)
+    address = wait_until_listening(server)
     progress = _Progress()
     made = asyncio.run(_create(address, opened, progress))
     if form == "json":

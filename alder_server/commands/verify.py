@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from alder.catalog.positions import PositionVector
-from alder.cli.connecting import wait_until_heard
+from alder.cli.connecting import wait_until_listening
 from alder.cli.options import format_option, plain, print_json, print_table, server_option
 from alder.errors import AlderError
 from alder_server.verify.coverage import OFFSETS_FULL_MAX, Wanted
@@ -128,7 +128,7 @@ def verify(
     """
     os.nice(NICENESS)
     settings = VerifySettings(
-        server=wait_until_heard(server),
+        server=wait_until_listening(server),
         collection=name,
         wanted=Wanted(
             fraction, tuple(sorted(set(shards))), secrets.randbelow(SEEDS) if seed is None else seed

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name, split_column_name
 from alder.catalog.paths import json_pointer, split
-from alder.contract.sent_types import BASE64, types_told
+from alder.contract.sent_types import BASE64, declared_types
 from tailer.decode.engine import Engine, one_array, sql_text
 from tailer.decode.json.sent_decimals import decimals
 from tailer.decode.model import Decoded, Mask, NewPath, make_table
@@ -63,7 +63,9 @@ def _whole_paths(first_seen: Sequence[NewPath], types: pa.Array) -> Iterator[New
     found = set()
     for one in first_seen:
         told = types[one.row].as_py()
-        objects = [path for path, tag in types_told(told).items() if tag == "json"] if told else ()
+        objects = (
+            [path for path, tag in declared_types(told).items() if tag == "json"] if told else ()
+        )
         path = next((path for path in objects if one.path.startswith(f"{path}.")), one.path)
         if path not in found:
             found.add(path)
@@ -129,7 +131,7 @@ def _declared(types: pa.Array) -> Iterator[tuple[str, str, Mask]]:
     codes = pc.fill_null(encoded.indices, -1).to_numpy(zero_copy_only=False)
     told: defaultdict[tuple[str, str], list[int]] = defaultdict(list)
     for code, text in enumerate(encoded.dictionary.to_pylist()):
-        for entry in types_told(text).items():
+        for entry in declared_types(text).items():
             told[entry].append(code)
     for (path, tag), mine in told.items():
         yield path, tag, np.isin(codes, mine)

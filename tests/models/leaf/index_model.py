@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 import pyarrow as pa
+import volume
 from hypothesis import settings
 
 from leaf.format import dictionary
@@ -13,7 +14,7 @@ from leaf.indexes import registry
 from leaf.indexes.base import Built, ColumnIndex
 
 T = TypeVar("T")
-fast = settings(max_examples=80)
+fast = settings(max_examples=volume.cases(80))
 
 
 @dataclass(frozen=True)

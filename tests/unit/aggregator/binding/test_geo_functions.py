@@ -4,6 +4,7 @@ import random
 from collections.abc import Iterator
 
 import pytest
+import volume
 from aggregator_model import Cluster, Document
 from geo_model import POINTS, Point, distance_m, in_box, in_rings
 from hypothesis import given, settings
@@ -130,7 +131,7 @@ def test_what_is_no_shape_is_refused(cluster: Cluster, call: str, reason: Reason
     assert caught.value.reason is reason
 
 
-@settings(max_examples=300)
+@settings(max_examples=volume.cases(300))
 @given(POINTS, POINTS, st.floats(0, 3e7) | st.floats(0, 2e3))
 def test_the_box_around_a_circle_holds_it(center: Point, point: Point, metres: float) -> None:
     box = box_around(*center, metres)
@@ -153,7 +154,7 @@ def test_a_polygon_is_read_as_written(drawn: list[list[tuple[int, int]]]) -> Non
         assert [list(ring) for ring in wkt.rings(f"MULTIPOLYGON({parts})")] == closed
 
 
-@settings(max_examples=300)
+@settings(max_examples=volume.cases(300))
 @given(st.text("POLYGN()[]0123.,- e", max_size=40) | st.text(max_size=20))
 def test_a_hostile_shape_is_refused_or_read(text: str) -> None:
     for shape in (text, f"POLYGON(({text}))", f"POLYGON((0 0, 1 1, {text}))"):

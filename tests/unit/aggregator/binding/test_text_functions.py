@@ -5,6 +5,7 @@ import random
 from collections.abc import Iterator
 
 import pytest
+import volume
 from aggregator_model import Cluster, Document
 from hypothesis import given, settings
 from text_model import SEPARATORS, VOCABULARY, matches, places, queries, scores, words_of
@@ -159,7 +160,7 @@ def test_explain_tells_the_search_and_what_indexes_get(cluster: Cluster) -> None
     )
 
 
-@settings(max_examples=25)
+@settings(max_examples=volume.cases(25))
 @given(queries())
 def test_any_query_matches_and_scores_as_the_model(random_texts: Cluster, query: Query) -> None:
     corpus = {n: words_of(text) for n, text in enumerate(RANDOM_TEXTS) if text is not None}

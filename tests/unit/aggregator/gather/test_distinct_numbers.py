@@ -5,6 +5,7 @@ import datetime as dt
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -42,7 +43,7 @@ def values(*arrays: pa.Array) -> set[object]:
     return {value for array in arrays for value in array.to_pylist()} - {None}
 
 
-@settings(max_examples=300)
+@settings(max_examples=volume.cases(300))
 @given(_VALUES)
 def test_union_of_hashed_sets_matches_union_of_values(arrays: list[pa.Array]) -> None:
     sets = [hashed(array) for array in arrays]

@@ -6,6 +6,7 @@ from decimal import Decimal
 
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -113,7 +114,7 @@ def check(leaves: list[LeafModel], search: TopSearch, groups: pa.Table) -> None:
         assert {row: sent[row] for row in parts} == Counter(parts), "a group is whole or missing"
 
 
-@settings(max_examples=400)
+@settings(max_examples=volume.cases(400))
 @given(LEAVES, st.integers(1, 6), st.booleans(), st.booleans(), st.integers(0, 1 << 20))
 def test_the_top_n_groups_and_their_ties_are_found_with_exact_totals(
     parts: list[Groups], rows: int, descending: bool, adds: bool, seed: int

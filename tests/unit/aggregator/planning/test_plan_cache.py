@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -98,7 +99,7 @@ def _literal(value: str | int) -> str:
     return "'" + value.replace("'", "''") + "'" if isinstance(value, str) else str(value)
 
 
-@settings(max_examples=150)
+@settings(max_examples=volume.cases(150))
 @given(st.sampled_from(STATEMENTS), st.lists(VALUES, min_size=3, max_size=3))
 def test_a_filled_plan_equals_one_made_for_its_values(
     asking: Asking, statement: str, values: list[str | int]

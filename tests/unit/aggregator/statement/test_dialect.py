@@ -4,6 +4,7 @@ import re
 
 import duckdb
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -117,7 +118,7 @@ moments = st.none() | st.builds(AsOf, st.sampled_from([POSITION, TIMESTAMP]), te
 table_names = st.builds(TableName, names, st.none() | st.integers(0, 10**18 - 1), moments)
 
 
-@settings(max_examples=300)
+@settings(max_examples=volume.cases(300))
 @given(table_names)
 def test_table_names_round_trip_through_their_encoding(name: TableName) -> None:
     assert TableName.decode(name.encode()) == name
@@ -129,7 +130,7 @@ PIECES = [
 ]
 
 
-@settings(max_examples=400)
+@settings(max_examples=volume.cases(400))
 @given(st.lists(st.sampled_from(PIECES), max_size=14))
 def test_the_rewrite_keeps_the_meaning_of_valid_duckdb_sql(pieces: list[str]) -> None:
     sql = "SELECT * FROM a " + " ".join(pieces)

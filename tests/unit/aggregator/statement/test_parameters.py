@@ -4,6 +4,7 @@ import datetime
 from collections.abc import Iterator
 
 import pytest
+import volume
 from aggregator_model import Cluster
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -45,7 +46,7 @@ def rows(cluster: Cluster, sql: str, *values: object) -> list[tuple[object, ...]
     return cluster.rows(sql, parameters=parameters.to_proto(values))
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=volume.cases(60), deadline=None)
 @given(st.data())
 def test_a_list_parameter_behaves_like_its_elements_written_out(
     cluster: Cluster, data: st.DataObject

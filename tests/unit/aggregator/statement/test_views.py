@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
+import volume
 from aggregator_model import Cluster, Document
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -398,7 +399,7 @@ def shared() -> Iterator[Cluster]:
     made.close()
 
 
-@settings(max_examples=60)
+@settings(max_examples=volume.cases(60))
 @given(view=VIEWS, replacing=VIEWS, top=TOPS, condition=CONDITIONS)
 def test_a_view_returns_the_same_rows_as_its_select_in_a_cte(
     shared: Cluster, view: str, replacing: str, top: str, condition: str

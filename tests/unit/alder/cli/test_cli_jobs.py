@@ -34,7 +34,7 @@ def run(line: str, *answers):
     """Returns the command's result and its requests. The last response is repeated forever."""
     given = chain(answers, repeat(answers[-1]))
     with (
-        patch("alder.cli.connecting.wait_until_heard"),
+        patch("alder.cli.connecting.wait_until_listening"),
         patch("alder.client.cluster.calls.RETRY_S", 0),
         patch("alder.client.channel.Channel.unary", side_effect=given) as unary,
     ):

@@ -51,14 +51,14 @@ def test_one_of_several_addresses_is_enough(
     monkeypatch.setattr(connecting.time, "sleep", lambda _: pytest.fail("it waits"))
     with socket.create_server(("127.0.0.1", 0)) as ready:
         both = f"{address_of(starting)},{address_of(ready)}"
-        assert connecting.wait_until_heard(both) == address_of(ready)
+        assert connecting.wait_until_listening(both) == address_of(ready)
 
 
 def test_the_wait_for_a_server_is_limited(
     starting: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connecting, "WAIT_S_MAX", 0.01)
-    connecting.wait_until_heard(address_of(starting))
+    connecting.wait_until_listening(address_of(starting))
 
 
 def test_only_a_refused_connection_causes_a_wait(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -67,4 +67,4 @@ def test_only_a_refused_connection_causes_a_wait(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(connecting.socket, "create_connection", fail)
     monkeypatch.setattr(connecting.time, "sleep", lambda _: pytest.fail("it waits"))
-    connecting.wait_until_heard("127.0.0.1:1")
+    connecting.wait_until_listening("127.0.0.1:1")

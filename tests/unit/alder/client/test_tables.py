@@ -15,6 +15,7 @@ import pandas
 import polars
 import pyarrow as pa
 import pytest
+import volume
 from client_fakes import Model, documents_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -171,7 +172,7 @@ def test_an_empty_table_gives_no_documents() -> None:
         assert texts(empty) == []
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=volume.cases(25), deadline=None)
 @given(st.lists(st.integers(0, 3_000), max_size=30))
 def test_rows_are_packed_as_other_documents(sizes: list[int]) -> None:
     rows = [{"n": n, "s": "x" * size} for n, size in enumerate(sizes)]

@@ -1,6 +1,7 @@
 """The zero-copy substitutes for pieces are wire-compatible with protobuf's messages."""
 
 import pytest
+import volume
 from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -33,7 +34,7 @@ def test_each_side_may_use_protobuf_or_the_stand_in(parse, piece: tuple) -> None
         assert meaning(parse, sent.SerializeToString()) == (True, *piece, "")
 
 
-@settings(derandomize=True, deadline=None, max_examples=500)
+@settings(derandomize=True, deadline=None, max_examples=volume.cases(500))
 @given(NOISE, NOISE, st.sampled_from([0, 0, 0, 1]))
 def test_any_bytes_are_read_as_protobuf_reads_them(inner: bytes, after: bytes, cut: int) -> None:
     whole = before(3, len(inner) + cut) + inner

@@ -4,6 +4,7 @@ import struct
 
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from log_records import Record, appended
@@ -161,7 +162,7 @@ def test_data_that_is_not_an_arrow_stream_is_rejected(data: bytes) -> None:
     assert "send one uncompressed Arrow IPC stream" in refused(data)
 
 
-@settings(max_examples=400)
+@settings(max_examples=volume.cases(400))
 @given(
     st.sampled_from(SAMPLES),
     st.lists(st.tuples(st.floats(0, 1), st.binary(min_size=1, max_size=8))),

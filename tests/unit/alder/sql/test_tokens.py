@@ -2,6 +2,7 @@
 
 import duckdb
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -53,7 +54,7 @@ PIECES = [
 ]
 
 
-@settings(max_examples=400)
+@settings(max_examples=volume.cases(400))
 @given(st.lists(st.sampled_from(PIECES), max_size=12))
 def test_texts_that_duckdb_accepts_have_as_many_statements_here(pieces: list[str]) -> None:
     text = "SELECT 1 AS a" + "".join(pieces)
@@ -64,7 +65,7 @@ def test_texts_that_duckdb_accepts_have_as_many_statements_here(pieces: list[str
     assert len(statements(text)) == accepted, text
 
 
-@settings(max_examples=200)
+@settings(max_examples=volume.cases(200))
 @given(st.text(alphabet="'\"$;-/*\\ \nabE1.é", max_size=60))
 def test_tokens_cover_the_text_in_order(text: str) -> None:
     place = 0

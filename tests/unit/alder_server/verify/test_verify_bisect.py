@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -55,7 +56,7 @@ def bisected(log: Rows, serving: Rows, whole: Range, deaths: bool) -> tuple[list
     return found, rounds
 
 
-@settings(max_examples=60)
+@settings(max_examples=volume.cases(60))
 @given(
     begin=st.integers(0, 10_000),
     offsets=st.integers(1, 3_000_000),

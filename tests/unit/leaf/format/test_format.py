@@ -9,6 +9,7 @@ import numpy as np
 import orjson
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -53,7 +54,7 @@ VALUES = {
     pa.decimal128(10, 2): st.decimals(-1000, 1000, places=2),
     pa.list_(pa.int64()): st.lists(INT64, max_size=4),
 }
-fast = settings(max_examples=60)
+fast = settings(max_examples=volume.cases(60))
 
 
 @fast
@@ -137,7 +138,7 @@ def test_few_rows_of_a_large_page_are_read_without_decoding_it(
         check_picked(lookup, array, rows)
 
 
-@settings(max_examples=300)
+@settings(max_examples=volume.cases(300))
 @given(st.data())
 def test_malformed_blocks_are_rejected_or_decode_to_valid_values(data: st.DataObject) -> None:
     """The frame is valid, but its payload is not."""
@@ -354,7 +355,7 @@ MUTATED = st.recursive(
 )
 
 
-@settings(max_examples=200)
+@settings(max_examples=volume.cases(200))
 @given(st.data())
 def test_malformed_segment_metadata_is_rejected_or_decodes(data: st.DataObject) -> None:
     """The frame is valid, but one field of its JSON payload has a wrong value."""

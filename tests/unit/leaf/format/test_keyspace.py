@@ -6,6 +6,7 @@ from dataclasses import replace
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -124,7 +125,7 @@ DECODERS: dict[str, tuple[Callable[[bytes], object], bytes]] = {
 
 
 @pytest.mark.parametrize("name", DECODERS)
-@settings(max_examples=150)
+@settings(max_examples=volume.cases(150))
 @given(data=st.data())
 def test_malformed_records_are_rejected_or_decode(name: str, data: st.DataObject) -> None:
     decode, stored = DECODERS[name]

@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from geo_model import POINTS, Point, distance_m, in_box, in_rings
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -47,7 +48,7 @@ BOXES = st.tuples(POINTS, POINTS).map(
 )  # fmt: skip
 
 
-@settings(max_examples=80)
+@settings(max_examples=volume.cases(80))
 @given(
     st.lists(POINTS.map(lambda p: [p[1], p[0]]) | st.sampled_from(NO_POINTS), min_size=1),
     st.lists(BOXES, min_size=1, max_size=4),

@@ -1,6 +1,7 @@
 """Row sets behave like Python sets."""
 
 import numpy as np
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -9,7 +10,7 @@ from leaf.indexes import row_sets
 from leaf.indexes.row_sets import RowSet
 
 ROWS = 40
-fast = settings(max_examples=200)
+fast = settings(max_examples=volume.cases(200))
 
 
 def of_rows(rows: set[int], kind: str) -> RowSet:

@@ -9,6 +9,7 @@ from unittest.mock import patch
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from numpy.typing import NDArray
@@ -243,7 +244,7 @@ def _reduced(state: State, numbers: Sequence[int | None], parts: int) -> list[ob
     return told
 
 
-@settings(max_examples=25)
+@settings(max_examples=volume.cases(25))
 @given(
     st.lists(st.one_of(st.none(), st.integers(-20, 20)), min_size=257, max_size=270),
     st.integers(0, 12),

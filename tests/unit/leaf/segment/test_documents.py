@@ -11,6 +11,7 @@ import numpy as np
 import orjson
 import pyarrow as pa
 import pytest
+import volume
 from github_events import github_events
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -155,7 +156,7 @@ def opened(store: Store, number: int) -> Segment:
 def test_any_document_survives_seal_merge_and_reopening(tmp_path: Path) -> None:
     with files_in(tmp_path / "s") as (files, store):
 
-        @settings(max_examples=40)
+        @settings(max_examples=volume.cases(40))
         @given(st.lists(batches(), min_size=1, max_size=3))
         def check(parts: list[list[str]]) -> None:
             numbers, whole = [], []

@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from leaf_model import Document, content
@@ -46,7 +47,7 @@ def columns_of(path: str, values: Sequence[Value]) -> dict[str, pa.Array]:
     }
 
 
-@settings(max_examples=60)
+@settings(max_examples=volume.cases(60))
 @given(st.lists(st.tuples(VALUES, VALUES), min_size=1, max_size=30), st.randoms())
 def test_rows_are_in_the_order_that_is_documented(
     rows: list[tuple[Value, Value]], chance: random.Random

@@ -12,6 +12,7 @@ from typing import ParamSpec, TypeVar
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from leaf_model import content
@@ -42,7 +43,7 @@ from leaf.shard.shard import Shard
 P = ParamSpec("P")
 T = TypeVar("T")
 SETTINGS = LeafSettings(merge_factor=3)
-fast = settings(max_examples=40)
+fast = settings(max_examples=volume.cases(40))
 
 ENTRIES = st.lists(st.tuples(st.integers(1, 70_000), st.integers(1, 10_000)), max_size=40).map(
     lambda sizes: [SegmentEntry(n, rows, size) for n, (rows, size) in enumerate(sizes)]

@@ -13,6 +13,7 @@ import numpy as np
 import orjson
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from leaf_model import quarantine_bytes, rows_bytes
@@ -72,7 +73,7 @@ def test_hashes_of_pairs_differ_by_order_and_member() -> None:
     assert len(np.unique(pairs, axis=0)) == 900
 
 
-@settings(max_examples=15)
+@settings(max_examples=volume.cases(15))
 @given(data=st.data())
 def test_range_digests_match_a_simple_model(
     tmp_path_factory: pytest.TempPathFactory, data: st.DataObject

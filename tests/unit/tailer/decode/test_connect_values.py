@@ -7,6 +7,7 @@ from decimal import Decimal
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -59,7 +60,7 @@ def test_times_become_strings_and_invalid_values_are_unchanged(
     assert one(value, name) == expected
 
 
-@settings(max_examples=50, deadline=None, derandomize=True)
+@settings(max_examples=volume.cases(50), deadline=None, derandomize=True)
 @given(st.integers(-(10**40), 10**40), st.integers(0, 20))
 def test_decimals_keep_all_digits(unscaled: int, scale: int) -> None:
     expected = Decimal(f"{unscaled}e-{scale}")

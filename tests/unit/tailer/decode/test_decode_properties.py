@@ -1,6 +1,7 @@
 """The decoder against the model, on documents of every legal and illegal shape."""
 
 import pyarrow as pa
+import volume
 from decode_model import check, comparable, decode_model
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -51,7 +52,7 @@ def binary(batch: list[bytes]) -> pa.Array:
     return pa.array(batch, pa.binary())
 
 
-@settings(max_examples=50)
+@settings(max_examples=volume.cases(50))
 @given(st.lists(ANY, min_size=1, max_size=12))
 def test_cold_and_warm_decoders_agree_with_the_model(batch: list[bytes]) -> None:
     decoder = JsonDecoder(fast_rows_min=1)
@@ -73,14 +74,14 @@ def test_a_rejected_document_whose_duckdb_error_splits_a_character() -> None:
 _SHARED = JsonDecoder(fast_rows_min=1)
 
 
-@settings(max_examples=50)
+@settings(max_examples=volume.cases(50))
 @given(st.lists(ANY, min_size=1, max_size=12))
 def test_a_decoder_that_saw_other_documents_agrees_with_the_model(batch: list[bytes]) -> None:
     check(_SHARED.decode(binary(batch)), batch)
     check(_SHARED.decode(binary(batch)), batch)
 
 
-@settings(max_examples=20)
+@settings(max_examples=volume.cases(20))
 @given(st.lists(ANY, min_size=2, max_size=12), st.data())
 def test_batch_boundaries_change_nothing(batch: list[bytes], data: st.DataObject) -> None:
     whole = JsonDecoder(fast_rows_min=1)

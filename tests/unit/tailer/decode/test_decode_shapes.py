@@ -5,6 +5,7 @@ import json
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from decode_model import check, decode_model, decoded_rows
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -78,7 +79,7 @@ MANY, FEW = 1, 1000
 """The batch size from which rows are matched as a whole batch instead of one by one."""
 
 
-@settings(max_examples=80)
+@settings(max_examples=volume.cases(80))
 @given(batches(), batches(), st.sampled_from([MANY, FEW]))
 def test_documents_of_known_shapes_agree_with_the_model(
     first: list[bytes], second: list[bytes], fast_rows_min: int

@@ -5,6 +5,7 @@ import json
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from decode_model import check, decode_model, decoded_rows
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -36,7 +37,7 @@ def simple(draw: st.DrawFn) -> bytes:
     return text.encode()
 
 
-@settings(max_examples=60)
+@settings(max_examples=volume.cases(60))
 @given(st.lists(st.one_of(simple(), documents()), min_size=1, max_size=12))
 def test_plain_rows_are_counted_as_the_scan_counts_them(batch: list[bytes]) -> None:
     legal = [text for text in batch if _is_json(text)]
@@ -79,7 +80,7 @@ def test_counting_does_not_depend_on_where_words_and_blocks_end(size: int) -> No
 _SHARED = JsonDecoder(fast_rows_min=1)
 
 
-@settings(max_examples=40)
+@settings(max_examples=volume.cases(40))
 @given(st.lists(st.one_of(simple(), documents()), min_size=1, max_size=12))
 def test_paths_read_as_text_keep_the_types_of_other_values(batch: list[bytes]) -> None:
     legal = [text for text in batch if _is_json(text)]

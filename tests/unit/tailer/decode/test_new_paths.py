@@ -3,6 +3,7 @@
 import json
 
 import pyarrow as pa
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -35,7 +36,7 @@ def told(documents: list[dict[str, object]], known: set[str]) -> list[NewPath]:
     return found
 
 
-@settings(max_examples=60)
+@settings(max_examples=volume.cases(60))
 @given(st.lists(DOCUMENTS, min_size=1, max_size=4), st.integers(1, 50), st.booleans())
 def test_each_path_is_reported_with_its_first_row(
     batches: list[list[dict[str, object]]], fast_rows_min: int, is_restarted: bool

@@ -7,6 +7,7 @@ from decimal import Decimal
 
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -88,7 +89,7 @@ def test_an_object_declared_as_json_has_no_member_columns() -> None:
     assert [(one.path, one.row) for one in decoded.first_seen] == [("n", 0), ("m", 0)]
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=volume.cases(30), deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(CASES), st.booleans()), min_size=1, max_size=12))
 def test_a_value_does_not_depend_on_the_records_beside_it(
     chosen: list[tuple[tuple[str, str, object], bool]],

@@ -5,6 +5,7 @@ from decimal import Decimal
 
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -40,7 +41,7 @@ def written(value: object, turned: bool) -> str:
     return json.dumps(value, ensure_ascii=turned)
 
 
-@settings(max_examples=150, deadline=None, derandomize=True)
+@settings(max_examples=volume.cases(150), deadline=None, derandomize=True)
 @given(VALUES)
 def test_formatting_does_not_change_the_canonical_text(value: object) -> None:
     texts = [written(value, turned) for turned in (False, True)]

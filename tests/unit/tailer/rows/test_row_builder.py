@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -269,7 +270,7 @@ def test_a_shard_inside_the_range_gets_only_what_it_lacks() -> None:
         assert refused == [n for n in range(begin, 30) if not n % 3]
 
 
-@settings(max_examples=50)
+@settings(max_examples=volume.cases(50))
 @given(st.lists(st.integers(0, 4095), max_size=60), st.integers(1, 9))
 def test_routing_gives_every_row_to_its_shard_in_order(slots: list[int], count: int) -> None:
     ends = [end for _, end in split_evenly(count)]
@@ -287,7 +288,7 @@ def test_routing_gives_every_row_to_its_shard_in_order(slots: list[int], count: 
         assert take_rows(table, rows).column("row").to_pylist() == sorted(rows.tolist())
 
 
-@settings(max_examples=25)
+@settings(max_examples=volume.cases(25))
 @given(st.lists(st.integers(0, 30), min_size=1, max_size=20), st.data())
 def test_rows_do_not_depend_on_batch_boundaries(ids: list[int], data: st.DataObject) -> None:
     values = [json.dumps({"id": n or None, "t": n * 10, "v": "x"}).encode() for n in ids]

@@ -5,6 +5,7 @@ from email.utils import format_datetime
 
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -73,7 +74,7 @@ WRITERS = {
 
 
 @pytest.mark.parametrize("form", WRITERS)
-@settings(max_examples=20, deadline=None, derandomize=True)
+@settings(max_examples=volume.cases(20), deadline=None, derandomize=True)
 @given(
     moments=st.lists(
         st.datetimes(datetime(1975, 1, 1), datetime(2199, 1, 1)).map(
@@ -91,7 +92,7 @@ def test_formatted_times_are_parsed_back(form: str, moments: list[datetime], min
     assert times_in_texts(pa.array(texts), ENGINE).to_pylist() == expected
 
 
-@settings(max_examples=60, deadline=None, derandomize=True)
+@settings(max_examples=volume.cases(60), deadline=None, derandomize=True)
 @given(st.lists(st.text(st.sampled_from("0129-+:.,TZ aGMn/e[]"), max_size=24), max_size=8))
 def test_each_text_is_parsed_independently(texts: list[str]) -> None:
     together = times_in_texts(pa.array(texts, pa.string()), ENGINE).to_pylist()

@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+import volume
 from file_reading import Row, read_all, rows_of, source
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -99,7 +100,7 @@ def test_a_line_above_the_limit_is_refused_with_its_size_and_beginning(
     assert end == 7
 
 
-@settings(max_examples=60)
+@settings(max_examples=volume.cases(60))
 @given(
     st.lists(
         st.one_of(
@@ -136,7 +137,7 @@ def test_lines_do_not_depend_on_the_size_of_reads(
     assert {n: line for n, line in found.items() if line.strip()} == expected
 
 
-@settings(max_examples=60)
+@settings(max_examples=volume.cases(60))
 @given(st.lists(st.binary(max_size=20)), st.integers(1, 40), st.integers(1, 30), st.data())
 def test_lines_do_not_depend_on_where_reading_begins(
     tmp_path_factory: pytest.TempPathFactory,

@@ -5,6 +5,7 @@ import json
 from pathlib import Path
 
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -41,7 +42,7 @@ def read(
     return found, refused
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=volume.cases(150), deadline=None)
 @given(
     st.lists(OBJECTS, min_size=1, max_size=3),
     st.sampled_from([None, 0, 2]),

@@ -6,6 +6,7 @@ import io
 from dataclasses import dataclass
 
 import pyarrow as pa
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -24,7 +25,7 @@ CELLS = st.one_of(
     st.dates(dt.date(1900, 1, 1)).map("{:%d.%m.%Y}".format),
     st.sampled_from(["", "NA", "-", "1.234", "1,5", "007", "31/12/2026", "02/01/2026", "true"]),
 )
-EXAMPLES = settings(max_examples=200, deadline=None, derandomize=True)
+EXAMPLES = settings(max_examples=volume.cases(200), deadline=None, derandomize=True)
 
 
 @dataclass

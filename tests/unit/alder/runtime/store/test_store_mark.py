@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -82,7 +83,7 @@ def test_a_copy_has_another_fingerprint(tmp_path: Path) -> None:
     assert fingerprint(shutil.copytree(tmp_path / "s", tmp_path / "copy")) != first
 
 
-@settings(derandomize=True, max_examples=30)
+@settings(derandomize=True, max_examples=volume.cases(30))
 @given(data=st.binary(max_size=60))
 def test_a_damaged_mark_is_ignored(tmp_path_factory, data: bytes) -> None:
     path = tmp_path_factory.mktemp("mark")

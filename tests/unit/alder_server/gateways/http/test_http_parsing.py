@@ -6,6 +6,7 @@ from contextlib import suppress
 from itertools import pairwise
 
 import pytest
+import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -17,7 +18,7 @@ from alder_server.gateways.http.documents import Lines, json_documents
 from alder_server.gateways.http.origins import check_host
 from alder_server.gateways.http.query import format_of
 
-SEEDED = settings(derandomize=True, deadline=None, max_examples=60)
+SEEDED = settings(derandomize=True, deadline=None, max_examples=volume.cases(60))
 OBJECTS = st.lists(st.dictionaries(st.text('a",]\n'), st.text("é[\\") | st.integers(), max_size=3))
 
 

@@ -12,6 +12,7 @@ import fastavro
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from confluent_kafka.schema_registry.confluent.type import decimal_pb2
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, timestamp_pb2
 from google.type import date_pb2
@@ -210,7 +211,7 @@ def test_a_value_that_does_not_match_its_schema_is_rejected_alone(
     assert documents(found)[0] == documents(found)[-1]
 
 
-@settings(max_examples=200)
+@settings(max_examples=volume.cases(200))
 @given(st.binary(max_size=60))
 def test_arbitrary_bytes_do_not_crash_a_decoder(
     registry: RegisteredSchemas, decoders: list[tuple[ValueFormat, int]], payload: bytes

@@ -6,6 +6,7 @@ import json
 from functools import cache
 
 import pytest
+import volume
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
@@ -68,7 +69,7 @@ def test_values_become_documents_or_are_refused_alone(form: str) -> None:
 
 
 @seed(1)
-@settings(max_examples=40)
+@settings(max_examples=volume.cases(40))
 @given(st.lists(st.tuples(*[st.text('a,"\n\r\\ é\0\u0301', min_size=1)] * 2), min_size=1))
 def test_csv_is_read_as_python_writes_it(rows: list[tuple[str, str]]) -> None:
     lines = [io.StringIO() for _ in rows]
@@ -79,7 +80,7 @@ def test_csv_is_read_as_python_writes_it(rows: list[tuple[str, str]]) -> None:
 
 
 @seed(1)
-@settings(max_examples=60)
+@settings(max_examples=volume.cases(60))
 @given(st.sampled_from(list(CASES)), st.integers(0, 90), st.binary(min_size=1, max_size=3))
 def test_damaged_values_do_not_change_their_neighbours(form: str, at: int, noise: bytes) -> None:
     whole = list(CASES[form])
