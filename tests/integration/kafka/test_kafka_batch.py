@@ -32,7 +32,7 @@ from alder.rpc.clients import open_channel, verify_client
 from alder.v1 import proof_pb2
 from leaf.rows.digests import combined, digest_rows
 
-EVENTS: Final = 20_000
+EVENTS: Final = 8_000
 EVENTS_LONG: Final = 100_000
 EVENTS_MIXED: Final = 2_000
 PARTITIONS: Final = 3

@@ -5,6 +5,7 @@ import random
 from pathlib import Path
 
 import pytest
+import volume
 from kernels_model import append, documents, rows_of, sealed, with_rows
 from lookup_model import Asker
 
@@ -26,7 +27,7 @@ ORDERS = [
     "mixed",
 ]
 CONDITIONS = ["", "kind = 'a'", "kind <> 'a'", "n > 990", "few = 2 and flag", "word like '%7'"]
-STATEMENTS = 100
+STATEMENTS = volume.cases(100)
 
 
 def statements(seed: int) -> list[str]:

@@ -5,6 +5,7 @@ import random
 from pathlib import Path
 
 import pytest
+import volume
 from kernels_model import documents, rows_of, sealed, with_rows
 from leaf_model import push, rows_bytes
 from lookup_model import Asker
@@ -15,7 +16,7 @@ from alder.v1 import leaf_pb2
 from leaf.query import executor
 from leaf.service import Leaf
 
-STATEMENTS = 120
+STATEMENTS = volume.cases(120)
 CONDITIONS = """
 kind = 'a'
 kind = 'nowhere'

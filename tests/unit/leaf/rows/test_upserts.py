@@ -6,6 +6,7 @@ from itertools import groupby
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 
 from alder.catalog.positions import PartitionKey, PositionVector
 from leaf.rows.key_map import UNNUMBERED
@@ -127,7 +128,7 @@ def pushed(rows: list[Row], chance: random.Random) -> Replica:
 
 
 @pytest.mark.parametrize("numbers_max", [0, 2, 20])
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(volume.cases(40)))
 def test_every_interleaving_gives_the_same_state_at_every_cut(seed: int, numbers_max: int) -> None:
     chance = random.Random(seed)
     rows = random_rows(chance, numbers_max)
@@ -168,7 +169,7 @@ def test_a_deletion_without_a_version_deletes_what_its_partition_has() -> None:
 
 
 @pytest.mark.parametrize("numbers_max", [0, 2, 20])
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(volume.cases(40)))
 def test_late_rows_give_the_same_state_as_rows_in_order(seed: int, numbers_max: int) -> None:
     chance = random.Random(seed)
     rows: list[Row] = []
