@@ -32,8 +32,8 @@ def engine_inputs(fragment: leaf_pb2.Fragment, bytes_max: int) -> tuple[EngineIn
         left_bytes -= len(entry.rows)
         if left_bytes < 0:
             raise over_limit(
-                f"the tables that are sent to leaves with this query exceed {bytes_max >> 20} "
-                "MiB; filter more or read fewer columns"
+                f"the query needs to send more than {bytes_max >> 20} MiB of input tables to the "
+                "leaves; filter more or read fewer columns"
             )
         rows = from_bytes(entry.rows)
         names = [column.name for column in entry.columns]

@@ -135,7 +135,7 @@ def term_offsets(data: bytes, what: str) -> NDArray[np.uint32]:
     with decoding(what):
         terms_count, width = _COUNTS_HEADER.unpack_from(payload)
         if terms_count > ROWS_MAX or width > 4:
-            raise ValueError("the header has too many terms, or too many bytes per row count")
+            raise ValueError("invalid header: too many terms, or the row counts are too wide")
         counts = from_planes(payload[_COUNTS_HEADER.size :], terms_count, width)
         offsets = np.zeros(terms_count + 1, dtype=np.uint64)
         np.cumsum(counts, out=offsets[1:])
@@ -155,7 +155,7 @@ def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) ->
     with decoding(what):
         width = payload[0]
         if count <= 0 or width > 4:
-            raise ValueError("the page number, or the byte width of its row numbers, is invalid")
+            raise ValueError("the page number is invalid, or the row numbers are too wide")
         steps = from_planes(payload[1:], count, width)
         inside = np.searchsorted(offsets, [begin, begin + count], "right")
         firsts = offsets[inside[0] : inside[1]].astype(np.int64) - begin

@@ -138,8 +138,8 @@ def parts_of(suffix: bytes) -> tuple[int, int, int]:
         if part in _PARTS:
             return column, part, page
     raise unsupported(
-        f"a segment contains a block ({suffix.hex()}) of a kind that this version of Alder does "
-        "not know; run the version that wrote it"
+        f"a segment block ({suffix.hex()}) has a type that this version of Alder does not "
+        "support; run the version that wrote it"
     )
 
 

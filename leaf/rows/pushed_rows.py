@@ -149,18 +149,16 @@ def parse_rows(
     names = table.column_names
     missing = [name for name in required if name not in names]
     if missing or len(set(names)) != table.num_columns:
-        raise _refused(f"required columns are missing ({missing}), or a column occurs twice")
+        raise _refused(f"a column occurs twice, or required columns are missing: {missing}")
     places = _checked_places(table, push, ordinal_bits)
     numbers = _checked_numbers(table, keyed) if NUMBERS in names else np.zeros_like(places)
     stored = (name for name in names if name not in required and name != NUMBERS)
     kept = [*(name for name in required[1:] if name != ORDINALS), *stored]
     table = _as_stored(table, tuple(kept))
     if table.column("_doc").null_count and not keyed:
-        raise _refused(
-            "a row has no document, which means a deletion, but the collection has no key"
-        )
+        raise _refused("a row is a deletion (it has no document), but the collection has no key")
     if any(table.column(name).null_count for name in kept if name in _FULL):
-        raise _refused("a row has a null _time, _log_time or _key")
+        raise _refused("the column _time, _log_time or _key is null in a row")
     return PushedRows(places, table, numbers, ordinal_bits)
 
 
@@ -193,18 +191,18 @@ def _checked_places(table: pa.Table, push: PushHeader, ordinal_bits: int) -> NDA
     if ordinal_bits:
         ordinals = _numbers_of(table, ORDINALS)
         if ordinals.min() < 0 or ordinals.max() >= 1 << ordinal_bits:
-            raise _refused(f"a record may have at most {1 << ordinal_bits} documents")
+            raise _refused(f"a source record may produce at most {1 << ordinal_bits} documents")
         places = offsets << ordinal_bits | ordinals
     inside = offsets[0] >= push.from_offset and offsets[-1] < push.to_offset
     if not inside or not (np.diff(places) > 0).all():
-        raise _refused("offsets must ascend and be inside the pushed range")
+        raise _refused("their offsets must ascend and be inside the pushed range")
     return places
 
 
 def _numbers_of(table: pa.Table, name: str) -> NDArray[np.int64]:
     column = table.column(name)
     if column.type != pa.int64() or column.null_count:
-        raise _refused(f"{name} must be int64 without nulls")
+        raise _refused(f"the column {name} must be int64 without nulls")
     numbers: NDArray[np.int64] = np.ascontiguousarray(column.to_numpy())
     return numbers
 

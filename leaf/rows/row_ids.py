@@ -91,8 +91,8 @@ def check_row_ids_fit(stream: int, to_offset: int, ordinal_bits: int) -> None:
     offset_max = PLACE_MAX >> ordinal_bits
     if not (0 <= stream <= STREAM_MAX and 0 <= to_offset <= offset_max):
         raise over_limit(
-            f"a shard supports at most {STREAM_MAX + 1} source partitions, and offsets up to "
-            f"{offset_max}; spread the source over more collections"
+            f"the shard exceeds its limit of {STREAM_MAX + 1} source partitions, or an offset "
+            f"exceeds {offset_max}; spread the source over more collections"
         )
 
 

@@ -210,7 +210,7 @@ class DocumentReader:
         try:
             yield
         except (pa.ArrowException, ValueError, TypeError) as error:
-            raise corrupt(f"{self._what()} can't be filled in: {error}") from error
+            raise corrupt(f"{self._what()} can't be applied: {error}") from error
 
     def _what(self) -> str:
         return self._blocks.what("the template of a document")
