@@ -43,7 +43,7 @@ def _check_reached(url: TopicUrl, wanted: Mapping[int, int], ends: Mapping[int, 
     for number, offset in wanted.items():
         if number not in ends:
             raise unreadable(
-                url, f"the URL's `start` names partition {number}, which does not exist"
+                url, f"the URL option `start` names partition {number}, which does not exist"
             )
         if offset > ends[number]:
             raise unreadable(

@@ -139,6 +139,6 @@ def check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -
         are_known = generation > 0 and prepared.leader_epoch > 0
         if is_inside and are_known and generation != prepared.leader_epoch:
             raise conflict(
-                f"a shard has applied other records before offset {offset} than the log now "
-                "contains, so the log may have been rolled back; see `alder log status`"
+                f"the log does not match a shard, which has other records before offset {offset}. "
+                "The log may have been rolled back; see `alder log status`"
             )

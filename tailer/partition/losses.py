@@ -34,8 +34,8 @@ async def check_may_skip(
     if behind := replicas & maybe_behind(collection, positions):
         raise AlderError(
             Reason.OUT_OF_RANGE,
-            f"a replica of shard {min(behind).shard} lacks records that only other replicas may "
-            "still have; it waits for those replicas, or to be copied from one; see `alder shards`",
+            f"a replica of shard {min(behind).shard} needs records that the source no longer has; "
+            "Alder waits, because another replica may still have them; see `alder shards`",
         )
     # Request the positions again: an earlier response may predate the leaf's loss of rows.
     response = await calls.ask(collection, push.leaf, replicas, patient=True)

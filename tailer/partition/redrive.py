@@ -71,8 +71,8 @@ async def ask_all_replicas(
     fed = map_of(collection)
     if fed.joining:
         raise conflict(
-            f"a new replica of {collection.name} is being built, and would miss the redriven "
-            "records; retry when the job that builds it has ended, see `alder jobs list`"
+            f"can't redrive while a new replica of {collection.name} is being built; "
+            "retry when the job that builds the replica has ended, see `alder jobs list`"
         )
     answers = await calls.ask_all(collection, fed.replicas)
     if away := fed.replicas.difference(answers.positions):
@@ -103,7 +103,7 @@ def _check_replicas_agree(
         # Whether a shard accepts a redriven row depends on the later rows with the same key.
         if not all(source.paused for source in collection.sources):
             raise conflict(
-                f"{collection.name} has a key, so a redrive needs its sources paused; run "
+                f"can't redrive: {collection.name} has a key, and a source is not paused; run "
                 f"`alder source {collection.name} pause`, redrive, and then resume the sources"
             )
         for one, vector in positions.items():
@@ -112,7 +112,7 @@ def _check_replicas_agree(
         if not vector.reaches(wanted[one.shard]):
             raise unavailable(
                 f"shard {one.shard} of {collection.name} on {one.leaf} is behind; redrive the "
-                "records when it has caught up, see `alder shards`"
+                "records when the shard has caught up, see `alder shards`"
             )
 
 
@@ -233,8 +233,8 @@ class Redriver:
             told = {entry.offset: entry.reason for entry in response.refused}
             if refused.setdefault(replica.shard, told).keys() != told.keys():
                 raise conflict(
-                    f"a replica of shard {replica.shard} rejected a record that another replica "
-                    f"applied, so they differ; run `alder rebuild {what.collection.name}`"
+                    f"two replicas of shard {replica.shard} did not accept the same redriven "
+                    f"records, so they differ; run `alder rebuild {what.collection.name}`"
                 )
         return {offset: reason for told in refused.values() for offset, reason in told.items()}
 

@@ -69,7 +69,7 @@ def open_partition(
     else:
         raise AlderError(
             Reason.UNSUPPORTED,
-            f"source {source.name!r} has the URL {source.url!r}; "
+            f"source {source.name!r} has the unsupported URL {source.url!r}; "
             "use 'log', file://, s3:// or kafka://",
         )
     return WithoutSkipped(reads, partition.skipped) if partition.skipped else reads

@@ -238,8 +238,8 @@ class KafkaSource(PartitionSource):
         if not isinstance(lost, Expired):
             raise AlderError(
                 Reason.OUT_OF_RANGE,
-                f"{what} was truncated: it had been read up to offset {offset}, and no longer "
-                f"has all of those records ({trouble.str()}). The collection has records "
+                f"{what} was truncated: it no longer has some records before offset {offset} "
+                f"that Alder has already read ({trouble.str()}). The collection has records "
                 "that the topic has lost; drop the collection and create it again",
             )
         reason = (
