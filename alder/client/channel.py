@@ -52,7 +52,7 @@ def resolve_target(target: str | None) -> str:
     given = target or os.environ.get(SERVER_VARIABLE) or DEFAULT_ADDRESS
     if "@" in given or "?" in given:
         raise invalid_argument(
-            "a server address must be only host:port; pass an access token as token= or in "
+            "a server address must be only host:port; put an access token in the token argument or "
             "ALDER_TOKEN"
         )
     addresses = [part.strip().removeprefix(_SCHEME).removesuffix("/") for part in given.split(",")]

@@ -326,7 +326,7 @@ def _sendable(sql: str) -> str:
         sql.encode()
     except UnicodeEncodeError as error:
         raise ProgrammingError(
-            Reason.SYNTAX, "the statement contains an unpaired Unicode surrogate; remove it"
+            Reason.SYNTAX, "the statement has an unpaired Unicode surrogate; remove that character"
         ) from error
     return sql
 

@@ -94,7 +94,7 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
     single = isinstance(documents, Mapping | str | bytes | TruncatedDocument)
     if single or is_record(documents) or not isinstance(documents, Iterable):
         raise invalid_argument(
-            "append takes an iterable of documents; put a single one into a list"
+            "append() needs an iterable of documents; put a single one into a list"
         )
     values: list[bytes] = []
     original_sizes: list[int] = []

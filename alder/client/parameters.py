@@ -153,5 +153,5 @@ def _text(value: str) -> query_pb2.Parameter:
     except UnicodeEncodeError as error:
         raise DataError(
             Reason.INVALID_ARGUMENT,
-            "a string parameter contains an unpaired Unicode surrogate; remove it",
+            "a string parameter contains an unpaired Unicode surrogate; remove that character",
         ) from error

@@ -115,7 +115,7 @@ def drop(
     Dropped records are never redriven and no longer counted; `list --dropped` shows them.
     """
     if bool(positions) == everything:
-        raise click.UsageError("give either the positions of records or --all")
+        raise click.UsageError("specify either record positions or --all")
     chosen = None if everything else [RecordPosition.parse(position) for position in positions]
     what = "all records" if chosen is None else f"{len(chosen)} record(s)"
     if not yes:

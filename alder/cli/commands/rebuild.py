@@ -36,7 +36,7 @@ def rebuild(
     this command is interrupted, the rebuild continues; run the same command again to wait for it.
     """
     if (transform is not None) + no_transform + abort > 1:
-        raise click.UsageError("give at most one of --transform, --no-transform and --abort")
+        raise click.UsageError("use at most one of --transform, --no-transform and --abort")
     with connect(server) as connection:
         if abort:
             connection.rebuild(name, catalog_pb2.REBUILD_STEP_ABORT)

@@ -191,7 +191,7 @@ def _seeks(
             offset = int(position)
         else:
             raise invalid(
-                f"{position!r} is not a valid position; give an offset, {EARLIEST} or {LATEST}"
+                f"{position!r} is not a valid position; specify an offset, {EARLIEST} or {LATEST}"
             )
         seeks.append(
             catalog_pb2.PartitionSeek(partition=number, position=current[key], offset=offset)

@@ -107,14 +107,14 @@ def script_of(statement: str | None = None, file: IO[bytes] | None = None) -> st
     """Returns the SQL to run, from the argument, a file or stdin; None to open the prompt."""
     if file is not None:
         if statement is not None:
-            raise click.UsageError("give STATEMENT or --file, not both")
+            raise click.UsageError("pass either STATEMENT or --file, not both")
         return _read(file, f"in {file.name}")
     if statement is not None:
         return _read(sys.stdin.buffer, "on stdin") if statement == "-" else statement
     if sys.stdin.isatty() and sys.stdout.isatty():
         return None
     if sys.stdin.isatty() or not (text := _read(sys.stdin.buffer, "on stdin")):
-        raise click.UsageError("no statement to run; give STATEMENT or --file, or use a terminal")
+        raise click.UsageError("no SQL to run; pass STATEMENT or --file, or use a terminal")
     return text
 
 

@@ -96,7 +96,7 @@ class Session:
 
     def _run_command(self, command: Command) -> None:
         if command.name not in COMMANDS:
-            raise CommandError(f"there is no command \\{command.name}; \\? lists them")
+            raise CommandError(f"there is no command \\{command.name}; type \\? for a list")
         argument = command.argument
         if argument and not COMMANDS[command.name][0]:
             raise CommandError(f"\\{command.name} takes no argument")
@@ -135,7 +135,7 @@ class Session:
     def _lag(self, name: str) -> None:
         rows = source_rows(self.connection.status(), by_partition=False)
         if name and name not in rows:
-            raise CommandError(f"there is no collection {name}; \\dt lists them")
+            raise CommandError(f"there is no collection {name}; type \\dt for a list")
         print_sources({name: rows[name]} if name else rows, by_partition=False)
 
     def _timing(self, word: str) -> None:
@@ -155,7 +155,7 @@ class Session:
             return
         file = Path(os.path.expanduser(name))
         if file.is_dir() or not file.parent.is_dir():
-            raise CommandError(f"{file} can't be written; name a file in a folder that exists")
+            raise CommandError(f"{file} can't be written; choose a file in an existing folder")
         to = self._choices.destination = Destination.of(file=file)
         what = "the next result goes" if to.form in ONE_RESULT else "until \\o, results go"
         click.echo(one_line(f"{what} to {file} as {to.form}"))

@@ -45,7 +45,7 @@ class Destination:
         if file is not None:
             if form == "table":
                 raise click.UsageError(
-                    "the format table can't be written to a file; choose another --format"
+                    "--format table can't be written to a file; choose another format"
                 )
             return cls(form or _FORMATS_OF_SUFFIXES.get(file.suffix.lower(), "csv"), file)
         if form in _BINARY and sys.stdout.isatty():

@@ -180,6 +180,6 @@ def _written(value: Any) -> str:
 def _not_finite() -> DataError:
     return DataError(
         Reason.WRONG_TYPE,
-        "the value contains NaN or an infinity, which JSON doesn't have; use None instead, or pass "
-        "a data frame directly to append, which stores NaN as null",
+        "the value contains NaN or an infinity, which JSON can't represent; use None instead, or "
+        "pass a data frame directly to append(), which stores NaN as null",
     )

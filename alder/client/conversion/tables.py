@@ -187,6 +187,6 @@ def _writable(name: str, column: pa.Array) -> pa.Array:
         if pa.types.is_floating(values.type) and pc.any(pc.is_inf(values)).as_py():
             raise DataError(
                 Reason.WRONG_TYPE,
-                f"the column {name!r} holds an infinity, which JSON doesn't have; use None",
+                f"the column {name!r} holds an infinity, which JSON can't represent; use None",
             )
     return column

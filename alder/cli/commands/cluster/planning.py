@@ -172,7 +172,7 @@ def _refuse_beside(given: str, *names: str) -> None:
 def drain(leaves: tuple[str, ...], zone: str | None, to: str, **options: Any) -> None:
     """Move all replicas off some leaves. They accept no replicas until `alder nodes undrain`."""
     if not leaves and not zone:
-        raise click.UsageError("give the leaves to drain, or a zone with --zone")
+        raise click.UsageError("specify which leaves to drain, or choose a zone with --zone")
     rules = {name: options.pop(name) for name in _RULES}
 
     def planner(cluster: Cluster) -> Job:

@@ -32,7 +32,7 @@ class JobStillRunning(CommandError):
 
 def _seconds(context: click.Context, option: click.Parameter, value: float | None) -> float | None:
     if value is not None and math.isnan(value):
-        raise click.BadParameter("nan is not a number of seconds")
+        raise click.BadParameter("'nan' is not a number of seconds")
     return value
 
 
