@@ -82,7 +82,7 @@ class QuarantineCalls:
         """
         limit = QUARANTINE_RECORDS_MAX
         if len(request.records) > limit:
-            raise over_limit(f"a request may drop at most {limit} records; name fewer at once")
+            raise over_limit(f"a request may drop at most {limit} records; send fewer at once")
         wanted = list(map(position_of, request.records))
         # Include replicas that do not serve yet, or the records would reappear after a move.
         numbers = [key[1] for key in self._shards.owned() if key[0] == request.collection_id]

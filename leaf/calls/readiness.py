@@ -75,8 +75,8 @@ class Readiness:
         """The error for a caller whose shard map differs from that of this leaf."""
         return AlderError(
             Reason.NOT_OWNER,
-            f"{self._node_id} does not serve these shards of {collection} in its shard map; "
-            "try again, and see `alder status` if this lasts",
+            f"{self._node_id} does not serve the requested shards of {collection}, according to "
+            "its shard map; try again, and see `alder status` if the error persists",
         )
 
     def refusal(self, collection: str, keys: Sequence[ShardKey]) -> AlderError:

@@ -289,7 +289,7 @@ class Shards:
         except AlderError as why:
             raise AlderError(
                 why.reason,
-                f"{path} is damaged, and is kept until its sources can be reached: {why.message}",
+                f"{path} is damaged; a rebuild must wait for its sources to respond: {why.message}",
                 state=State.DAMAGED,
             ) from error
         if missing:

@@ -39,8 +39,8 @@ def noted_origin(path: Path) -> str:
         return ""
     except OSError as error:
         raise unavailable(
-            f"the shard in {path} can't be opened at the moment, and is left unchanged; check its "
-            f"disk ({error})"
+            f"the shard in {path} can't be opened at the moment ({error}), and is left unchanged; "
+            "check the disk that contains this directory"
         ) from error
 
 
@@ -75,9 +75,9 @@ def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: C
         if name != LOG_SOURCE and known.get((name, number)) != identity:
             raise AlderError(
                 Reason.UNAVAILABLE,
-                f"the replica in {path} has read {name}/{number} under a newer catalog, and is "
-                "left unchanged; restore that catalog, or restore the leaves from the same backup "
-                "as the current catalog, or delete this directory to have it refilled",
+                f"the replica in {path} is newer than the catalog, which lacks its partition "
+                f"{name}/{number}; restore a newer catalog, or restore leaves and catalog from one "
+                "backup, or delete this directory so that the replica is refilled",
                 state=State.FOREIGN,
             )
 

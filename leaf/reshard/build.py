@@ -91,8 +91,8 @@ def _stream_records(
         if records.setdefault(key, StreamRecord(*key, one.identity)).identity != one.identity:
             raise AlderError(
                 Reason.IDENTITY_CHANGED,
-                "the shards to merge have read different topics or files as "
-                f"{one.source}/{one.partition}; run alder rebuild NAME to rebuild the collection",
+                f"can't merge the shards: they read partition {one.source}/{one.partition} from "
+                "different topics or files; run `alder rebuild NAME` to rebuild the collection",
             )
         if one.next_offset == at[key]:
             records[key] = one
@@ -106,7 +106,7 @@ def _check_parents(parents: Sequence[Parent], slots: range) -> None:
             "exactly once"
         )
     if any(parent.view.log_time.missing(parent.ends) is not None for parent in parents):
-        raise too_far_apart("one shard's history does not reach back to the other's positions")
+        raise too_far_apart("one shard can't be rolled back to the positions of the other shard")
 
 
 def _copy(parents: Sequence[Parent], keyed: bool, finder: SlotFinder, writer: ChildWriter) -> None:

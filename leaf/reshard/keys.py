@@ -186,6 +186,6 @@ def _document(earlier: _Earlier, texts: Mapping[int, bytes]) -> KeyDocument:
     text = texts.get(earlier.version.row_id)
     if text is None and earlier.may_be_removed:
         raise too_far_apart(
-            "a key changed between the two checkpoints, and its earlier document may have expired"
+            "a key changed between the two checkpoints, and its old document may have expired"
         )
     return KeyDocument(earlier.version.number, text)

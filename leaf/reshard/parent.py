@@ -120,7 +120,7 @@ def too_far_apart(why: str) -> AlderError:
     """The error for a shard merge that can't roll one shard back to the other's positions."""
     return unavailable(
         f"the checkpoints of the shards to merge are too far apart: {why}; retrying with newer "
-        "ones; if this persists, pause the collection's sources until the merge is done"
+        "checkpoints; if this persists, pause the collection's sources until the merge is done"
     )
 
 

@@ -32,7 +32,7 @@ def copy_redriven(parent: Parent, writer: ChildWriter) -> None:
         for key, mark in chunk.items():
             stream, place = keyspace.settled_place(key)
             if place >= ends[stream]:
-                raise too_far_apart("a quarantined record between them was dropped or redriven")
+                raise too_far_apart("a quarantined record in the gap was dropped or redriven")
             if mark == keyspace.REDRIVEN:
                 marks[keyspace.settled_key(int(parent.numbers[stream]), place)] = mark
         writer.put(keyspace.META, marks)

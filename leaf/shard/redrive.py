@@ -80,7 +80,7 @@ def check_redrive(state: AcceptanceState, push: PushHeader) -> None:
     if state.identities.get(push.key, push.source_identity) != push.source_identity:
         raise AlderError(
             Reason.IDENTITY_CHANGED,
-            f"source {push.source} is no longer the same topic or file that the shard has read",
+            f"the topic or file of source {push.source} was replaced after the shard read it",
         )
     if push.assignment < state.assignment:
         raise AlderError(

@@ -198,7 +198,7 @@ class Build:
                 scrub = not (later or intact)
                 positions = await self._adopt(target, behind=self.replaces, scrub=scrub)
             if not positions.reaches(reported):
-                raise unavailable("its replica has lost rows during the copy")
+                raise unavailable("the replica on that leaf lost rows while it was being copied")
         except AlderError as error:
             if error.reason is Reason.CORRUPT:
                 await peer.have_checked(self.collection, report.disk_bytes)
@@ -253,7 +253,7 @@ class Build:
     def _check_further(self, offered: PositionVector) -> None:
         beyond = self.beyond
         if beyond is not None and (beyond.reaches(offered) or not offered.reaches(beyond)):
-            raise unavailable("its copy is not ahead of the local replica")
+            raise unavailable("the copy there is not ahead of the local replica")
 
     def _progress(self, source: str) -> Callable[[str], None]:
         return lambda progress: self.tell(f"is being copied from {source}: {progress}")
