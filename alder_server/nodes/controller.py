@@ -106,9 +106,9 @@ async def control_plane(
     if not log_url and log.has_topics and not catalog.exists():
         raise unavailable(
             f"{catalog} is missing, and the log in {data / 'log'} can't be used without it; put "
-            f"the file back, or run `alder backup restore STORE --data {data} --only catalog`; "
-            "without a backup, create an empty file of that name, delete the data of the leaves, "
-            "and create the collections again, which then reload their records from the log"
+            f"the file back, or run `alder backup restore STORE --data {data} --only catalog`. "
+            "If you have no backup, create the missing file as an empty file, delete the data of "
+            "the leaves, and create the collections again; they reload their records from the log"
         )
     return await _controller(stack, catalog, log, settings, log_url), log
 

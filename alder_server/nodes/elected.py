@@ -72,7 +72,7 @@ class ElectedController:
             raise invalid(
                 "controllers that share a catalog can't use the embedded log, which is on one "
                 'controller\'s disk; set log = "kafka://HOST:PORT/PREFIX", or run a single '
-                "controller without the catalog setting"
+                "controller without the `catalog` setting"
             )
         LogUrl.parse(config.log)
         if not LEADER_LEASE_S_MIN <= lease_s < math.inf:

@@ -55,7 +55,7 @@ def check_kind(snapshot: Snapshot, url: str) -> None:
             where = "on the controller's disk" if url else "in Kafka"
             back = "remove the log setting from" if url else "restore the log setting in"
             raise invalid(
-                f"the collection {name} has its log {where}, so {back} the controller's "
+                f"the collection {name} has its log {where}; {back} the controller's "
                 "configuration file. To change the kind of log, start a new cluster and copy the "
                 "documents to it, or drop all collections first: see 'The log in Kafka' in the "
                 "manual"

@@ -187,7 +187,7 @@ def data_of(config: NodeConfig) -> Path:
     """Returns the node's data directory. Raises AlderError if none is configured."""
     if not config.data:
         raise invalid(
-            "this node needs a data directory; set data in its configuration, or give --data"
+            "this node needs a data directory; set `data` in its configuration, or give --data"
         )
     return Path(config.data)
 

@@ -108,7 +108,7 @@ class _Guarded:
             # The error omits the unknown parameter, because it may be an access token.
             known = ", ".join(self._endpoint.parameters) or "no parameters"
             raise invalid(
-                f"unknown URL parameter: this URL takes {known}; an access token belongs in the "
+                f"unknown URL parameter: this URL takes {known}; send an access token only in the "
                 "header Authorization"
             )
         call = Call(self._backend, identity, request, Body(), send)

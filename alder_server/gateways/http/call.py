@@ -142,5 +142,5 @@ def members(text: str, kinds: Mapping[str, str]) -> dict[str, Any]:
         if name not in kinds:
             raise invalid(f"unknown member {name[:40]!r}; the valid members are {', '.join(kinds)}")
         if value is not None and type(value) not in _KINDS[kinds[name]]:
-            raise invalid(f"{name} must be a JSON {kinds[name]}")
+            raise invalid(f"the member {name} must be a JSON {kinds[name]}")
     return {name: value for name, value in found.items() if value is not None}

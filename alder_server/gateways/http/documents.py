@@ -116,8 +116,8 @@ async def append(call: Call) -> None:
         raise invalid("the body has no documents; send a JSON object on each line")
     if count < before:
         raise conflict(
-            "an earlier request with this Idempotency-Key had more documents, so this request is "
-            "not a retry of it and nothing was stored; use a new key"
+            "nothing was stored, because this Idempotency-Key was already used for a different "
+            "request, which had more documents; use a new key"
         )
     positions = str(Token({call.name: ends}))
     await call.reply({"documents": count, "repeated": before, "positions": positions})
@@ -141,7 +141,7 @@ async def _messages(call: Call) -> AsyncIterator[_Messages]:
     """Converts the body to append requests for the log, each with its number of documents."""
     partition = call.request.query_params.get("partition")
     if partition is not None and not re.fullmatch(r"[0-9]{1,9}", partition):
-        raise invalid("partition must be a non-negative integer")
+        raise invalid("the URL parameter partition must be a non-negative integer")
     target = Target(call.name, None if partition is None else int(partition))
     lines = Lines()
 

@@ -25,8 +25,8 @@ def check_host(host: str) -> None:
         ipaddress.ip_address(name)
     except ValueError:
         raise forbidden(
-            "without authentication, the Host header must be localhost, an IP address or the "
-            "server's host name; use one of these, or start the server with --auth required"
+            "the Host header must be localhost, an IP address or the server's host name; "
+            "to allow other host names, start the server with --auth required"
         ) from None
 
 

@@ -49,8 +49,8 @@ async def answer(call: Call) -> None:
     request, timeout_s, rows_max = read() if is_short else await asyncio.to_thread(read)
     if form != "json" and (rows_max is not None or request.policy.HasField("coverage_min")):
         raise invalid(
-            "rows_max, or a policy that allows missing shards, can make the result incomplete, "
-            "and only format=json can mark it as incomplete; use format=json"
+            "this format can't be used with rows_max or with a policy that allows missing shards; "
+            "use format=json, the only format that can mark a result as incomplete"
         )
     request.traceparent = call.request.headers.get("traceparent", "")
     writer = None if form == "arrow" else TextWriter(form, rows_max)
@@ -63,7 +63,7 @@ def format_of(named: str | None, accept: str | None) -> str:
     """Chooses the result format: from the URL, else from the Accept header, else JSON."""
     if named is not None:
         if named not in MEDIA_TYPES:
-            raise invalid(f"format must be one of {', '.join(MEDIA_TYPES)}")
+            raise invalid(f"the URL parameter format must be one of {', '.join(MEDIA_TYPES)}")
         return named
     best, best_quality = "json", 0.0
     for entry in (accept or "").lower().split(","):

@@ -64,7 +64,7 @@ async def log_in(wire: Wire, login: Login, user: str) -> str:
         raise Fatal(
             State.WRONG_PASSWORD,
             "password authentication failed; the password must be a valid access token of this "
-            f"user, or a JWT with the user name {JWT_USER}",
+            f"user. To use a JWT as the password, connect with the user name {JWT_USER}",
         )
     if proof is not None:
         wire.send(messages.AuthenticationSASLFinal(proof))

@@ -58,7 +58,7 @@ class EngineProcess:
             return await _receive(channel, int.from_bytes(await _receive(channel, 4)))
         except ConnectionError as error:
             raise over_limit(
-                f"a system catalog query took more than {CPU_S_MAX:g} s or too much memory; "
+                f"a system catalog query took more than {CPU_S_MAX:g} s or used too much memory; "
                 "simplify the query"
             ) from error
 

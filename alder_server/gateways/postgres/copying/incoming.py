@@ -51,15 +51,15 @@ class Reader:
         if not self.names and not options.header:
             raise PgError(
                 State.INVALID_VALUE,
-                "COPY can't infer the columns: the collection has no fields yet, or you may not "
-                "query it; name the columns, as in COPY t (a, b), or send a HEADER line",
+                "COPY can't infer the columns: the collection has no fields yet, or you aren't "
+                "allowed to query it; list the columns, as in COPY t (a, b), or send a HEADER line",
             )
         untyped = [name for name in self.names if self._types.get(name) is None]
         if self.binary and untyped and self.names != [WHOLE_DOCUMENT]:
             raise PgError(
                 State.NOT_SUPPORTED,
-                f"the field {untyped[0]!r} has no known type, which the binary format needs; "
-                "use text or csv",
+                f"the binary format can't be used, because the field {untyped[0]!r} has no known "
+                "type; use FORMAT text or FORMAT csv",
             )
 
     def batches(self, data: bytes, last: bool) -> Iterator[documents.Batch]:
