@@ -69,9 +69,9 @@ class Accelerator:
         prepared = await self._prepared(view, left_s)
         if not any(_fragments(prepared).values()):
             raise unsupported(
-                f"the view {view.name} can't be accelerated: acceleration stores the partial "
-                "aggregates that leaves compute for one collection, and this view has no such "
-                "aggregates; use EXPLAIN on a SELECT from the view to see what leaves compute"
+                f"the view {view.name} can't be accelerated: acceleration stores partial "
+                "aggregates over a single collection, but the leaves compute none for this view; "
+                "to see the plan, use EXPLAIN on a SELECT from the view"
             )
 
     async def keep(self, view: Definition, left_s: float) -> Progress:

@@ -88,8 +88,8 @@ class CreateQuery:
             raise AlderError(
                 error.reason,
                 f"{error.message} (the saved query was checked with NULL for "
-                f"{', '.join(without)}; if NULL causes this error, declare a default value, which "
-                "the check then uses)",
+                f"{', '.join(without)}; if NULL causes this error, declare a default value for "
+                "the check to use instead)",
             ) from error
 
 
@@ -335,8 +335,8 @@ def _bound(
     missing = [name for name in names if name not in values]
     if missing:
         raise invalid(
-            f"no value is given for {', '.join(missing)}, which has no default; pass a value for "
-            f"each such parameter of {signature}"
+            f"no value is given for {', '.join(missing)}; pass a value for each parameter "
+            f"that has no default in {signature}"
         )
     return [values[name] for name in names]
 

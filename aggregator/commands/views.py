@@ -46,8 +46,8 @@ class CreateView:
     def _check_names(self, selected: Sequence[str]) -> None:
         if len(self.columns) > len(selected):
             raise invalid(
-                f"the view {self.creation.name} names {len(self.columns)} columns, but its SELECT "
-                f"has {len(selected)}"
+                f"the view {self.creation.name} has {len(self.columns)} column names, but its "
+                f"SELECT has {len(selected)} columns"
             )
         names = [*self.columns, *selected[len(self.columns) :]]
         twice = [name for name, count in Counter(map(str.lower, names)).items() if count > 1]

@@ -89,9 +89,9 @@ def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) 
     found = vectors.get(collection.name, vectors.get(EVERY_COLLECTION))
     if found is None:
         raise invalid(
-            f"positions are given for {', '.join(sorted(vectors))}, but the query also reads "
-            f"{collection.name}; add {collection.name}=... to the positions, separated by a "
-            "semicolon"
+            f"the query reads {collection.name}, but positions are given only for "
+            f"{', '.join(sorted(vectors))}; add a semicolon and {collection.name}=... after the "
+            "last position"
         )
     known = {
         (source.name, entry.partition)

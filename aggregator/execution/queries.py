@@ -281,7 +281,7 @@ class Queries:
                 error.reason,
                 "an expression failed on a value in a row; the value is not shown because you "
                 f"may read that data only through {run.lent_by}; wrap the expression in try(...) "
-                "to get NULL where it fails",
+                "to get NULL instead of this error",
             ) from None
 
     async def _with_retries(self, run: Run, step: Callable[[Prepared], Awaitable[T]]) -> T:

@@ -122,8 +122,8 @@ async def log_lags_us(
         records = (await log.read(read, timeout_s=timeout_s)).records
         if not records:
             raise unavailable(
-                f"the log of {collection.name} returned no record at the offset that a shard has "
-                "reached, so the lag can't be measured; try again"
+                f"the lag of {collection.name} can't be measured, because the log returned no "
+                "record at a shard's current offset; try again"
             )
         appended_us: int = from_bytes(records).column("timestamp_us")[0].as_py()
         return float(max(now_us - appended_us, 0))

@@ -66,7 +66,7 @@ class Subqueries:
         if not isinstance(plan, Plan):
             plan = await self._planned(run, statement, at, await self._statistics(run, plan, at))
         if not isinstance(plan, Plan):
-            raise AssertionError("planning still lacks text statistics after they were queried")
+            raise AssertionError("text statistics were fetched, but the planner still lacks some")
         return plan
 
     async def _planned(

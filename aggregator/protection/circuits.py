@@ -37,8 +37,8 @@ class Circuits:
         if now_s < state.probe_at_s:
             raise Unreachable(
                 Reason.UNAVAILABLE,
-                f"the leaf failed to respond {state.failures} times in a row, and is retried in "
-                f"{state.probe_at_s - now_s:.1f} s; check that it is running",
+                f"the leaf failed to respond {state.failures} times in a row; the next attempt is "
+                f"in {state.probe_at_s - now_s:.1f} s; check that the leaf is running",
             )
         self._back_off(state, now_s)
 

@@ -88,8 +88,8 @@ def check_names(queries: Sequence[tree.Node]) -> None:
     found = _PLAN_NAME.search(json.dumps(queries))
     if found is not None:
         raise forbidden(
-            f"the name {found[1]} is reserved in queries of a view that uses its publisher's "
-            "privileges; choose another name"
+            f"the name {found[1]} is reserved here, because the query reads a view with the view "
+            "publisher's privileges; choose another name"
         )
 
 
@@ -103,11 +103,11 @@ def check_functions(queries: Sequence[tree.Node]) -> None:
         name = str(part.get("function_name")).lower()
         if name == "alias":
             raise forbidden(
-                "alias() is not allowed in queries of a view that uses its publisher's "
-                "privileges; write the name as a string"
+                "alias() is not allowed here, because the query reads a view with the view "
+                "publisher's privileges; write the name as a string"
             )
         if name == "bitstring_agg" and len(part["arguments"]) < 2:
             raise forbidden(
-                "bitstring_agg needs explicit bounds in queries of a view that uses its "
-                "publisher's privileges; write bitstring_agg(VALUE, MIN, MAX)"
+                "bitstring_agg needs explicit bounds here, because the query reads a view with "
+                "the view publisher's privileges; write bitstring_agg(VALUE, MIN, MAX)"
             )

@@ -79,8 +79,8 @@ def _publisher(
     publisher = version.publisher and snapshot.access.privileges_of(version.publisher)
     if not publisher or not may_query(publisher, tables, snapshot):
         raise forbidden(
-            f"neither you nor the publisher of {name} may query everything that {name} reads; a "
-            f"user who has these privileges must publish {name} again with CREATE OR REPLACE"
+            f"{name} reads data that both you and its publisher lack privileges for; a user who "
+            f"may query all of that data must publish {name} again with CREATE OR REPLACE"
         )
     return publisher
 

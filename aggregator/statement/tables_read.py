@@ -95,7 +95,7 @@ def _mapped(
                 # DuckDB folds case only for ASCII, so it would look up one of its own tables
                 # instead of this CTE.
                 raise unsupported(
-                    f"the CTE name {entry['key']} is not supported; write it in ASCII"
+                    f"the CTE name {entry['key']} is not supported; use only ASCII characters"
                 )
             value = entry["value"]
             inner_query = _mapped(value["query_node"], ctes, change)
@@ -119,7 +119,7 @@ def _is_cte(written: str, ctes: frozenset[str]) -> bool:
     name = TableName.decode(written)
     if name.name != written and name.name.lower() in ctes:
         raise unsupported(
-            f"{name.name} is a CTE, which can't have a version or an AS OF; write AS OF after the "
-            "tables inside it, or at the end of the statement"
+            f"{name.name} is a CTE, so it can't have a version or an AS OF; write AS OF after the "
+            "tables inside the CTE, or at the end of the statement"
         )
     return False
