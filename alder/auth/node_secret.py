@@ -59,8 +59,8 @@ def read_secrets(path: Path) -> tuple[str, ...]:
         raise invalid(message) from None
     if not lines or not all(map(_SECRET.fullmatch, lines)):
         raise invalid(
-            f"{path} must have a line of 32 to 512 random ASCII characters without spaces, such as "
-            "`openssl rand -hex 32` prints"
+            f"{path} must have a line of 32 to 512 random ASCII characters without spaces; "
+            "generate such a line with `openssl rand -hex 32`"
         )
     if mode & stat.S_IROTH:
         logger.warning("all users of this machine may read the secret in %s; chmod o-r it", path)

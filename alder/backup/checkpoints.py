@@ -134,7 +134,7 @@ class Checkpoints:
         if held is None or request.sha256 not in held.places:
             raise unavailable(
                 "the checkpoint with this chunk is gone because the node restarted or the "
-                "connection to it broke; take the backup again"
+                "connection to the node broke; take the backup again"
             )
         with self._disk_errors():
             data = await asyncio.to_thread(_chunk_at, *held.places[request.sha256])
@@ -203,7 +203,7 @@ class CheckpointRouter:
     def _named(self, node_id: str) -> CheckpointClient:
         found = self.node(node_id)
         if found is None:
-            raise unavailable(f"this server has no node {node_id}; alder status lists the nodes")
+            raise unavailable(f"this server has no node {node_id}; `alder status` lists the nodes")
         return found
 
 

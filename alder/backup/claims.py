@@ -60,7 +60,7 @@ class Notice:
         if listed := self._objects.listing(self._folder).get(self._name):
             return listed.written_s
         raise conflict(
-            "the lock on chunks in the backup store expired because the operation took so long; "
+            "the operation took too long, and its lock on the chunks in the backup store expired; "
             "try again"
         )
 

@@ -69,8 +69,8 @@ class Backup:
                     return manifest
         raise conflict(
             f"the backup failed {ATTEMPTS_MAX} times because a collection was being created, "
-            "dropped, rebuilt, split, merged or redriven, or was missing in the log; see alder "
-            "status, and try again"
+            "dropped, rebuilt, split, merged or redriven, or was missing in the log; run `alder "
+            "status`, and try again"
         )
 
     async def _hold_all(self, stack: AsyncExitStack) -> list[_Held]:
@@ -217,7 +217,7 @@ def _check_log_is_ahead(held: Sequence[_Held], catalog: Snapshot) -> None:
                 if sought.get(positions[key], positions[key]) > end[key]:
                     raise conflict(
                         f"{leaf.node_id} is ahead of the log of {part.topic}, which ends at "
-                        f"{end}; see alder status, and take the backup when the log is repaired"
+                        f"{end}; run `alder status`, and take the backup when the log is repaired"
                     )
 
 

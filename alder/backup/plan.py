@@ -55,7 +55,7 @@ def plan_of(
     if to and LOG not in known:
         raise _invalid(
             backup,
-            "is of a cluster whose log is in Kafka, and that log can't be truncated; restore "
+            "is from a cluster whose log is in Kafka, and that log can't be truncated; restore "
             "without --to, and query the earlier state with AS OF",
         )
     owners = sorted({*only}) or known
@@ -118,7 +118,7 @@ def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str,
         raise AlderError(
             Reason.OUT_OF_RANGE,
             f"backup {backup.backup_id} has the log of {name} from {begin} to {end}, so it can't "
-            f"be restored to {at}; alder backup list shows how far each backup goes",
+            f"be restored to {at}; `alder backup list` shows how far each backup goes",
         )
     return name, PositionVector({**end.offsets, **at.offsets})
 

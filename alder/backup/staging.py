@@ -74,8 +74,8 @@ def _check_vacant(data: Path, plan: Plan) -> None:
             )
         if path.is_symlink() or path.is_mount():
             raise invalid(
-                f"{path} is a symbolic link or a mount point; restore its data with --only into "
-                "a directory on that disk, and then move the restored files into place"
+                f"can't restore into {path}: it is a symbolic link or a mount point; use --only to "
+                "restore into another directory on the same disk, and then move the files"
             )
 
 

@@ -53,7 +53,7 @@ class BackupStore:
         elif found:
             problem = f"the backups {' and '.join(found)}; name one of them"
         else:
-            problem = f"no backup {wanted!r}; alder backup list shows the available ones"
+            problem = f"no backup {wanted!r}; `alder backup list` shows the available ones"
         raise invalid(f"{self.location} has {problem}")
 
     def manifest(self, backup_id: str, folder: str = MANIFESTS) -> BackupManifest:

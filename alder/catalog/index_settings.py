@@ -68,11 +68,11 @@ def check_index_settings(
             )
         if setting.path in paths.SYSTEM_FIELDS:
             raise invalid(
-                f"the index of the system field {setting.path} is fixed; index settings apply "
-                "only to document fields"
+                f"the index of the system field {setting.path} can't be changed; index settings "
+                "apply only to document fields"
             )
         if len(setting.path) > characters_max:
-            raise over_limit(f"an index path has at most {characters_max} characters")
+            raise over_limit(f"an index path may have at most {characters_max} characters")
         try:
             paths.split(setting.path)
         except ValueError as error:
@@ -81,4 +81,4 @@ def check_index_settings(
             raise invalid(f"{setting.path} has two index settings; keep only one")
         known.add(setting.path)
     if len(known) > settings_max:
-        raise over_limit(f"a collection has at most {settings_max} index settings")
+        raise over_limit(f"a collection may have at most {settings_max} index settings")

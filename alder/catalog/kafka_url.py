@@ -133,8 +133,8 @@ def check_new(url: str) -> None:
     if "@" in TopicUrl.parse(url).registry:
         raise invalid(
             "the URL of the schema registry contains credentials, which anyone who lists "
-            "collections could read; remove them, and set basic.auth.user.info for the registry "
-            "in the tailers' kafka.config_file"
+            "collections could read; remove the credentials, and set basic.auth.user.info for the "
+            "registry in the tailers' kafka.config_file"
         )
 
 
@@ -158,7 +158,7 @@ def _check_format(url: TopicUrl) -> None:
         raise _wrong(f"its format must be one of {', '.join(FORMATS)}")
     if url.keys != "plain" and (url.keys != "schema" or form not in SCHEMA_FORMATS):
         raise _wrong(
-            f"its keys option must be plain, or schema with the formats {', '.join(SCHEMA_FORMATS)}"
+            f"option keys= must be plain, or schema with the formats {', '.join(SCHEMA_FORMATS)}"
         )
     if form in REGISTRY_FORMATS and not url.registry:
         raise _wrong("a schema registry is needed for Avro and Protobuf")
@@ -169,7 +169,7 @@ def _check_format(url: TopicUrl) -> None:
     if form == "csv" and not url.columns:
         raise _wrong("format=csv needs the names of the fields, such as columns=id:number,name")
     if form != "csv" and (url.columns or url.delimiter != ","):
-        raise _wrong("the options columns and delimiter are for format=csv only")
+        raise _wrong("the options 'columns' and 'delimiter' are for format=csv only")
     if len(url.delimiter) != 1 or url.delimiter in '"\r\n':
         raise _wrong("its delimiter must be a single character or tab")
 

@@ -76,7 +76,7 @@ class ReadOptions:
         )
         if options.decimal is not None and options.decimal == options.thousands:
             raise invalid(
-                "the options decimal and thousands are the same character; they must differ"
+                "the options 'decimal' and 'thousands' can't be set to the same character"
             )
         return options
 

@@ -129,7 +129,7 @@ class CatalogFollower:
         if found is None or found.collection_id != collection_id:
             raise AlderError(
                 Reason.UNKNOWN_COLLECTION,
-                f"there is no collection {name!r} with this id; it may be dropped or replaced",
+                f"there is no collection {name!r} with this id; was it dropped or replaced?",
             )
         return found
 

@@ -36,8 +36,8 @@ class TailersReach:
         tailers = self._follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
         if not tailers:
             raise unavailable(
-                f"no tailer is running that could check whether the sources of {collection.name} "
-                "still have all records; start one"
+                f"can't check whether the sources of {collection.name} still have all records, "
+                "because no tailer is running; start a tailer"
             )
         request = tailer_pb2.ReachRequest(
             collection=collection.name,

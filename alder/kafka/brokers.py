@@ -264,7 +264,7 @@ def _properties(url: TopicUrl, login: Login, owned: Mapping[str, Property]) -> d
     if decided:
         raise invalid(
             f"the property {min(decided)} of the brokers {url.brokers} is managed by Alder; "
-            "remove it from the settings"
+            "remove the property from the settings"
         )
     return {**base, **login.properties, **owned}
 

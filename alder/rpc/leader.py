@@ -98,7 +98,7 @@ def while_leading(
             raise AlderError(
                 Reason.UNAVAILABLE,
                 f"controller {node_id} is not the leader; if no other controller takes over, see "
-                "the controllers' logs, and check that each node's settings file lists all of them",
+                "the controllers' logs, and check that each node's settings list all controllers",
                 **{_STANDBY: node_id},
             )
         return getattr(leading, name)(request, timeout_s=timeout_s)
@@ -117,8 +117,8 @@ class Controllers:
         self._names = [name.strip() for name in names.split(",")]
         if not names or (len(self._names) > 1 and not all(map(is_address, self._names))):
             raise invalid(
-                "controller must be set to the host:port of the controller, or of several with "
-                "commas between them"
+                "the option controller must be set to a host:port address; for several "
+                "controllers, separate the addresses with commas"
             )
         self._security = security
         self._hosts: dict[str, str] = {}

@@ -122,7 +122,7 @@ def _content(path: str) -> bytes | None:
 
 def _checked_context(settings: TlsSettings, pem: Pem) -> ssl.SSLContext:
     def password() -> str:
-        raise invalid(f"the key {settings.key} has a password; remove it with `openssl pkey`")
+        raise invalid(f"the key {settings.key} has a password; decrypt it with `openssl pkey`")
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     if pem.ca is not None:

@@ -113,7 +113,7 @@ class Transformation:
         Raises AlderError: SYNTAX, FORBIDDEN, UNSUPPORTED, WRONG_TYPE, LIMIT.
         """
         if len(sql) > TEXT_CHARACTERS_MAX:
-            raise over_limit(f"a transformation has at most {TEXT_CHARACTERS_MAX} characters")
+            raise over_limit(f"a transformation may have at most {TEXT_CHARACTERS_MAX} characters")
         self._documents_max = 1 << ordinal_bits
         self._connection = duckdb_engine.connect(memory_bytes=MEMORY_BYTES)
         node = self._parsed(sql)
