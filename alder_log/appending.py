@@ -121,8 +121,8 @@ def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payl
     if largest > settings.record_bytes_max:
         raise over_limit(
             f"a record has {largest} bytes, the limit is {settings.record_bytes_max}; split the "
-            "document, or quarantine it by sending only its first bytes with original_size_bytes "
-            "set"
+            "document, or quarantine it: send only its first bytes, and set the field "
+            "original_size_bytes"
         )
     if len(data) <= settings.block_bytes_max:
         return [Payload(table, len(data))]

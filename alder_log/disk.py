@@ -138,8 +138,8 @@ class LogDisk:
 
     def _unavailable(self, why: str) -> AlderError:
         message = (
-            "the log takes no records for now, and resumes automatically once this problem is "
-            f"fixed: {why}"
+            "the log takes no records for now; appends will be accepted again as soon as this "
+            f"problem is solved: {why}"
         )
         return AlderError(Reason.UNAVAILABLE, message, self._settings.retry_s)
 

@@ -98,7 +98,7 @@ def producer_key(topic_id: bytes, name: str) -> bytes:
     """The store key of a producer in a topic. Raises AlderError(LIMIT) if the name is too long."""
     if len(name) > NAME_CHARACTERS_MAX:
         raise over_limit(
-            f"a producer's name has at most {NAME_CHARACTERS_MAX} characters; choose a shorter name"
+            f"the producer name is too long; use at most {NAME_CHARACTERS_MAX} characters"
         )
     return topic_id + name.encode()
 

@@ -125,7 +125,7 @@ class Reads:
                 Reason.OUT_OF_RANGE,
                 f"topic {request.topic}, partition {partition.number} begins at offset "
                 f"{partition.bounds.begin} now; the requested offset {request.offset} was "
-                "truncated by its retention",
+                "truncated by the topic's retention",
                 begin_offset=str(partition.bounds.begin),
             )
         if lost := partition.history.lost_at(request.offset):

@@ -80,8 +80,8 @@ class Topics:
         """Refuses appends to a topic until :meth:`release`."""
         self.held[name] = AlderError(
             Reason.UNAVAILABLE,
-            f"the log may be an older copy, so {name} takes records only after the log has been "
-            f"compared with all shards; {why}",
+            f"appends to {name} are refused until the log has been compared with all shards, "
+            f"because the log may be an older copy; {why}",
             state=State.UNCONFIRMED,
         )
 

@@ -143,7 +143,7 @@ class EmbeddedLog:
             )
         if not 1 <= request.partitions <= self._settings.partitions_max:
             raise invalid(
-                f"a topic has 1 to {self._settings.partitions_max} partitions, "
+                f"a topic must have 1 to {self._settings.partitions_max} partitions, "
                 f"not {request.partitions}"
             )
         if request.retention_ms < 0:
@@ -280,8 +280,8 @@ class EmbeddedLog:
                 topic = self.topics.get(request.topic)
             elif request.topic not in ("", topic.spec.name):
                 raise invalid(
-                    f"one append call writes to one topic, not to {topic.spec.name} and "
-                    f"{request.topic}; use a call for each"
+                    f"an append call can write to only one topic, not to {topic.spec.name} and "
+                    f"{request.topic}; use a separate call for each topic"
                 )
             await self._submit(call, topic, request)
         await call.budget.emptied()

@@ -209,7 +209,7 @@ class Catalog:
                 continue
             self._publish(after)
             return after
-        raise conflict("the catalog changes too fast; try again")
+        raise conflict("other requests kept changing the catalog meanwhile; try again")
 
     def _check_size(self, state: CatalogState) -> None:
         size_bytes = self._encoder.encode(state.snapshot).ByteSize()

@@ -41,7 +41,7 @@ class LogUrl:
         try:
             parsed = TopicUrl.parse(place)
         except AlderError:
-            raise _wrong("it does not name brokers as host:port, then a prefix") from None
+            raise _wrong("it must contain brokers as host:port, then a prefix") from None
         if not _PREFIX.fullmatch(parsed.topic):
             raise _wrong(
                 "its prefix must be a letter or digit, followed by up to 99 letters, digits or . "

@@ -137,4 +137,4 @@ def _check_role(access: AccessList, role: str) -> None:
 
 def _check_count(entries: Sized, count_max: int, what: str) -> None:
     if len(entries) > count_max:
-        raise over_limit(f"the limit is {count_max:,} {what}; remove some first")
+        raise over_limit(f"too many {what}: the limit is {count_max:,}; remove some first")

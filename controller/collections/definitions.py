@@ -141,8 +141,8 @@ def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[C
     # Users are rejected because a forged binding could change which rows another user's view shows.
     if sent.publisher is not None:
         raise forbidden(
-            "only nodes may bind the names of an existing version (resolve them to fields); to "
-            "change a definition, use CREATE OR REPLACE"
+            "users can't change an existing version: only nodes may resolve its names to fields; "
+            "to change a view or saved query, use CREATE OR REPLACE"
         )
     known = snapshot.definitions.get(request.name)
     stored = None if known is None else known.version(sent.number)
@@ -162,8 +162,8 @@ def _check_binding(version: Version) -> None:
     size_bytes = Version(0, "", tables=version.tables).to_proto().ByteSize()
     if size_bytes > _BINDING_BYTES_MAX:
         raise over_limit(
-            f"the field names that the definition uses have {size_bytes} bytes, the limit is "
-            f"{_BINDING_BYTES_MAX}; list the columns instead of *"
+            f"the definition uses too many fields: the field names take {size_bytes} bytes, the "
+            f"limit is {_BINDING_BYTES_MAX}; list the columns instead of *"
         )
 
 

@@ -32,7 +32,7 @@ def registered(
         raise invalid(f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters")
     after = registered_files(source, found, reread=request.reread)
     if len(after.partitions) > settings.files_max:
-        raise over_limit(f"a source has at most {settings.files_max} files; combine small files")
+        raise over_limit(f"a source may have at most {settings.files_max} files; combine some")
     return after
 
 
@@ -102,7 +102,7 @@ def registered_topic(
         )
     if len(known) > partitions_max:
         raise over_limit(
-            f"a source has at most {partitions_max} partitions; use a topic with fewer partitions"
+            f"the topic is too large: a source may have at most {partitions_max} partitions"
         )
     if len(known) == len(source.partitions):
         return source

@@ -41,7 +41,7 @@ def check_create(
     """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the request is invalid."""
     check_collection_name(request.name)
     if not 0 <= request.shards <= SLOTS:
-        raise invalid(f"a collection has 1 to {SLOTS} shards, not {request.shards}")
+        raise invalid(f"a collection must have 1 to {SLOTS} shards, not {request.shards}")
     check_replicas(request.replicas or settings.replicas_default)
     if request.log_partitions < 0:
         raise invalid("the number of log partitions is negative; a topic has at least 1 partition")
@@ -72,7 +72,7 @@ def check_create(
 def check_replicas(replicas: int) -> None:
     """Raises AlderError(INVALID_ARGUMENT) if the number of replicas is out of range."""
     if not 1 <= replicas <= REPLICAS_MAX:
-        raise invalid(f"a shard has 1 to {REPLICAS_MAX} replicas, not {replicas}")
+        raise invalid(f"a shard must have 1 to {REPLICAS_MAX} replicas, not {replicas}")
 
 
 def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
@@ -97,8 +97,8 @@ def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
         )
     if kept.merge and request.log_partitions > 1:
         raise invalid(
-            "--merge needs all patches of a key in one partition, but the log spreads documents "
-            "over partitions; leave --partitions out to get a single partition"
+            "--merge can't be used with several log partitions, because all patches of a key "
+            "must be in one partition; leave --partitions out to get a single partition"
         )
 
 
@@ -111,8 +111,8 @@ def check_transformed(kept: CollectionSettings) -> None:
         )
     if kept.merge and kept.ordinal_bits:
         raise unsupported(
-            "--merge can't be combined with a transformation that makes several documents of a "
-            "record, because the patches of one record can't be rejected atomically; leave "
+            "--merge can't be combined with a transformation that makes several documents from "
+            "one record, because those documents can't be rejected atomically; leave "
             "--merge out, or unnest in a view"
         )
 
@@ -125,7 +125,7 @@ def _check_period(what: str, period_us: int) -> None:
 def _check_cluster_by(cluster_by: Sequence[str]) -> None:
     if len(cluster_by) > CLUSTER_BY_MAX:
         raise over_limit(
-            f"rows are ordered by at most {CLUSTER_BY_MAX} paths; give fewer cluster-by paths"
+            f"too many cluster-by paths: rows can be ordered by at most {CLUSTER_BY_MAX} paths"
         )
     if len(set(cluster_by)) < len(cluster_by):
         raise invalid("a cluster-by path is given twice")
@@ -133,15 +133,13 @@ def _check_cluster_by(cluster_by: Sequence[str]) -> None:
         if not path:
             raise invalid("a cluster-by path is empty")
         if path in paths.SYSTEM_FIELDS and path != "_time":
-            raise invalid(
-                f"rows can't be ordered by {path}; name fields of the documents, or _time"
-            )
+            raise invalid(f"rows can't be ordered by {path}; use fields of the documents, or _time")
         _check_path("cluster-by", path)
 
 
 def _check_path(what: str, path: str) -> None:
     if len(path) > TEXT_CHARACTERS_MAX:
-        raise over_limit(f"a path has at most {TEXT_CHARACTERS_MAX} characters; use a shorter path")
+        raise over_limit(f"the path is too long; use at most {TEXT_CHARACTERS_MAX} characters")
     if path:
         try:
             paths.split(path)
@@ -157,14 +155,14 @@ def check_urls(urls: Iterable[str]) -> None:
             check_new(url)
         elif not _FILE.match(url):
             raise invalid(
-                f"{url!r} can't be a source; give files as file:///directory/*.jsonl, with an "
+                f"{url!r} can't be a source; write files as file:///directory/*.jsonl, with an "
                 "absolute path, or s3://bucket/prefix/*.jsonl, and a Kafka topic as "
                 "kafka://host:port/topic"
             )
         else:
             check_options(url)
         if len(url) > TEXT_CHARACTERS_MAX:
-            raise over_limit(f"a source's URL has at most {TEXT_CHARACTERS_MAX} characters")
+            raise over_limit(f"a source URL may have at most {TEXT_CHARACTERS_MAX} characters")
         if url in known:
             raise invalid(f"the source {url!r} is given twice")
         known.add(url)
@@ -174,7 +172,7 @@ def check_source_count(count: int, settings: ControllerSettings) -> None:
     """Raises AlderError(LIMIT) if there are too many sources, not counting the log."""
     if count > settings.sources_max:
         raise over_limit(
-            f"a collection has at most {settings.sources_max} sources; use globs for files, "
+            f"a collection may have at most {settings.sources_max} sources; use globs for files, "
             "narrower patterns for topics, or raise the controller's sources_max"
         )
 

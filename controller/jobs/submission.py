@@ -72,8 +72,8 @@ def submitted(state: CatalogState, plan: Job, now_us: int) -> Sequence[Change]:
 def _check_limits(plan: Job, others: int) -> None:
     if others + len(plan.operations) > OPERATIONS_MAX:
         raise over_limit(
-            f"all jobs together can have at most {OPERATIONS_MAX:,} operations at a time; take "
-            "fewer leaves at once"
+            f"all jobs together can have at most {OPERATIONS_MAX:,} operations at a time; wait "
+            "for other jobs, or include fewer leaves in this job"
         )
     if (
         not 0 < len(plan.plan_id) <= _PLAN_ID_CHARACTERS_MAX

@@ -87,8 +87,8 @@ def _move(layout: Layout, placed: Placed, source: str, target: str) -> None:
         return
     if target in leaves or (source and source not in leaves):
         raise invalid(
-            f"{placed.name} is on {', '.join(leaves)}; move it from one of these leaves to a leaf "
-            "that is not among them"
+            f"invalid move: {placed.name} is on {', '.join(leaves)}; the source must be a leaf "
+            "that has this shard, and the target must be a leaf that does not"
         )
     source = source or max(
         leaves, key=lambda leaf: (layout.zone(leaf) == layout.zone(target), layout.weights[leaf])
@@ -134,7 +134,7 @@ def _check_free_space(layout: Layout, leaf: str, size_bytes: int) -> None:
         raise unavailable(f"{leaf} does not answer; see `alder nodes`")
     if (lacking := size_bytes - layout.usable_bytes[leaf]) > 0:
         raise over_limit(
-            f"{leaf} lacks {lacking:,} bytes on its disk for the new replicas; free some space, "
+            f"{leaf} lacks {lacking:,} bytes of disk space for the new replicas; free some space, "
             "or choose another leaf"
         )
 
