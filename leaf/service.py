@@ -74,7 +74,7 @@ class Leaf:
         """Creates the components of a leaf, without starting them.
 
         - ``history`` reports whether the sources still have the records that are needed to rebuild
-          a damaged shard. By default, they are assumed to have all records.
+          a damaged shard. By default, the sources are assumed to have all records.
         - ``disk_free_bytes`` returns the free disk space. By default, the operating system is
           queried.
         - ``documents`` decodes patched documents into columns. If it is None, collections that use
@@ -271,7 +271,7 @@ class Leaf:
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
-        """Returns the positions and schema of shards, after waiting for ``min_positions``.
+        """Waits until shards reach ``min_positions``, then returns their positions and schema.
 
         Raises AlderError if a requested shard is not open. The reason is NOT_OWNER if the shard is
         not assigned to this leaf; otherwise the error is the one that occurred when opening the
@@ -302,9 +302,9 @@ class Leaf:
         """Runs a fragment for a caller in the same process, without serializing the result table.
 
         The callback ``take`` is first called with the table's size, so that the caller can account
-        for the memory. If ``unfinished`` is set, the leaf may return the fragment's input rows
-        instead of its result; the caller must then run the fragment over those rows. Raises the
-        same errors as :meth:`execute`.
+        for the memory. If the flag ``unfinished`` is set, the leaf may return the fragment's input
+        rows instead of its result; the caller must then run the fragment over those rows. Raises
+        the same errors as :meth:`execute`.
         """
         return await self._fragments.answer(request, take, timeout_s, unfinished)
 

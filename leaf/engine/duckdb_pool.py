@@ -1,9 +1,9 @@
 """A pool of DuckDB connections, which run fragments over Arrow tables.
 
 Each connection has its own in-memory database and runs one query at a time, so concurrent queries
-never see each other's input table ``rows``. A connection has no access to files, extensions or
-settings. Opening a connection costs more than a small query, so connections are reused. A
-connection is closed after an error that may have broken it.
+never see each other's input table, which is named ``rows``. A connection has no access to files,
+extensions or settings. Opening a connection costs more than a small query, so connections are
+reused. A connection is closed after an error that may have broken it.
 """
 
 import threading
@@ -149,8 +149,9 @@ class Engine:
     ) -> pa.Table:
         """Runs a fragment's ``sql`` in DuckDB, and returns the result.
 
-        ``physical`` holds the stored columns. ``projection_sql`` turns them into the table
-        ``rows``, which ``sql`` reads. ``inputs`` are any other tables that ``sql`` reads.
+        The table ``physical`` holds the stored columns. The query ``projection_sql`` converts these
+        columns to the fragment's main input, the table ``rows``. ``inputs`` are any other tables
+        that the fragment reads.
 
         Raises AlderError: WRONG_TYPE if a value can't be converted, LIMIT if the query needs too
         much memory, DEADLINE if it is cancelled, INVALID_ARGUMENT if the statement can't be run.

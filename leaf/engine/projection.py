@@ -1,8 +1,8 @@
-"""Builds the SQL for the table ``rows``, which a fragment reads, from a shard's stored columns.
+"""Builds the SQL that converts a shard's stored columns to a fragment's input table ``rows``.
 
-A fragment describes each column of ``rows`` with a binding: the column's name, the document path
-that it reads, and the types that the aggregator knew for that path. The fragment's SQL uses only
-these column names, never the user's field names.
+A fragment describes each column of ``rows`` with a ColumnBinding message. The message has the
+column's name, its document path, and the types that the aggregator knew for that path. The
+fragment's SQL uses only these column names, never the user's field names.
 
 A shard may store values of a type that the aggregator did not know for a path. The columns of such
 types are read too, and are called watched columns. A value in a watched column means that the query
@@ -28,9 +28,8 @@ class Projection:
     """The SQL that computes a fragment's input table ``rows``, and the columns that the SQL reads.
 
     In DuckDB, the columns of ``needs.schema()`` get generated names (:func:`engine_names`), because
-    DuckDB treats names that differ only in case as equal. ``watched`` lists the stored columns
-    whose path the query reads, but whose type the aggregator did not know when it planned the
-    query.
+    DuckDB treats names that differ only in case as equal. ``watched`` lists the stored columns that
+    the query needs, but that the aggregator did not know when it planned the query.
     """
 
     sql: str
@@ -45,10 +44,10 @@ def engine_names(count: int) -> list[str]:
 
 
 def is_stored(binding: leaf_pb2.ColumnBinding) -> bool:
-    """True if a fragment's column is read from the stored columns of a document field.
+    """True if an input column of a fragment comes from the stored columns of a document field.
 
-    This includes a field that had no values when the query was planned. It excludes system fields,
-    and values that are only extracted from the document text.
+    The result is also True for a field that had no values when the query was planned. It is False
+    for system fields, and for values that are only extracted from the document text.
     """
     return bool(binding.types) or binding.sql_type == NULL_TYPE
 
@@ -56,10 +55,11 @@ def is_stored(binding: leaf_pb2.ColumnBinding) -> bool:
 def watched_columns(
     columns: Sequence[leaf_pb2.ColumnBinding], fields: Mapping[str, Iterable[str]]
 ) -> tuple[str, ...]:
-    """Lists the stored columns that reveal an outdated query plan if they contain a value.
+    """Returns the stored columns that a fragment needs, but that its query plan does not cover.
 
-    These are the columns whose path the fragment reads, but whose type the aggregator did not know
-    for that path when it planned the query.
+    A shard stores one column for each path and type. The aggregator may not have known all types of
+    a path when it planned the query. A value in a column of such a type shows that the plan is
+    outdated.
     """
     return tuple(
         column_name(tag, binding.path)

@@ -1,4 +1,4 @@
-"""Document templates: the JSON text of a document with its values replaced by column references.
+"""Document templates: JSON text in which column references replace a document's values.
 
 Many documents differ only in their values. A segment stores one template for all of them and
 rebuilds each document's text from the columns, with the same keys, order and spacing. The rebuilt
@@ -275,7 +275,7 @@ def _style(tag: str, value: str, quoted: Style) -> Style | None:
 
 
 def _is_short(tag: str, value: str) -> bool:
-    """True if a decimal's text has a fraction whose length differs from its column's scale."""
+    """True if a decimal has fractional digits, and their count differs from the column's scale."""
     if not tag.startswith("decimal"):
         return False
     _, point, fraction = value.partition(".")
@@ -284,10 +284,10 @@ def _is_short(tag: str, value: str) -> bool:
 
 
 def _shortened(slot: Slot) -> Slot:
-    """Gives a placeholder the SHORT_DECIMAL style if its column is a decimal of up to 15 digits.
+    """Switches a placeholder to the SHORT_DECIMAL style if its column has up to 15 digits.
 
-    DuckDB writes such decimals like doubles, without trailing zeros. It writes wider decimals with
-    all their digits.
+    Only decimal columns are affected. DuckDB writes decimals of up to 15 digits like doubles,
+    without trailing zeros. It writes wider decimals with all their digits.
     """
     kind = arrow_type(split_column_name(slot.column)[0])
     is_short = pa.types.is_decimal(kind) and kind.precision <= _SHORT_DIGITS_MAX

@@ -1,4 +1,4 @@
-"""An Arrow array that can be appended to without copying the existing values each time.
+"""A growable Arrow array that does not copy its existing values on every append.
 
 Its buffers have spare capacity at the end. An append writes only to that spare capacity, so arrays
 that were returned earlier never change.
@@ -50,7 +50,7 @@ class _GrowingBuffer:
         self._memory = np.empty(0, dtype=np.uint8)
 
     def extend(self, numbers: NDArray[np.integer]) -> pa.Buffer:
-        """Appends the bytes of the numbers, and returns a buffer with the whole content."""
+        """Appends a numpy array as raw bytes, and returns a buffer with all bytes so far."""
         begin, end = self.size_bytes, self.size_bytes + numbers.nbytes
         if end > len(self._memory):
             memory = np.empty(end + end // 8, dtype=np.uint8)

@@ -1,7 +1,7 @@
 """A 32-bit hash of strings and integers, computed for a whole column at once.
 
 For a string, only its length and its first 512 bytes are hashed. The resulting collisions are
-harmless, because a query compares every row that it finds by hash with the value searched for. Hash
+harmless, because a query also checks the actual value of every row that it finds by hash. Hash
 indexes store the hashes on disk, so the hash function must never change.
 """
 

@@ -1,9 +1,10 @@
-"""Compact encoding of integers: each is stored as a difference from the minimum or as a delta.
+"""Compact encoding of integer arrays.
 
-A delta is the difference from the previous integer. Deltas suit values that ascend evenly, such as
-times and row ids; if all deltas are equal, they take no space. Differences that need more than two
-bytes are stored in byte planes: first the lowest byte of every number, then the second byte of
-every number, and so on. The planes of the high bytes compress well.
+Each integer is stored either as its difference from the minimum, or as a delta, which is its
+difference from the previous integer. Deltas suit values that ascend evenly, such as times and row
+ids; if all deltas are equal, they take no space. Differences that need more than two bytes are
+stored in byte planes: first the lowest byte of every number, then the second byte of every number,
+and so on. The planes of the high bytes compress well.
 """
 
 import struct
@@ -194,5 +195,5 @@ def _signed(value: int) -> int:
 
 
 def _wrapped(value: int) -> np.uint64:
-    """Converts a number to uint64, modulo 2**64, so that subtraction works for all int64 values."""
+    """Converts a number to uint64, modulo 2**64, so that any two int64 values can be subtracted."""
     return np.uint64(value % (1 << 64))

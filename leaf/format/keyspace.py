@@ -85,8 +85,8 @@ class StreamRecord:
     partitions.
 
     - ``log_time_us``: the highest log time of the partition's rows, in microseconds since 1970 UTC.
-    - ``step_starts``: the rows at which the log time entered a new interval, for retention (see
-      :mod:`leaf.rows.retention`). They are stored under the name ``marks``.
+    - ``step_starts``: the first row of each interval of log time. Retention needs these rows (see
+      :mod:`leaf.rows.retention`). The list is stored under the name ``marks``.
     - ``leader_epoch``: Kafka's leader epoch of the last record before ``next_offset``, or -1 if it
       is unknown.
     """
@@ -104,7 +104,7 @@ class StreamRecord:
 class Counters:
     """The counters of a shard, which are updated with every push of rows.
 
-    ``block_next`` is the number that the next stored block of the live tail gets. ``rows_late``
+    ``block_next`` is the sequence number for the next stored block of the live tail. ``rows_late``
     counts the rows that were already older than the retention period when they arrived.
     """
 
@@ -171,7 +171,7 @@ def quarantine_key(stream: int, offset: int) -> bytes:
 
 
 def settled_key(stream: int, place: int) -> bytes:
-    """The key that marks a quarantined record, or one of its documents, as dropped or redriven."""
+    """The store key that marks a quarantined record or document as dropped or redriven."""
     return SETTLED_PREFIX + quarantine_key(stream, place)
 
 

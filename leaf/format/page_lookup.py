@@ -140,7 +140,7 @@ class _Nothing:
 
 
 class _Decoded:
-    """A lookup in a fully decoded page, for types whose values can't be read individually."""
+    """Reads values from a fully decoded page. Used for types that can't be decoded one by one."""
 
     def __init__(self, values: pa.Array) -> None:
         self._values = values
@@ -192,7 +192,7 @@ def _is_plain(kind: pa.DataType) -> bool:
 
 
 def _ranks(bitmap: bytes, rows: Sequence[int]) -> tuple[list[int], list[int]]:
-    """Finds which of the ascending ``rows`` are not null, according to a page's null bitmap.
+    """Uses a page's null bitmap to find the non-null rows among ``rows``, which must ascend.
 
     Returns those rows, and the index of each such row among the page's non-null values.
     """

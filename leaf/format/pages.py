@@ -204,7 +204,7 @@ def integers_of(values: pa.Array) -> NDArray[np.int64]:
 
 
 def _encode(mask: NDArray[np.bool_], present: pa.Array) -> bytes:
-    """Encodes a page from its non-null mask and its non-null values."""
+    """Encodes a page, given the mask of its non-null rows and the values of these rows."""
     if not len(present):
         return HEADER.pack(NONE, len(mask))
     if len(present) == len(mask):

@@ -1,4 +1,4 @@
-"""Postings: the stored lists of the rows of a segment that have a given value (a term).
+"""Postings: for each value (term) of a column, the stored list of rows with that value.
 
 For values that repeat, postings are exact. The row numbers of all terms are sorted by (term, row)
 and stored delta-encoded in pages. A separate block has the row count of each term, so counting
@@ -65,7 +65,7 @@ class TermPostings:
     rows: NDArray[np.uint32]
 
     def rows_of(self, term: int) -> RowNumbers:
-        """The rows whose value is entry number ``term`` of the column's dictionary."""
+        """Returns the rows that have one value. ``term`` is the value's dictionary index."""
         begin, end = int(self.offsets[term]), int(self.offsets[term + 1])
         return self.rows[begin:end].astype(np.int64)
 
@@ -100,7 +100,7 @@ def are_dense(offsets: NDArray[np.uint32], rows_count: int) -> NDArray[np.bool_]
 
 
 def _dense_min(rows_count: int) -> float:
-    """How many of a segment's ``rows_count`` rows must have a value for it to get a row bitmap."""
+    """The minimum number of rows in which a value must occur to get a row bitmap."""
     return max(DENSE_MIN, rows_count / DENSE_SHARE)
 
 
@@ -126,7 +126,7 @@ def decode_bits(data: bytes, rows_count: int, what: str) -> Bits:
 
 
 def term_offsets(data: bytes, what: str) -> NDArray[np.uint32]:
-    """Decodes the stored row count of each distinct value into offsets into the postings.
+    """Decodes a block of row counts, and computes where each value's postings start.
 
     Entry ``t`` is the offset at which the rows of value number ``t`` start. The last entry is the
     total number of rows. Raises AlderError(CORRUPT).
@@ -261,11 +261,11 @@ def hash_entries(data: bytes, what: str) -> tuple[NDArray[np.int64], NDArray[np.
 
 
 def _packed_hashes(hashes: NDArray[np.int64], kept: int) -> bytes:
-    """Serializes ascending hashes of ``kept`` bits in the Elias-Fano encoding.
+    """Serializes ascending hashes in the Elias-Fano encoding.
 
-    The low 8 bits of each hash are stored as one byte. The remaining high bits are stored in a
-    bitmap: if hash number ``i`` has the high bits ``h``, then bit ``h + i`` is set (Elias 1974,
-    Fano 1971).
+    The argument ``kept`` is the number of bits per hash. The low 8 bits of each hash are stored as
+    one byte. The remaining high bits are stored in a bitmap: if hash number ``i`` has the high bits
+    ``h``, then bit ``h + i`` is set (Elias 1974, Fano 1971).
     """
     bits = np.zeros(len(hashes) + (1 << (kept - LOW_BITS)), dtype=np.uint8)
     bits[(hashes >> LOW_BITS) + np.arange(len(hashes))] = 1
@@ -273,9 +273,9 @@ def _packed_hashes(hashes: NDArray[np.int64], kept: int) -> bytes:
 
 
 def _packed_rows(rows: NDArray[np.uint32], half_bytes: int) -> bytes:
-    """Packs each row number into ``half_bytes`` nibbles (4 bits each).
+    """Packs row numbers into bytes, using ``4 * half_bytes`` bits for each number.
 
-    If ``half_bytes`` is odd, the top nibbles of two consecutive row numbers share one byte.
+    If ``half_bytes`` is odd, the top 4 bits of two consecutive row numbers share one byte.
     """
     whole = half_bytes // 2
     parts = rows.astype("<u4").view(np.uint8).reshape(len(rows), 4)

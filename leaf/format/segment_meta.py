@@ -109,8 +109,8 @@ class ColumnMeta:
 class SegmentMeta:
     """The metadata of a segment.
 
-    The segment's rows are sorted by the fields ``cluster_by``, then by row id. ``last_row_ids`` has
-    the segment's largest row id from each source partition.
+    The segment's rows are sorted by the fields listed in ``cluster_by``, then by row id.
+    ``last_row_ids`` has the segment's largest row id from each source partition.
     """
 
     rows: int
@@ -120,7 +120,7 @@ class SegmentMeta:
 
 
 def suffix(column: int, part: int, page: int = 0) -> bytes:
-    """Builds the store key of a column's block, except for the segment number that precedes it.
+    """Builds the suffix of a column block's store key: the part after the segment number.
 
     ``part`` is the kind of block, such as PAGE or TERMS.
     """
@@ -203,7 +203,7 @@ def _zone(entry: Mapping[str, Any]) -> Zone:
 
 
 def _count(value: object, least: int = 0) -> int:
-    """Checks that a value is an integer and at least ``least``. Raises ValueError."""
+    """Raises ValueError if a value is not an integer, or is below the minimum ``least``."""
     if type(value) is not int or value < least:
         raise ValueError(f"expected an integer of at least {least}, got {value!r}")
     return value

@@ -127,7 +127,7 @@ class StringLookup:
 def placed(
     kind: pa.DataType, lengths: NDArray[np.int64], data: Bytes, present: NDArray[np.bool_]
 ) -> pa.Array:
-    """Makes a string array with nulls where ``present`` is False. Raises ValueError."""
+    """Builds a string array that is null where the mask ``present`` is False. Raises ValueError."""
     spread = np.zeros(len(present), dtype=np.int64)
     spread[present] = lengths
     bitmap = pa.py_buffer(np.packbits(present, bitorder="little"))

@@ -34,8 +34,9 @@ ALWAYS: Final = "always"
 class Column:
     """A column to be indexed. It has at least one non-null value.
 
-    ``kept`` is the column in its stored form: either plain values, or a dictionary and codes.
-    ``hashes`` holds the column's (hash, row) pairs if the caller has already computed them.
+    The attribute ``kept`` is the column in its stored form: either plain values, or a dictionary
+    and codes. ``hashes`` holds the column's (hash, row) pairs if the caller has already computed
+    them.
     """
 
     number: int
@@ -76,8 +77,8 @@ class Candidates:
     - ``exact`` means that there are exactly ``count`` candidates and all of them meet the
       condition, so they need no further check.
     - ``rows`` is a function that loads the candidates. It may raise AlderError(CORRUPT).
-    - ``unread`` estimates the cost of calling ``rows``: how many row numbers must still be read or
-      sorted.
+    - ``unread`` estimates the cost of loading the candidates. It counts the row numbers that must
+      still be read or sorted.
     """
 
     path: str
@@ -170,7 +171,7 @@ class IndexKind(Protocol):
         ...
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """The key suffixes of the blocks that must exist for the index of column ``number``."""
+        """Returns the key suffixes of all blocks that a column's index requires."""
         ...
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:
@@ -190,9 +191,10 @@ class PartwiseKind(IndexKind, Protocol):
         ...
 
     def part(self, values: pa.Array, first_row: int) -> Part:
-        """Builds intermediate index data for one range of rows, for :meth:`joined` to combine.
+        """Builds intermediate index data for one range of rows.
 
-        The result can be sent between processes.
+        The method :meth:`joined` later combines the data of all ranges. The data can be sent
+        between processes.
         """
         ...
 

@@ -31,8 +31,8 @@ class Entries:
 class Checked:
     """The result of verifying an index: how many entries were compared, and any fault found.
 
-    ``fault`` describes the fault, and is empty if the index is correct. Its text may contain the
-    placeholder ``{row}``, which stands for the affected row, given in ``row``.
+    ``fault`` describes the fault, and is empty if the index is correct. The description may contain
+    the placeholder ``{row}``. The attribute ``row`` is the row number to insert there.
     """
 
     entries: int
@@ -44,7 +44,7 @@ CONTRADICTING: Final = Checked(0, "its entries contradict each other")
 
 
 def entries_of(values: pa.Array, first_row: int = 0) -> Entries:
-    """Lists the (value, row) pairs to index for a column slice that starts at ``first_row``."""
+    """Returns the (value, row) pairs of a column slice. The slice starts at ``first_row``."""
     if pa.types.is_list(values.type):
         rows = np.asarray(pc.list_parent_indices(values)).astype(np.uint64)
         elements = values.flatten()

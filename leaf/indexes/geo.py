@@ -80,7 +80,7 @@ class Geo:
         return built(number, self.index, cells[order], rows[order])
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """The key suffixes of the blocks that must exist for the geo index of column ``number``."""
+        """Returns the key suffixes of all blocks that a column's geo index requires."""
         return blocks_needed(number, details)
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:
@@ -140,7 +140,7 @@ def _points(values: pa.Array) -> tuple[Cells, NDArray[np.uint32]]:
 
 
 def _placed(degrees: Degrees, most: float) -> Cells:
-    """Converts longitudes to x grid coordinates, or latitudes to y, preserving their order."""
+    """Converts longitudes or latitudes to grid coordinates, preserving their order."""
     share = (degrees + most) / (2 * most)
     return np.minimum((share * (1 << CELL_BITS)).astype(np.int64), (1 << CELL_BITS) - 1)
 

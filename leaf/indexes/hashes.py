@@ -64,7 +64,7 @@ class Hashes:
         return _built(number, pairs)
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """Returns the blocks that must exist for a hash index, which is always the empty set.
+        """Returns an empty set, because a hash index has no required blocks.
 
         Any page of a hash index may be absent, because pages without entries are not stored.
         """

@@ -46,7 +46,7 @@ Indexed = tuple[tuple[IndexMeta, ...], tuple[Block, ...]]
 
 
 def indexed(column: Column, wanted: str = AUTO) -> Indexed:
-    """Builds all indexes of a column; ``wanted`` is the index kind set for it in the collection."""
+    """Builds all indexes of a column. ``wanted`` is the index kind from the collection settings."""
     beside = _ADDITIONAL.get(wanted)
     if beside is not None:
         metas, blocks = indexed(column)
@@ -63,7 +63,7 @@ def indexed(column: Column, wanted: str = AUTO) -> Indexed:
 
 
 def has_index(tag: str) -> bool:
-    """True if a column of this type may get an index that can only be built in one step."""
+    """True if columns of this type may get an index that can't be built incrementally."""
     return tag in _BY_TAG and tag != ROW_ID
 
 

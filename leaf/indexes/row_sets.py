@@ -143,7 +143,7 @@ def union(sets: Sequence[RowSet]) -> RowSet:
 
 
 def _by_steps(one: RowSet, other: RowSet, join: np.ufunc) -> RowSet:
-    """Computes the union or intersection of two sets of row ranges, as chosen by ``join``.
+    """Combines two sets of row ranges. The argument ``join`` selects union or intersection.
 
     The start and end points of all ranges divide the rows into intervals. Each set contains an
     interval either completely or not at all, so only the first row of each interval is tested.

@@ -57,8 +57,8 @@ class Sorted:
     def build(self, column: Column, options: Mapping[str, str]) -> Built | None:
         """Builds the sorted index of a column of numbers or times; None for other column types.
 
-        Also returns None if the column is nearly sorted, so that its zone map is enough, unless the
-        user asked for the index.
+        A nearly sorted column gets this index only if the user asked for it, because the zone map
+        of such a column is enough.
         """
         if column.tag not in _TAGS or (ALWAYS not in options and is_clustered(column.values)):
             return None
@@ -112,7 +112,7 @@ class SortedPairs:
         return keys, rows
 
     def _place(self, firsts: Keys, key: int, side: Literal["left", "right"]) -> int:
-        """Counts the pairs with a key below ``key`` (side "left") or at most ``key`` ("right")."""
+        """Finds the insertion point of ``key`` among the sorted pairs, like ``np.searchsorted``."""
         page = int(np.searchsorted(firsts, key, side)) - 1
         if page < 0:
             return 0
@@ -205,7 +205,7 @@ class _SortedIndex:
 
 
 def keys_of(values: pa.Array) -> Keys:
-    """Converts non-null numbers or times to int64 sort keys, which compare as the values do."""
+    """Converts non-null numbers or times to int64 keys that sort in the same order."""
     if is_integral(values.type):
         return integers_of(values)
     floats = np.asarray(values).astype(np.float64) + 0.0
@@ -254,7 +254,7 @@ def blocks_needed(number: int, details: Mapping[str, int]) -> set[bytes]:
 
 
 def encode_pairs(keys: Keys, rows: NDArray[np.uint32]) -> bytes:
-    """Serializes a page of (key, row) pairs: each key minus the first key, then the row numbers."""
+    """Serializes a page of (key, row) pairs. Keys are stored relative to the page's first key."""
     base = int(keys[0])
     distances = keys.view(np.uint64) - np.uint64(base % (1 << 64))
     width = next(width for width in _WIDTHS if int(distances[-1]) < 1 << 8 * width)

@@ -183,7 +183,7 @@ class _TermIndex:
 
 
 def term_offsets(blocks: ColumnBlocks) -> NDArray[np.uint32]:
-    """Reads the offset in the postings at which the rows of each distinct value start.
+    """Returns, for each distinct value, the offset at which its rows start in the postings.
 
     The last entry is the total number of rows. Raises AlderError(CORRUPT).
     """
@@ -219,7 +219,7 @@ def _built(
 def _rows(slices: Sequence[NDArray[np.uint32]], one: bool) -> RowSet:
     """Builds a row set from slices of postings.
 
-    Set ``one`` if the rows all belong to a single value. They are then already sorted.
+    Set the flag ``one`` if all rows have the same value. Such rows are already sorted.
     """
     if one:
         return of_numbers(slices[0])

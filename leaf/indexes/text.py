@@ -68,7 +68,7 @@ class Text:
         return self.joined(column.number, [self.part(column.values, 0)])
 
     def part(self, values: pa.Array, first_row: int) -> Part:
-        """Tokenizes one range of a column's rows, for :meth:`joined` to build the index from.
+        """Tokenizes one range of a column's rows. The result is input for :meth:`joined`.
 
         Returns four arrays. The first two list the words: their concatenated bytes, and the end
         offset of each word. The other two are parallel arrays of word numbers and row numbers,
@@ -330,9 +330,10 @@ def _as_strings(data: NDArray[np.generic], ends: NDArray[np.generic]) -> pa.Arra
 
 
 def _range(found: pa.Array, word: str, prefix: bool) -> tuple[int, int]:
-    """Finds the range of positions in the sorted dictionary ``found`` that match ``word``.
+    """Finds the range of words that match ``word`` in a sorted dictionary.
 
-    A dictionary word matches if it equals ``word`` or, with ``prefix`` set, starts with ``word``.
+    A dictionary word matches if it equals ``word``. If the flag ``prefix`` is set, all words that
+    start with ``word`` match.
     """
     numbers = range(len(found))
     begin = bisect_left(numbers, word, key=lambda n: found[n].as_py())

@@ -116,10 +116,10 @@ class ZoneMap:
         return there
 
     def _chosen(self, pages: Pages, sure: Pages) -> Candidates:
-        """Builds the lookup result that consists of all rows of the pages in the mask ``pages``.
+        """Builds a lookup result from all rows of the pages that the mask ``pages`` selects.
 
-        ``sure`` marks the pages in which every row is known to match. The result is exact if all
-        chosen pages are marked in ``sure``.
+        The mask ``sure`` marks the pages in which every row is known to match. The result is exact
+        if ``sure`` covers all selected pages.
         """
         begins = np.flatnonzero(pages) * self._meta.zone_rows
         found = of_ranges(begins, np.minimum(begins + self._meta.zone_rows, self._rows))

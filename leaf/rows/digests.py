@@ -86,8 +86,8 @@ def row_hashes(
 def pair_hashes(seeds: Hashes, others: Hashes) -> Hashes:
     """Computes a 128-bit hash of each pair of rows, as a uint64 array of shape (pairs, 2).
 
-    Pair ``i`` is given by the hash seeds of its two rows, ``seeds[i]`` and ``others[i]``. The
-    mixing function is the finalizer of SplitMix64 (G. Steele, D. Lea, C. Flood, "Fast Splittable
+    ``seeds[i]`` and ``others[i]`` are the hash seeds of the two rows of pair ``i``. The mixing
+    function is the finalizer of SplitMix64 (G. Steele, D. Lea, C. Flood, "Fast Splittable
     Pseudorandom Number Generators", 2014).
     """
     once = _mixed(seeds + _SPREAD) ^ others

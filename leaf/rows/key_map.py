@@ -1,4 +1,4 @@
-"""The key map of a keyed collection: for each key, its latest version in each source partition.
+"""The key map: for each key, the latest row or deletion (version) in each source partition.
 
 A key's entry has one fixed-size value for each partition in which the key occurs. Nearly all keys
 occur in only one partition, so their entries have equal size and are parsed as one array for a
@@ -47,11 +47,11 @@ class Version(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class KnownKeys:
-    """What a shard already stores about each key in a push from one source partition.
+    """The existing key map entries for the keys in a push. A push covers one source partition.
 
-    - ``known`` marks the keys that have occurred only in the pushed partition.
-    - ``lasts`` (int64, shape (keys, 3)) holds the latest version of each of those keys.
-    - ``spread`` marks the keys that have occurred in other partitions.
+    - The mask ``known`` marks the keys that have occurred only in the pushed partition.
+    - ``lasts`` (int64, shape (keys, 3)) holds the latest row or deletion of each such key.
+    - The mask ``spread`` marks the keys that have occurred in other partitions.
     - ``entries`` holds the undecoded key map entry of every key.
     """
 
@@ -62,7 +62,7 @@ class KnownKeys:
 
 
 def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
-    """Parses the stored key map entries of the keys in a push from source partition ``stream``.
+    """Parses the key map entries for a push. ``stream`` is the index of the pushed partition.
 
     Raises AlderError(CORRUPT) if an entry is truncated.
     """
@@ -80,7 +80,7 @@ def parsed(entries: Sequence[bytes | None], stream: int) -> KnownKeys:
 
 
 def all_versions(entries: Sequence[bytes]) -> tuple[Versions, NDArray[np.int64]]:
-    """Decodes key map entries into one array of all the key versions that they hold.
+    """Decodes key map entries, and returns their versions (rows and deletions) as one array.
 
     Also returns, for each version, the index of its entry. Raises AlderError(CORRUPT) if an entry
     is truncated.
@@ -99,12 +99,12 @@ def encoded(lasts: Versions) -> list[bytes]:
 
 
 def encode(versions: Mapping[int, Version]) -> bytes:
-    """Serializes a key's entry in the key map: its latest version in each source partition."""
+    """Serializes a key map entry: the key's latest row or deletion in each source partition."""
     return b"".join(_VERSION.pack(*version) for version in versions.values())
 
 
 def decode(entry: bytes | None) -> dict[int, Version]:
-    """Decodes a key map entry into the key's latest version in each source partition.
+    """Decodes a key map entry: the key's latest row or deletion in each source partition.
 
     The entry must already have been validated by :func:`parsed`.
     """

@@ -1,13 +1,14 @@
-"""Late upserts: keyed rows that are applied after later rows of the same partition.
+"""Late upserts: rows with a key that reach the shard out of log order.
 
 This happens when quarantined records are redriven. Afterwards, the shard must have the same
 tombstones as if the late row had arrived in order (invariant I1).
 
-To achieve that, all tombstones of the row's key are recomputed from the key's versions. The key map
-has the latest version in each source partition. Every other version was deleted by a version from
-the same partition, so it can be found by following tombstones. The late version is inserted among
-these versions, and the partitions are then replayed one after the other, by the rules for a normal
-push (:mod:`leaf.rows.upserts`). The work grows with the number of versions of the key.
+To achieve that, all tombstones of the row's key are recomputed from the key's versions, which are
+all its rows and deletions. The key map has the latest version in each source partition. Every other
+version was deleted by a version from the same partition, so it can be found by following
+tombstones. The late version is inserted among these versions, and the partitions are then replayed
+one after the other, by the rules for a normal push (:mod:`leaf.rows.upserts`). The work grows with
+the number of versions of the key.
 """
 
 from bisect import bisect
@@ -27,11 +28,11 @@ from leaf.rows.upserts import Resolution, deleted_by, resolve
 
 @dataclass(frozen=True, slots=True)
 class Insertion(Resolution):
-    """The changes that redriven rows, which arrive out of order, make to a keyed shard.
+    """The changes to a keyed shard that result from inserting redriven rows out of log order.
 
     ``replaced`` lists the existing tombstones that no longer apply, as (deleted row id, deleting
-    row id) pairs. ``refused`` lists the ids of the rows that can't be inserted among their key's
-    versions; those rows change nothing.
+    row id) pairs. The set ``refused`` has the ids of the redriven rows that can't be inserted. A
+    refused row changes nothing.
     """
 
     replaced: frozenset[tuple[int, int]]
@@ -49,12 +50,13 @@ def insert(
     """Computes the tombstone and key map changes for redriven rows, which arrive out of order.
 
     The rows must come from one source partition and have distinct keys. ``versions`` has the row
-    id, version number and log time of each row. ``are_rows`` returns True for row ids that belong
-    to documents, and False for those of deletions.
+    id, version number and log time of each row. The function ``are_rows`` returns True for the row
+    id of a document, and False for the row id of a deletion.
 
-    A row is refused if inserting it would alter a later version of its key in the partition. That
-    happens if the row's log time is later than that of the key's next version, or if a later
-    deletion without a version number would have inherited the row's version number.
+    A row is refused if inserting it could alter a later row or deletion with the same key in the
+    partition. There are two such cases. In the first case, the key's next row or deletion has an
+    earlier log time than the redriven row. In the second case, a later deletion would have
+    inherited the version number of the redriven row.
 
     Raises AlderError(CORRUPT) if the key map is damaged.
     """
@@ -84,14 +86,14 @@ def _pairs(block: TombstoneBlock) -> set[tuple[int, int]]:
 
 
 class _History:
-    """All versions of one key, grouped by source partition and sorted by row id."""
+    """All rows and deletions (versions) of one key, by source partition and sorted by row id."""
 
     def __init__(self, streams: dict[int, list[Version]]) -> None:
         self._streams = streams
 
     @classmethod
     def of(cls, lasts: dict[int, Version], tombstones: Tombstones) -> "_History":
-        """Finds all versions of a key by following tombstones back from its latest versions."""
+        """Finds all rows and deletions of a key by following tombstones backwards."""
         streams = {}
         for stream, last in lasts.items():
             found = {last.row_id: last}
@@ -105,10 +107,10 @@ class _History:
         return cls(streams)
 
     def takes(self, late: Version, are_rows: Callable[[RowIds], Mask]) -> bool:
-        """Inserts a redriven version into the key's history at its log position.
+        """Inserts a redriven row or deletion into the key's history, in log order.
 
         Returns False, and inserts nothing, if the insertion could change the time or the version
-        number of a later version.
+        number of a later entry in the history.
         """
         mine = self._streams.setdefault(late.stream, [])
         place = bisect([version.row_id for version in mine], late.row_id)
@@ -129,15 +131,16 @@ class _History:
         return True
 
     def tombstones(self, tombstones: Tombstones) -> TombstoneBlock:
-        """Selects the existing tombstones that delete any version of this key."""
+        """Selects the existing tombstones that delete an entry of this key's history."""
         row_ids = np.sort([one.row_id for mine in self._streams.values() for one in mine])
         blocks = [block.chosen(is_member(block.deleted, row_ids)) for block in tombstones.blocks]
         return TombstoneBlock.merged([TombstoneBlock.of_rows([]), *blocks])
 
     def decided(self, key: bytes, streams: Sequence[PartitionKey]) -> tuple[bytes, TombstoneBlock]:
-        """Recomputes the key's entry in the key map and its tombstones from all its versions.
+        """Recomputes the key's tombstones and its key map entry from the key's history.
 
-        The versions are replayed as pushes, one source partition after the other.
+        The rows and deletions in the history are replayed as pushes, one source partition after the
+        other.
         """
         entry: bytes | None = None
         tombstones = Tombstones()

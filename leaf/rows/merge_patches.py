@@ -6,9 +6,9 @@ A patch is outdated if its version is lower than the key's version in that parti
 patch leaves the current document unchanged: it is applied to an empty object and stored as a row
 that no query sees.
 
-The current document of each key and partition is stored separately from the rows, with its version,
-in the same write batch as the push. That copy stays even after its row is purged, so purging never
-affects the result of a later patch.
+The current document of each key and partition is stored with its version, separately from the rows.
+This copy is written in the same batch as the push. The copy stays even after its row is purged, so
+purging never affects the result of a later patch.
 
 The patches of a key are applied one by one in Python, because each patch needs the result of the
 previous patch. DuckDB's merge patch function would need one more statement for each repetition of a
@@ -46,8 +46,9 @@ _DECODER: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson
 class Patched:
     """The result of applying the merge patches in a push.
 
-    ``rows`` has the patched documents, or is None if all patches were quarantined. ``living`` has
-    the new current document of each key, which the shard stores as the base for later patches.
+    ``rows`` has the patched documents, or is None if all patches were quarantined. The attribute
+    ``living`` has the updated document of each key. The shard stores these documents as the base
+    for later patches.
     """
 
     rows: PushedRows | None
@@ -64,7 +65,7 @@ class Patches:
         documents: DocumentColumns,
         read: Callable[[Sequence[bytes]], list[bytes | None]],
     ) -> None:
-        """Prepares to apply patches; ``read`` fetches the stored current document of each key."""
+        """Prepares to apply patches. The function ``read`` fetches each key's current document."""
         self._documents = documents
         self._read = read
 
@@ -99,12 +100,12 @@ class Patches:
 
 
 def name_prefix(stream: int) -> bytes:
-    """The store key prefix of the documents that one source partition's patches are applied to."""
+    """The store key prefix for one source partition's base documents, to which patches apply."""
     return _STREAM.pack(stream)
 
 
 def stored_names(stream: int, keys: pa.Array) -> list[bytes]:
-    """Builds the store keys under which the current document of each given key is kept.
+    """Builds, for each document key, the RocksDB key that holds its current document.
 
     Current documents are kept separately for each source partition; ``stream`` is the partition's
     index in the shard.
@@ -118,9 +119,9 @@ def with_documents(
 ) -> tuple[PushedRows, bool]:
     """Replaces the documents of pushed rows, and adds the field columns of the new documents.
 
-    ``made`` decodes the documents into columns. ``rows`` must have no field columns yet: only
-    system columns, and columns for the key and headers of a Kafka record. Returns the new rows, and
-    a flag that is True if some fields got no column.
+    The argument ``made`` is the decoder that turns documents into columns. ``rows`` must have no
+    field columns yet: only system columns, and columns for the key and headers of a Kafka record.
+    Returns the new rows, and a flag that is True if some fields got no column.
     """
     table = rows.table
     is_document = documents.is_valid()

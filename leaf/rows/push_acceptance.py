@@ -1,9 +1,10 @@
 """Decides whether a shard accepts a push (invariant I2). This module does no I/O.
 
-A push is accepted only if it uses the current shard map, is for this collection, comes from the
-source that the shard has been reading, has a current assignment, and starts exactly at the shard's
-position. Any other push changes nothing, and the response reports the shard's position. So lost,
-repeated and reordered pushes can neither skip an offset nor apply an offset twice.
+To be accepted, a push must use the current shard map and the current assignment (see below). It
+must be for this collection, and come from the source that the shard has been reading. It must also
+start exactly at the shard's position. Any other push changes nothing, and the response reports the
+shard's position. So lost, repeated and reordered pushes can neither skip an offset nor apply an
+offset twice.
 
 The assignment is a counter that increases whenever partitions are reassigned among tailers.
 Checking it fences off a tailer that has not noticed the loss of its lease; the position check alone
@@ -52,10 +53,10 @@ class AcceptanceState:
 
     - ``identities`` has the source identity that came with each partition's first push. Later
       pushes must have the same identity.
-    - ``leader_epochs`` has Kafka's leader epoch of the record before each position, or -1 if it is
-      unknown. Only tailers interpret it.
-    - ``assignment`` is the newest version of the assignment of partitions to tailers that the shard
-      has seen, in the catalog or in a push.
+    - ``leader_epochs`` has, for each partition, the Kafka leader epoch of the last applied record,
+      or -1 if unknown. Only tailers interpret leader epochs.
+    - ``assignment`` is a counter that increases when partitions are reassigned among tailers. The
+      shard keeps the highest value that it has seen in the catalog or in a push.
     """
 
     collection_id: int
@@ -66,10 +67,10 @@ class AcceptanceState:
     assignment: int = 0
 
     def informed(self, epoch: int, assignment: int, push: PushHeader) -> "AcceptanceState":
-        """Returns a copy with the catalog's current epoch and the newest known assignment.
+        """Returns a copy of this state with the given epoch and the newest assignment counter.
 
-        The assignment is a counter that increases when partitions are reassigned among tailers. The
-        copy gets the highest of this state's value, the catalog's value and the push's value.
+        The counter increases when partitions are reassigned among tailers. This state, the catalog
+        and the push each have a value of the counter; the copy gets the highest value.
         """
         newest = max(self.assignment, assignment, push.assignment)
         return replace(self, epoch=epoch, assignment=newest)

@@ -57,9 +57,10 @@ _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
 class PushedRows:
     """The validated rows of a push. ``table`` has all columns that will be stored.
 
-    ``places`` has each row's position in its source partition, ascending: the record's offset in
-    the high bits, and the document's number within the record in the lowest ``ordinal_bits`` bits.
-    ``numbers`` has each row's version number, or ``UNNUMBERED`` for a row without a version.
+    The array ``places`` has each row's position in its source partition, in ascending order. The
+    high bits of a position are the record's offset. The lowest ``ordinal_bits`` bits are the
+    document's number within the record. ``numbers`` has each row's version number, or
+    ``UNNUMBERED`` for a row without a version.
     """
 
     places: NDArray[np.int64]
@@ -74,7 +75,7 @@ class PushedRows:
 
     @property
     def first_places(self) -> NDArray[np.int64]:
-        """For each row, the position in the source partition of its record's first document.
+        """For each row, the position of the first document that came from the same source record.
 
         A position is the record's offset, with the document's number in the lowest bits.
         """
@@ -92,7 +93,7 @@ class PushedRows:
         return [name for name in new if self.table.column(name).null_count < self.table.num_rows]
 
     def first_seen(self, push: PushHeader, columns: Iterable[str]) -> dict[str, FirstSeen]:
-        """Finds, for the path of each given column, the first pushed record with a value there."""
+        """Finds the first pushed record that has a value for each field in the given columns."""
         found: dict[str, FirstSeen] = {}
         for place, name in enumerate(columns):
             _, path = split_column_name(name)
@@ -115,10 +116,10 @@ def column_type(name: str) -> pa.DataType:
 def with_fields_of(schema: Schema, push: PushHeader, rows: PushedRows, overflow: bool) -> Schema:
     """Adds the fields of pushed rows to a schema.
 
-    The schema notes the record in which each field first appeared. Normally the tailer reports that
-    record. The report is missing if the record was redriven, or if the tailer first saw the field
-    in a record that is quarantined. In those cases, the first pushed row that has the field is
-    noted instead.
+    The schema stores the source record in which each field first appeared. Normally the tailer
+    reports that record. The report is missing if the record was redriven, or if the tailer first
+    saw the field in a record that is quarantined. In those cases, the first pushed row that has the
+    field is used instead.
     """
     columns = rows.new_columns(schema)
     untold = [name for name in columns if split_column_name(name)[1] not in schema.fields]

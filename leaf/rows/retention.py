@@ -2,14 +2,14 @@
 
 Replicas must agree on both decisions (invariant I1), so time comes from the log and not from a
 clock. The time at a cut is the newest log time of the rows in the cut, rounded down to a fixed
-interval, called a step. For each source partition, the shard records the row at which each step
-began. Those rows do not depend on how rows were batched, and they are stored in the same write as
-the partition's position.
+interval, called a step. For each source partition, the shard stores the first row of each step.
+Those rows do not depend on how rows were batched, and they are stored in the same write as the
+partition's position.
 
-Two collection settings use this time. With ``retain``, a query does not see rows whose event time
-is more than that period before the time at the query's cut. With ``history``, a cut is rejected if
-it lacks a row that was logged more than that period ago. A row that is invisible at every permitted
-cut can't affect any result, so it can be removed at any time.
+Two collection settings use this time. With ``retain``, a row expires once its event time is more
+than that period before the time at the cut. With ``history``, a cut is too old, and is rejected, if
+it ends before a row that is older than that period in log time. A row that is invisible at every
+permitted cut can't affect any result, so it can be removed at any time.
 """
 
 from collections.abc import Sequence
@@ -33,7 +33,7 @@ Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class StepStart:
-    """Marks the row at which a source partition's log time entered a new interval (a step).
+    """Marks the first row of a new interval of log time (a step) in a source partition.
 
     ``place`` is the row's position in the partition. ``step`` is the log time divided by the length
     of an interval.
@@ -77,7 +77,7 @@ class LogTime:
         return np.maximum(steps, starts[-1].step) if starts else steps
 
     def passed(self, stream: int, places: Integers, steps: Integers) -> "LogTime":
-        """Returns a copy of the retention clock, advanced over new rows of one source partition.
+        """Advances the retention clock for new rows of one source partition, and returns a copy.
 
         ``places`` are the rows' ascending positions in the partition, and ``steps`` is the result
         of :meth:`steps` for these rows.
@@ -149,9 +149,10 @@ class LogTime:
         return int(lacking[0]) if len(lacking) else None
 
     def _with_starts(self, stream: int, starts: tuple[StepStart, ...]) -> "LogTime":
-        """Returns a copy with new ``starts``: the rows at which a partition's clock advanced.
+        """Returns a copy of the retention clock with a new list ``starts`` for one partition.
 
-        Entries from before the ``history`` period are dropped if no permitted cut needs them.
+        Each entry of the list is a row at which the clock advanced. Entries from before the
+        ``history`` period are dropped if no permitted cut needs them.
         """
         streams = [self._starts(number) for number in range(max(len(self.streams), stream + 1))]
         streams[stream] = starts
@@ -160,7 +161,7 @@ class LogTime:
         return replace(self, streams=tuple(streams))
 
     def _first_in_history(self, starts: Sequence[StepStart]) -> int:
-        """Finds the index of the first entry of ``starts`` that lies within the ``history`` period.
+        """Finds the index of the first list entry that lies within the ``history`` period.
 
         If all entries are older than that period, returns the index of the last entry.
         """

@@ -6,10 +6,10 @@ id are the partition's index in that list. The low bits are the row's position i
 which the code calls its place. So a set of row ids is a plain integer array, and the row ids of one
 partition ascend in log order.
 
-The place is normally the record's offset. If a record can become several documents, the document's
-number within its record, called the ordinal, is appended in the lowest bits. So a row id still
-identifies exactly one row, and code that only compares row ids can ignore ordinals. A cut always
-lies between two records, never inside a record.
+The place is normally the record's offset. If a record can become several documents, an ordinal is
+appended in the lowest bits. The ordinal is the document's number within its record. So a row id
+still identifies exactly one row, and code that only compares row ids can ignore ordinals. A cut
+always lies between two records, never inside a record.
 
 Users see row ids as text: `_id` is ``source/partition/offset`` for rows without a key. The column
 of row ids is stored under the name ``_birth``.
@@ -57,7 +57,7 @@ class Streams(tuple[PartitionKey, ...]):
         return places_of(row_ids) >> self.ordinal_bits
 
     def ordinals_of(self, row_ids: RowIds) -> pa.Array:
-        """Extracts each document's number within its record from its row id, as int64.
+        """Converts each row id to the document's number within its source record, as int64.
 
         The result is all null if the collection does not split records into several documents.
         """
@@ -102,12 +102,12 @@ def pack_row_ids(stream: int, places: NDArray[np.int64]) -> RowIds:
 
 
 def streams_of(row_ids: RowIds) -> NDArray[np.int64]:
-    """Extracts from each row id the index of its source partition in the shard's partition list."""
+    """Extracts the source partition of each row id, as an index into the shard's partition list."""
     return row_ids >> PLACE_BITS
 
 
 def places_of(row_ids: RowIds) -> NDArray[np.int64]:
-    """Extracts from each row id the row's position in its source partition.
+    """Converts each row id to the row's position in its source partition.
 
     The position is the record's offset. If a record can become several documents, the document's
     number within the record follows in the lowest bits.

@@ -1,9 +1,9 @@
 """Tombstones, and the rules for which rows are alive at a cut (invariant I4).
 
-A tombstone records that a row was deleted, and by which other row: a later document with the same
-key, or a deletion. A row is alive at a cut if the cut includes the row, but includes no row that
-deleted it. Both tests use the same cut, so a query result depends only on the cut and does not
-change while new rows arrive. This module does no I/O.
+A tombstone identifies a deleted row and the row that deleted it. The deleting row is a later
+document with the same key, or a deletion. A row is alive at a cut if the cut includes the row, but
+includes no row that deleted it. Both tests use the same cut, so a query result depends only on the
+cut and does not change while new rows arrive. This module does no I/O.
 """
 
 from collections.abc import Sequence
@@ -86,7 +86,7 @@ class Tombstones:
         return sum(len(block) for block in self.blocks)
 
     def added(self, block: TombstoneBlock) -> "Tombstones":
-        """Returns a copy with ``block`` appended, and merged with preceding small blocks."""
+        """Returns a copy with ``block`` appended. Small blocks at the end are merged with it."""
         if not len(block):
             return self
         blocks = [*self.blocks, block]

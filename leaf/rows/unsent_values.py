@@ -1,4 +1,4 @@
-"""Fills in values that a database change event omits because they are large and unchanged.
+"""Fills in the large, unchanged values that a database change event omits.
 
 Debezium writes a placeholder if the database does not send such a value (see "Toasted values" in
 https://debezium.io/documentation/reference/stable/connectors/postgresql.html). The placeholder is
@@ -57,8 +57,8 @@ _PARTS: Final = "|".join((_TEXT, _BASE64.rstrip("="), _HEX, _UUID, "95, ?95, ?10
 class UnsentValues:
     """Fills in the large, unchanged values that Debezium change events omit, for one shard.
 
-    ``read`` fetches the stored current documents of given keys. ``versioned`` is True if rows have
-    version numbers. Not thread-safe.
+    The function ``read`` fetches the stored current document of each given key. ``versioned`` is
+    True if rows have version numbers. Not thread-safe.
     """
 
     documents: DocumentColumns
@@ -105,9 +105,10 @@ class UnsentValues:
     def _made(
         self, rows: PushedRows, places: NDArray[np.int64], documents: Sequence[bytes]
     ) -> tuple[PushedRows, bool]:
-        """Replaces the documents of the rows ``places`` (ascending), and rebuilds their columns.
+        """Replaces the documents of some rows, and rebuilds the columns of these rows.
 
-        Returns the new rows, and a flag that is True if some fields got no column.
+        The argument ``places`` has the ascending row numbers. Returns the new rows, and a flag that
+        is True if some fields got no column.
         """
         own = [name for name in rows.table.column_names if _is_of_record(name)]
         changed = rows.taken(places)

@@ -1,19 +1,19 @@
-"""Upserts: decides which versions of a key replace which others, whatever their arrival order.
+"""Upserts: decides which rows with the same key replace each other, in any arrival order.
 
-The versions of a key are totally ordered by (version number, running maximum of the log time within
-the partition, source, partition, offset). If the collection has no version field, all version
-numbers are equal, so the versions within a partition are ordered by offset. A deletion without a
-version number inherits the key's highest number so far in its partition, so it deletes all earlier
-versions from that partition.
+Each row or deletion with a given key is called a version of that key. The versions are totally
+ordered by (version number, running maximum of the log time within the partition, source, partition,
+offset). If the collection has no version field, all version numbers are equal, so the versions
+within a partition are ordered by offset. A deletion without a version number inherits the key's
+highest number so far in its partition, so it deletes all earlier versions from that partition.
 
-A version is invisible at a cut if the cut includes a higher version of the key. Tombstones record
-this. They depend only on the log, not on the order in which partitions arrive, which keeps replicas
-equal (invariant I1) and cuts exact (invariant I4). There are two cases:
+A version is invisible at a cut if the cut includes a higher version of the key. Tombstones store
+this fact. They depend only on the log, not on the order in which partitions arrive. This keeps
+replicas equal (invariant I1) and cuts exact (invariant I4). There are two cases:
 
-- A version that is the highest in its partition on arrival gets one tombstone per partition, from
-  the first higher version in that partition.
-- Any other version is outdated on arrival and is never visible. It gets one tombstone, from the
-  version that is the highest in its partition at that time.
+- If a version is the highest in its partition on arrival, it gets at most one tombstone from each
+  partition. That tombstone comes from the first higher version in that partition.
+- Any other version is outdated on arrival and is never visible. It is deleted once, by the version
+  that is the highest in its partition at that time.
 
 The key map holds each key's latest version per partition. Keys that occur in only one partition are
 resolved from the key map alone, with vectorized code. For a key in several partitions, another
@@ -51,7 +51,7 @@ class Resolution:
     """The changes that a push makes to a keyed shard.
 
     ``tombstones`` are the new tombstones. ``keys`` has the updated entries of the key map, which
-    records the latest versions of each key.
+    stores each key's latest row or deletion in each source partition.
     """
 
     tombstones: TombstoneBlock
@@ -59,7 +59,7 @@ class Resolution:
 
 
 def running_maximum(times_us: NDArray[np.int64], before_us: int) -> NDArray[np.int64]:
-    """Computes the running maximum of log times, starting from the maximum ``before_us``."""
+    """Computes the running maximum of log times, with ``before_us`` as the initial value."""
     result: NDArray[np.int64] = np.maximum.accumulate(np.maximum(times_us, before_us))
     return result
 
@@ -100,7 +100,8 @@ def _of_one_stream(
 ) -> tuple[TombstoneBlock, Versions, NDArray[np.int64]]:
     """Resolves the upserts of keys that occur only in the pushed source partition.
 
-    Returns the new tombstones, the latest version of each key, and the index of each of these keys.
+    Returns the new tombstones, the latest row or deletion for each key, and the index of each of
+    these keys.
     """
     mine = np.unique(owners)
     mine = mine[known.known[mine]]
@@ -125,9 +126,9 @@ def _of_one_stream(
 def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
     """Returns a mask of the rows whose version number is the highest so far for their key.
 
-    A tie counts as highest. A row without a version number is assigned its key's highest number so
-    far, in place. ``owners`` has each row's key index and must be sorted; the rows of a key must be
-    in arrival order.
+    A tie counts as highest. If a row has no version number, this function modifies the row: it gets
+    its key's highest number so far. ``owners`` has each row's key index and must be sorted; the
+    rows of a key must be in arrival order.
     """
     numbers, levels = np.unique(rows[:, NUMBER], return_inverse=True)
     # Shift the ranks of each key above those of all earlier keys, so one pass handles all keys.
@@ -140,7 +141,7 @@ def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
 
 
 class _Resolver:
-    """Computes tombstones, one version at a time, for keys that occur in several partitions."""
+    """Computes tombstones, one row at a time, for keys that occur in several source partitions."""
 
     def __init__(self, streams: Sequence[PartitionKey], tombstones: Tombstones) -> None:
         self._streams = streams
@@ -148,9 +149,10 @@ class _Resolver:
         self._found: list[tuple[int, int, int, int]] = []
 
     def add(self, lasts: dict[int, Version], version: Version) -> None:
-        """Adds a new version of a key, and records the tombstones that result.
+        """Adds a new version (a row or deletion) of a key, and creates the resulting tombstones.
 
-        ``lasts`` has the key's latest version in each source partition, and is updated in place.
+        The argument ``lasts`` has the key's latest version in each source partition, and is updated
+        in place.
         """
         previous = lasts.get(version.stream)
         if previous is not None and version.number == UNNUMBERED:
@@ -168,9 +170,10 @@ class _Resolver:
     def _place(
         self, lasts: Mapping[int, Version], previous: Version | None, version: Version
     ) -> None:
-        """Records the tombstones for a new version that is the highest in its source partition.
+        """Creates the tombstones for a row or deletion that is now its key's highest version.
 
-        ``previous`` is the version that was the highest in that partition until now, if any.
+        "Highest" refers only to the row's own source partition. ``previous`` is the version that
+        was the highest in that partition until now, if any.
         """
         if previous is not None:
             self._delete(previous, version)
@@ -181,12 +184,13 @@ class _Resolver:
                 self._meet(last, previous, version)
 
     def _meet(self, last: Version, previous: Version | None, version: Version) -> None:
-        """Records the tombstones between a new ``version`` and the versions in another partition.
+        """Creates the tombstones for a new row or deletion whose key is also in another partition.
 
-        The other partition's versions of the key are visited backwards from ``last``, as long as
-        they are higher than ``previous``, the version that the new one replaces. ``version``
-        deletes the visited versions that are lower than itself, and is deleted by the lowest
-        visited version that is higher.
+        Each row or deletion of the key is called a version. ``last`` is the highest version in the
+        other partition. ``previous`` is the version that the new version replaces in its own
+        partition. The other partition's versions that are higher than ``previous`` are compared
+        with the new version. The new version deletes all lower ones. If there are higher ones, the
+        lowest of them deletes the new version.
         """
         successor: Version | None = None
         other: Version | None = last
@@ -208,7 +212,7 @@ class _Resolver:
         return version.number, version.time_us, self._streams[version.stream], version.row_id
 
     def _predecessor(self, version: Version) -> Version | None:
-        """Finds the version that ``version`` replaced in its own source partition; None if none.
+        """Finds the row or deletion that ``version`` replaced in its source partition, or None.
 
         Only tombstones from earlier pushes are searched.
         """
@@ -221,7 +225,7 @@ class _Resolver:
 
 
 def deleted_by(version: Version, tombstones: Tombstones) -> Iterator[Version]:
-    """Yields the versions that ``version`` deleted in its own source partition."""
+    """Yields the entries (rows or deletions) that ``version`` deleted in its source partition."""
     for block in tombstones.blocks:
         deleters = block.deleters_ascending
         place = int(np.searchsorted(deleters, version.row_id))

@@ -26,7 +26,7 @@ class SegmentBlocks:
     """Reads and caches the stored blocks of one segment. Thread-safe; calls may block on I/O."""
 
     def __init__(self, store: Store, name: str, number: int, cache: PageCache) -> None:
-        """Prepares to read segment ``number``; ``name`` is the shard's name, for error messages."""
+        """Prepares to read one segment. ``name`` is the shard's name, for error messages."""
         self.number: Final = number
         self.scope: Final = cache.scope()
         """A number that is unique to this opened segment, used as the prefix of its cache keys."""
@@ -122,7 +122,7 @@ class SegmentBlocks:
 
 
 class IndexBlocks:
-    """Gives the indexes of one column access to their stored blocks. Implements ColumnBlocks."""
+    """Reads the stored blocks for the indexes of one column. Implements ColumnBlocks."""
 
     def __init__(self, blocks: SegmentBlocks, name: str, meta: ColumnMeta, rows: int) -> None:
         self.name: Final = name

@@ -98,7 +98,7 @@ def seal(
 
 
 def meta_block(meta: SegmentMeta) -> Block:
-    """Builds the block with a segment's metadata, without which the segment can't be opened."""
+    """Builds a segment's metadata block, which is needed to open the segment."""
     return Block(keyspace.COLUMNS, META_SUFFIX, encode_meta(meta))
 
 
@@ -120,9 +120,9 @@ def seal_column(
 def _hashes_if_distinct(values: pa.Array) -> postings.HashedRows | None:
     """Returns (hash, row) pairs if a string column has too many distinct values for a dictionary.
 
-    Returns None if a dictionary may save space. Counting distinct hashes is a safe test, because
-    there are at least as many distinct strings as distinct hashes. Hashes are computed only if most
-    strings in a sample are distinct; otherwise it is cheaper to just try building the dictionary.
+    Returns None if a dictionary may save space. The function counts distinct hashes, which never
+    overestimates the number of distinct strings. Hashes are computed only if most strings in a
+    sample are distinct; otherwise it is cheaper to just try building the dictionary.
     """
     present = values.drop_null()
     if not dictionary.repeats_little(present):
@@ -200,9 +200,9 @@ def index_of(name: str, indexes: Iterable[IndexSetting]) -> str:
 def tag_of(name: str, clustered: bool = False) -> str:
     """Returns the type name (tag) of a stored column, which determines how the column is indexed.
 
-    ``_key`` is indexed like a string; ``_doc`` and ``_log_time`` are not indexed. The row id column
-    gets a special tag if ``clustered`` is set: the segment is then not sorted by row id, so row ids
-    need an index.
+    ``_key`` is indexed like a string; ``_doc`` and ``_log_time`` are not indexed. The flag
+    ``clustered`` means that the segment is not sorted by row id. The row id column then needs an
+    index, and gets a special tag.
     """
     if name == "_birth" and clustered:
         return ROW_ID

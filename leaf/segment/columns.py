@@ -81,7 +81,7 @@ class ColumnPages:
         return cast(list[pa.Array], arrays)
 
     def many(self, name: str, rows: Rows) -> list[pa.Array] | None:
-        """Reads a column's values in many rows, by decoding all pages around these rows.
+        """Reads a column's values for many rows at once, by decoding whole groups of pages.
 
         ``rows`` must be ascending. Returns None if the rows are so sparse that reading them
         individually is cheaper.
@@ -230,7 +230,7 @@ class ColumnPages:
     def _read_lookups(
         self, named: Sequence[_Wanted], keys: Sequence[bytes], cached: Sequence[object | None]
     ) -> list[PageLookup]:
-        """Returns the page for each key, reading and caching those that ``cached`` lacks."""
+        """Returns the page for each key. Pages that are not cached yet are read and cached."""
         blocks = iter(
             self._blocks.columns(
                 [key for key, one in zip(keys, cached, strict=True) if one is None]

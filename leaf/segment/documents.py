@@ -121,8 +121,9 @@ class DocumentReader:
     def _values(self, places: Mapping[Value, list[int]], rows: Rows) -> dict[str, list[Value]]:
         """Reads the column values that are needed to fill in the document templates of ``rows``.
 
-        ``places`` maps each template's number to the indexes in ``rows`` that use the template.
-        Each column is read once, and only for the rows whose template refers to that column.
+        The argument ``places`` maps each template's number to the indexes in ``rows`` that use the
+        template. Each column is read once, and only for the rows whose template refers to that
+        column.
         """
         users: dict[str, list[Value]] = {}
         for code in places:
@@ -217,5 +218,5 @@ class DocumentReader:
 
 
 def _places_of(codes: Sequence[Value], places: Mapping[Value, list[int]]) -> list[int]:
-    """Lists the indexes of the rows that use any of the document templates ``codes``, ascending."""
+    """Returns the ascending indexes of the rows whose document template is listed in ``codes``."""
     return sorted(chain.from_iterable(places[code] for code in codes))

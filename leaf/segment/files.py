@@ -6,8 +6,8 @@ last reader is gone, so snapshots need no reference counting of their own. Block
 leaves behind are removed when the shard is next opened.
 
 A new segment is written under a number that the manifest does not list yet. Its blocks are written
-in small batches, because a large batch would hold the GIL and block the writer's queue. The blocks
-bypass the write-ahead log; instead, they are flushed to disk before the commit that adds the
+in small batches, because a large batch would hold the GIL and delay the shard's other writes. The
+blocks bypass the write-ahead log; instead, they are flushed to disk before the commit that adds the
 segment. Each segment has its own files, which are removed as soon as the segment is deleted.
 """
 
@@ -30,9 +30,9 @@ BATCH_BYTES_MAX: Final = 1 << 20
 class BlockWriter:
     """Writes the blocks of a new segment, which the shard's manifest does not list yet.
 
-    All writers of a store share ``lock``. A writer can give its segment separate RocksDB files by
-    holding the lock for the whole segment and flushing before and after. This keeps the blocks of a
-    seal and of a concurrent segment merge in separate files.
+    All writers of a store share ``lock``. To write a segment to RocksDB files of its own, the
+    caller holds the lock for the whole segment, and flushes the store before and after writing.
+    This keeps the blocks of a seal and of a concurrent segment merge in separate files.
     """
 
     def __init__(self, store: Store, segment: int, lock: threading.RLock) -> None:
@@ -98,7 +98,7 @@ class SegmentFiles:
         weakref.finalize(segment, self._unused.append, number).atexit = False
 
     def writer(self, number: int) -> BlockWriter:
-        """Creates a writer that stores a segment in steps, between writes of other segments."""
+        """Creates a writer that stores a segment in steps. Other writes may run between steps."""
         return BlockWriter(self._store, number, self._writing)
 
     def write(self, number: int, blocks: Iterable[Block]) -> None:

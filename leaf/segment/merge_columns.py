@@ -85,7 +85,7 @@ def merge_row_ids(
     dropped: Sequence[NDArray[np.int64]],
     what: str,
 ) -> MergedRowIds:
-    """Computes the row order of a merged segment: sorted by the ``keys`` columns, then by row id.
+    """Computes the row order of a merged segment: by the columns in ``keys``, then by row id.
 
     ``dropped`` lists, for each input segment, the rows to leave out. Raises AlderError(CORRUPT) for
     a damaged page, as do all functions in this module that read pages.
@@ -147,9 +147,9 @@ def merge_pages(
     kind: PartwiseKind | None,
     what: str,
 ) -> MergedPages:
-    """Merges one range of a column's rows into pages, without dictionary encoding.
+    """Builds the pages for one row range of a merged column, without dictionary encoding.
 
-    The range starts at row ``first_row`` of the merged segment, which must be the first row of a
+    The range starts at row ``first_row`` of the merged segment. That row must be the first row of a
     zone map entry. ``parts`` holds the column's data from each input segment, and may omit the
     pages that have no row in the range.
     """

@@ -1,4 +1,4 @@
-"""Runs a segment merge: reads stored blocks, has a worker merge them, and writes the result.
+"""Runs a segment merge: reads the input blocks, merges them in a worker, and writes the result.
 
 Columns are merged one at a time, and a large column is merged one range of pages at a time, so
 memory use does not depend on the segment's size. Queries see the new segment only once the shard's
@@ -59,9 +59,9 @@ class Compute(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class MergePlan:
-    """A plan to merge the segments ``inputs`` into the new segment ``segment``.
+    """A plan to merge several segments (``inputs``) into one new segment.
 
-    Rows are sorted by the paths ``cluster_by``. ``indexes`` are the collection's index settings.
+    Rows are sorted by the paths in ``cluster_by``. ``indexes`` are the collection's index settings.
     ``dropped`` lists, for each input segment, the rows to leave out; it is empty if all rows are
     kept.
     """
@@ -76,11 +76,11 @@ class MergePlan:
 def merge_stored(
     store: Store, name: str, plan: MergePlan, writer: BlockWriter, compute: Compute
 ) -> SegmentEntry | None:
-    """Merges segments of the shard ``name``, and writes the new segment to the store.
+    """Merges segments of one shard, and writes the new segment to the store.
 
-    Returns the new segment's entry for the caller to add to the manifest, or None if all rows were
-    dropped. Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if the store can't be
-    written, and any error of ``compute``.
+    Returns the manifest entry of the new segment, or None if all rows were dropped. The caller adds
+    the entry to the manifest. Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if the
+    store can't be written, and any error of ``compute``.
     """
     return _Merge(store, name, plan, writer, compute).run()
 
@@ -117,7 +117,7 @@ class _Merge:
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
 
     def _keys(self, names: Iterable[str]) -> dict[str, list[ColumnPart]]:
-        """Reads the columns that the merged segment is sorted by, the most significant first.
+        """Reads the sort key columns for the merged segment, the most significant first.
 
         If a column is too large to decode at once, that column and all later ones are left out.
         """
@@ -197,9 +197,10 @@ class _Merge:
     ) -> tuple[list[ColumnPart], int]:
         """Reads the input pages for the next step of merging a large column.
 
-        A step covers whole zones of the merged segment, where a zone is ``zone_rows`` rows. It
-        starts at zone ``first`` and ends once about RUN_BYTES_MAX bytes have been read. Returns the
-        pages of each input segment, and the zone at which the next step starts.
+        A step covers whole zones of the merged segment, where a zone is ``zone_rows`` rows. The
+        argument ``first`` is the step's first zone. The step ends once about RUN_BYTES_MAX bytes
+        have been read. Returns the pages of each input segment, and the zone at which the next step
+        starts.
         """
         pages: list[dict[int, bytes]] = [{} for _ in self._inputs]
         stored_bytes, end = 0, first
@@ -225,7 +226,8 @@ class _Merge:
     def _part(self, i: int, name: str, pages: Mapping[int, bytes] | None) -> ColumnPart:
         """Collects a column's metadata, dictionary and pages from input segment ``i``.
 
-        ``pages`` are the pages to include, already read. If it is None, all pages are read.
+        ``pages`` are the pages to include, which the caller has already read. If ``pages`` is None,
+        this method reads all pages.
         """
         meta = self._metas[i].columns.get(name)
         if meta is None:
@@ -254,7 +256,7 @@ class _Merge:
 def merged_entries(
     entries: Sequence[SegmentEntry], inputs: Sequence[int], merged: SegmentEntry | None
 ) -> tuple[SegmentEntry, ...]:
-    """Returns a shard's segment list with the input segments of a merge replaced by its result.
+    """Returns a shard's segment list after a merge: the merged segment replaces its inputs.
 
     The merged segment takes the position of the first input segment. If ``merged`` is None, the
     input segments are just removed.

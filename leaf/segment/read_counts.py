@@ -33,14 +33,14 @@ def counting_reads() -> Iterator[ReadCounts]:
 
 
 def note_read(scope: int, blocks: int = 1) -> None:
-    """Records that blocks of a segment were read from the store."""
+    """Counts blocks of a segment that were read from the store."""
     counts = _current.get()
     if counts is not None:
         counts.read[scope] += blocks
 
 
 def note_cached(scope: int, blocks: int = 1) -> None:
-    """Records that decoded blocks of a segment were found in the cache."""
+    """Counts cache hits for the decoded blocks of a segment."""
     counts = _current.get()
     if counts is not None:
         counts.cached[scope] += blocks

@@ -153,7 +153,7 @@ class Segment:
         return made or column in self._meta.columns
 
     def indexes(self, column: str) -> Sequence[ColumnIndex]:
-        """Opens a column's indexes: the best for equality lookups first, the zone map last."""
+        """Opens a column's indexes. The best index for equality comes first, the zone map last."""
         found = self._indexes.get(column)
         if found is None:
             meta = self._meta.columns[column]
@@ -163,7 +163,7 @@ class Segment:
         return found
 
     def zones(self, column: str) -> Sequence[Zone]:
-        """The zone map entries of a column: one for each chunk that a full column read returns."""
+        """The zone map entries of a column: one for each array chunk of the whole column."""
         return self._meta.columns[column].zones
 
     def bounds(self, column: str) -> Zone:
@@ -287,7 +287,7 @@ class Segment:
 
 
 def _places_in(values: Rows, wanted: Rows) -> Rows:
-    """Finds the index in ``values`` of each ``wanted`` value, skipping values that are absent.
+    """Finds the index in ``values`` of each element of ``wanted``. Skips absent elements.
 
     Both arrays must be sorted.
     """

@@ -36,7 +36,7 @@ _KINDS: Final = (
 
 
 def key_columns(paths: Sequence[str], stored: Iterable[str]) -> list[str]:
-    """Lists the stored columns to sort rows by for the given paths, the most significant first."""
+    """Converts clustering paths to the stored columns that form the sort key, in key order."""
     found: dict[str, list[tuple[int, str]]] = {path: [] for path in paths}
     for name in stored:
         if name in SYSTEM_COLUMNS:

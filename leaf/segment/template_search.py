@@ -1,4 +1,4 @@
-"""Finds templates that rebuild documents from their columns, so their text need not be stored.
+"""Finds templates to rebuild documents from columns, so that a segment can omit the JSON text.
 
 A template is JSON text with placeholders for column values. The rows of a segment are grouped by
 the columns in which they have a value. A template is made from a group's first document and filled
@@ -55,7 +55,7 @@ class Documents:
 
 
 def templated(documents: pa.Array, fields: Mapping[str, pa.Array]) -> Documents:
-    """Splits documents into those that a template can rebuild and those stored as text."""
+    """Chooses how to store each document: as a template if possible, otherwise as text."""
     numbers, templates = _Search(documents, fields).run()
     if not templates:
         return Documents(None, documents)

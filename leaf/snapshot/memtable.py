@@ -5,8 +5,8 @@ IPC stream, covered by one checksum. Blocks are numbered consecutively, because 
 the only way to detect that RocksDB lost writes from the middle of an unsynced write-ahead log.
 
 In memory, the live tail is a few Arrow tables, called chunks. Each chunk adds overhead to a query,
-so small chunks are merged into larger ones. A chunk is merged with the chunk before it only if it
-has at least half as many rows, so each row is copied a logarithmic number of times.
+so small chunks are merged into larger ones. A chunk is merged into the previous chunk only if the
+newer chunk is at least half as large, in rows. So each row is copied a logarithmic number of times.
 """
 
 import itertools
@@ -73,8 +73,8 @@ class TailBlock:
 class MemtableChunk:
     """An immutable piece of the live tail in memory: the rows of one or more pushes.
 
-    ``first_block`` is the number of the stored block of the first of these pushes. ``number``
-    identifies the chunk uniquely within this process.
+    Each push is stored as one numbered block; ``first_block`` is the number of the chunk's first
+    block. ``number`` identifies the chunk uniquely within this process.
     """
 
     def __init__(self, first_block: int, table: pa.Table) -> None:
@@ -147,7 +147,7 @@ def appended(
 ) -> tuple[MemtableChunk, ...]:
     """Appends a chunk (an Arrow table of rows) to the live tail, and merges small chunks.
 
-    Chunks whose first block number is below ``merge_from_block`` are being sealed, and are not
+    A chunk that starts before block ``merge_from_block`` is being sealed. Such chunks are not
     merged. They must stay separate from newer rows, so that the new segment can replace exactly
     those chunks.
     """

@@ -40,7 +40,7 @@ class PartialCache(PageCache):
         return self._refused.get(name) is not None
 
     def keep(self, name: bytes, key: Hashable, partial: pa.Table, rows: int) -> bool:
-        """Caches a partial that was computed from ``rows`` input rows.
+        """Caches a partial. ``rows`` is the number of input rows from which it was computed.
 
         Returns False, and caches nothing, if the partial is not much smaller than its input.
         """

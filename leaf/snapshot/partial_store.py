@@ -1,7 +1,7 @@
 """Stores the partials of accelerated views on disk, next to their segments.
 
-To accelerate a view, the leaf stores the view's query fragments and, for each fragment and segment,
-the resulting partial. A partial can always be recomputed, so it is written after its segment is
+To accelerate a view, the leaf stores the view's query fragments. It also stores the partial of each
+fragment for each segment. A partial can always be recomputed, so it is written after its segment is
 committed, and losing it costs only time.
 
 Each partial is stored with a digest of its segment's metadata and of the set of visible rows. A
@@ -77,7 +77,7 @@ class PartialStore:
             return sum(entry.size_bytes for entry in self._entries.values())
 
     def keep(self, view: str, kept: Iterable[leaf_pb2.KeptFragment]) -> None:
-        """Replaces the fragments that are stored for an accelerated view with ``kept``.
+        """Stores the given fragments for an accelerated view, and removes its other fragments.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
@@ -91,7 +91,7 @@ class PartialStore:
         self.forget(lambda name, one: one.view == view and name not in wanted)
 
     def forget(self, which: Callable[[bytes, leaf_pb2.KeptFragment], bool]) -> None:
-        """Removes the fragments for which ``which`` returns True, and their partials.
+        """Removes the fragments that match a predicate, together with their partials.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
@@ -127,7 +127,7 @@ class PartialStore:
                     del self._entries[key]
 
     def has(self, name: bytes, selected: SelectedRows) -> bool:
-        """True if a partial is stored for the fragment ``name`` and exactly the selected rows."""
+        """True if the given fragment has a stored partial that covers exactly the selected rows."""
         segment = selected.part
         if not isinstance(segment, Segment) or name not in self.kept:
             return False
@@ -135,7 +135,7 @@ class PartialStore:
         return entry is not None and entry.digest == _digest(segment, selected)
 
     def table(self, name: bytes, selected: SelectedRows) -> pa.Table | None:
-        """Reads the partial that is stored for the fragment ``name`` and exactly the selected rows.
+        """Reads the given fragment's stored partial that covers exactly the selected rows.
 
         Returns None if no such partial is stored. Raises AlderError(CORRUPT).
         """
@@ -146,7 +146,7 @@ class PartialStore:
         return None if data is None else from_bytes(data)
 
     def put(self, name: bytes, selected: SelectedRows, table: pa.Table, room_bytes: int) -> bool:
-        """Stores the partial of the fragment ``name`` for the selected rows of a segment.
+        """Stores the partial that the given fragment computed from the selected rows of a segment.
 
         Returns False, and stores nothing, if the partial needs more than ``room_bytes`` of
         additional space or if the fragment has been removed. Raises AlderError(UNAVAILABLE) if the
@@ -172,7 +172,7 @@ class PartialStore:
         return True
 
     def note_cold_read(self, name: bytes) -> None:
-        """Records that a query read this fragment's partials from disk, not from memory."""
+        """Marks a fragment as cold, which means that a query read its partials from disk."""
         with self._lock:
             self._cold.add(name)
 
@@ -185,7 +185,7 @@ class PartialStore:
     def progress(self, view: str, segments: Iterable[Segment]) -> tuple[int, int]:
         """Returns how many partials of a view are stored, and how many the view needs in total.
 
-        The view needs one partial for each combination of its fragments and ``segments``.
+        The view needs one partial for each pair of a fragment and a segment in ``segments``.
         """
         names = [name for name, one in self.kept.items() if one.view == view]
         pairs = [(name, segment.number) for name in names for segment in segments]

@@ -32,8 +32,8 @@ COUNTING_COLUMN: Final = "counting"
 class ColumnNeeds:
     """The columns that a fragment needs from a shard.
 
-    ``stored`` names the columns that are read from storage. Each flag requests a column that is
-    computed from the row id.
+    The attribute ``stored`` has the names of the columns to read from storage. Each flag requests a
+    column that is computed from the row id.
     """
 
     stored: tuple[str, ...]
@@ -106,8 +106,8 @@ class SelectedRows:
 def select_alive(part: MemtableChunk | Segment, at: Horizon) -> SelectedRows:
     """Selects the rows of a segment or live tail chunk that are visible at a cut.
 
-    ``at`` describes the cut. A row is visible if it is in the cut, not deleted and not expired.
-    Raises AlderError(CORRUPT).
+    The argument ``at`` describes the cut. A row is visible if it is in the cut, not deleted and not
+    expired. Raises AlderError(CORRUPT).
     """
     if _all_alive([part], at):
         return SelectedRows(part, None)
@@ -120,7 +120,7 @@ def select_alive(part: MemtableChunk | Segment, at: Horizon) -> SelectedRows:
 
 
 def select_alive_of(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> list[SelectedRows]:
-    """Selects the rows that are visible at a cut in each of several segments or live tail chunks.
+    """For each given segment or live tail chunk, selects the rows that are visible at a cut.
 
     If the metadata shows that all rows are visible, one check covers all segments and chunks.
     """
@@ -155,8 +155,8 @@ def selected_table(
 ) -> pa.Table:
     """Reads the selected rows into a table with the columns of ``needs.schema()``.
 
-    A DIFF query passes ``causes``, a function that lists, for each row id, the log records that
-    changed the row. Raises AlderError(CORRUPT).
+    A DIFF query passes the function ``causes``. It maps each row id to the log records that changed
+    the row. Raises AlderError(CORRUPT).
     """
     schema = needs.schema()
     columns = [stored_column(selected, name) for name in needs.stored]

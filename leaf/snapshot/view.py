@@ -26,8 +26,8 @@ class ShardView:
     """An immutable snapshot of a shard.
 
     ``streams`` lists the shard's source partitions; a row id refers to a partition by its index in
-    this list. ``replica`` is a unique number of the opened replica, which all snapshots of that
-    replica share.
+    this list. ``replica`` is a number that uniquely identifies the opened replica; it is the same
+    in all snapshots of that replica.
     """
 
     streams: Streams
