@@ -185,7 +185,7 @@ def _seeks(
             if offset < 0:
                 raise unavailable(
                     f"the end offset of {chosen.name}/{number} is not known yet; try again, or "
-                    "give an offset"
+                    "specify an offset"
                 )
         elif position.isdecimal():
             offset = int(position)
