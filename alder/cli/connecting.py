@@ -30,9 +30,9 @@ def connect(server: str | None, token: str | None = None) -> Connection:
 def wait_until_listening(server: str | None) -> str:
     """Waits for a starting server, and returns the first address that accepts a connection.
 
-    The wait lasts only while all addresses refuse connections, and at most :data:`WAIT_S_MAX`. If
-    no address accepts a connection, the first address is returned and no error is raised; the first
-    RPC then reports the problem.
+    The wait ends as soon as one address no longer refuses connections, or after :data:`WAIT_S_MAX`
+    seconds. If no address accepts a connection, the first address is returned and no error is
+    raised; the first RPC then reports the problem.
     """
     target = resolve_target(server)
     addresses = target.split(",")

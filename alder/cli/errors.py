@@ -29,7 +29,7 @@ class CommandError(click.ClickException):
 
 
 def one_line(message: str) -> str:
-    """The message on one line, without control characters that a terminal would interpret."""
+    """Formats a message as one line, without control characters that a terminal would act on."""
     line = _BLANKS.sub(" ", _ESCAPES.sub("", message)).strip()
     return line if len(line) <= MESSAGE_LENGTH_MAX else line[: MESSAGE_LENGTH_MAX - 1] + "…"
 

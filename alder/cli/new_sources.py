@@ -1,4 +1,4 @@
-"""Checks the sources that a user gives, so that a misspelt topic or host is noticed at once."""
+"""Checks newly added sources, so that the user notices a misspelt topic or host at once."""
 
 import time
 from collections.abc import Container
@@ -19,7 +19,7 @@ POLL_S: Final = 0.1
 
 
 def checked_url(url: str) -> str:
-    """Validates the options in a file source's URL, and returns the URL. Raises AlderError."""
+    """Returns a source URL unchanged. Raises AlderError if a file URL has invalid options."""
     if not url.startswith(KAFKA_SCHEME):
         ReadOptions.parse(FileUrl.parse(url).options)
     return url

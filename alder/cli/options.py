@@ -1,4 +1,4 @@
-"""Options that several commands share, such as --server, and helpers to print tables and JSON.
+"""Shared command-line options, such as --server, and helpers that print tables and JSON.
 
 Slow imports are inside the functions, so that the prompt opens quickly.
 """
@@ -51,7 +51,7 @@ def metrics_port_option(function: Function) -> Function:
 
 
 def gateway_options(function: Function) -> Function:
-    """Adds ``--pg-port`` and ``--http-port``, as strings that are empty by default."""
+    """Adds ``--pg-port`` and ``--http-port``, whose values are strings (default: empty)."""
     postgres = click.option(
         "--pg-port",
         metavar="PORT|off",

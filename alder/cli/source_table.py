@@ -35,7 +35,7 @@ class Row:
 
     @property
     def is_unused_log(self) -> bool:
-        """True for a log to which nothing was ever appended, and that has no problem."""
+        """True if the source is a healthy log to which nothing was ever appended."""
         is_empty = all(one.end_offset == one.next_offset == 0 for one in self.lags)
         return self.source == LOG_SOURCE and is_empty and self.states <= {State.READING}
 
@@ -108,7 +108,7 @@ def _skipped(source: Source) -> dict[int, int]:
 
 
 def _shown(rows: list[Row]) -> list[Row]:
-    """Returns the rows to show, without the log if it is unused and there are other sources."""
+    """Selects the table rows to show. An unused log is omitted if there are other sources."""
     used = [row for row in rows if not row.is_unused_log]
     return used if used and all(row.source != LOG_SOURCE for row in used) else rows
 

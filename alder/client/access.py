@@ -40,8 +40,8 @@ class Access:
     """Manages access tokens, roles and users. Failures raise subclasses of Error.
 
     All methods except :meth:`whoami` need the role admin. The argument ``rights`` lists privileges:
-    "query", "append", "define" or "operate". The argument ``on`` names the collections, views or
-    saved queries to which the privileges apply; ``*`` in the name matches any characters.
+    "query", "append", "define" or "operate". The argument ``on`` is the name of the collection,
+    view or saved query to which the privileges apply. A ``*`` in the name matches any characters.
     """
 
     def __init__(self, open_channel: Callable[[], Channel]) -> None:
@@ -82,7 +82,7 @@ class Access:
         self._call("change_role", request)
 
     def revoke(self, role: str, rights: Iterable[str], on: str = ALL) -> None:
-        """Revokes privileges that :meth:`grant` granted with the same ``on`` pattern."""
+        """Revokes privileges from a role. The ``on`` pattern must be the same as in the grant."""
         request = access_pb2.ChangeRoleRequest(role=role, revoked=_grants(rights, on))
         self._call("change_role", request)
 

@@ -1,4 +1,4 @@
-"""Sends appends, and combines small appends that threads make at the same time.
+"""Sends append requests, and combines small concurrent appends from several threads.
 
 The overhead of an RPC is far higher than the cost of one document, for both client and server. So
 only one RPC with small appends is in flight per collection and partition. Appends that arrive
@@ -39,8 +39,8 @@ If a message of combined appends fails for such a reason, each append is resent 
 class _Waiting:
     """An append that waits in a queue to be combined with other appends.
 
-    The future ``token`` resolves to the append's position token, or to None if the combined message
-    was rejected and the append must be resent separately.
+    ``token`` is a future that resolves to the append's position token. The future resolves to None
+    if the combined message was rejected; the append must then be resent separately.
     """
 
     batch: Batch
@@ -49,7 +49,7 @@ class _Waiting:
 
 
 class Appends:
-    """Sends the appends of one connection, and combines small concurrent ones. Thread-safe.
+    """Sends the appends of one connection, and combines small concurrent appends. Thread-safe.
 
     A forked process needs its own instance.
     """
@@ -100,7 +100,7 @@ class Appends:
     def _hand_over(self, target: Target) -> None:
         """Starts a thread that sends the queued appends of other callers.
 
-        If the current caller sent those appends itself, it could miss its own deadline.
+        The calling thread does not send those appends, because it could then miss its own deadline.
         """
         group = self._next_group(target)
         if not group:
@@ -141,8 +141,8 @@ class Appends:
     def _send_joined(self, target: Target, group: list[_Waiting]) -> list[Token | None]:
         """Sends several queued appends as one message, and returns a position token for each.
 
-        If the log rejects the message, returns None for each append, which must then be resent
-        separately.
+        If the log rejects the message, returns None for each append. Each append must then be
+        resent separately.
         """
         batch = documents.joined([waiting.batch for waiting in group])
         deadlines_s = [waiting.deadline_s for waiting in group]
@@ -164,11 +164,11 @@ class Appends:
         ]
 
     def _send(self, target: Target, batch: Batch, limit: Limit) -> Token:
-        """Sends one message through a producer that is not in use, or through a new producer.
+        """Sends one message through an idle producer, or through a new producer if none is idle.
 
-        A producer whose message failed is discarded, because the message may have reached the log
-        anyway. The producer's next message would then reuse the same sequence numbers, and the log
-        would skip the new records as duplicates.
+        If sending fails, the producer is discarded, because the message may have reached the log
+        anyway. If the producer were kept, its next message would reuse the same sequence numbers,
+        and the log would skip the new records as duplicates.
         """
         with self._lock:
             idle = self._idle[target.collection]
@@ -178,7 +178,7 @@ class Appends:
         except Error as error:
             if error.reason is not Reason.CONFLICT or isinstance(error, InDoubt):
                 raise
-            # The log has expired this producer, and has stored nothing of this message.
+            # The log has expired this producer, and has stored no part of this message.
             producer, sent = Producer(self._channel, target.collection), 0
             token = producer.send([batch], sent, target.partition, limit)
         idle.append((producer, sent + len(batch.values)))

@@ -1,4 +1,4 @@
-"""The base class of connections, and validation of the arguments of their methods."""
+"""The base class of connections, and helpers that validate method arguments."""
 
 from typing import Any
 
@@ -31,7 +31,7 @@ class Calls:
 def checked_count(name: str, value: int | None) -> int:
     """Checks that a count, such as a number of shards, fits into a request.
 
-    Returns 0 for None, which makes the server use its default.
+    Returns 0 if the count is None. For a count of 0, the server uses its default.
     """
     if value is not None and not 0 <= value < 1 << 31:
         raise errors.invalid_argument(f"{name} must be a number from 1 to {(1 << 31) - 1}")

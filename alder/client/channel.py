@@ -46,8 +46,8 @@ def resolve_target(target: str | None) -> str:
     """Normalizes a server address, or a comma-separated list of addresses, to ``host:port``.
 
     An address may also be given as ``alder://host:port``. If ``target`` is None, the addresses come
-    from ALDER_SERVER, or else the default address is used. Raises ProgrammingError for a malformed
-    address.
+    from ALDER_SERVER. If that variable is not set, the default address is used. Raises
+    ProgrammingError for a malformed address.
     """
     given = target or os.environ.get(SERVER_VARIABLE) or DEFAULT_ADDRESS
     if "@" in given or "?" in given:
@@ -65,7 +65,7 @@ def resolve_target(target: str | None) -> str:
 
 
 def deadline_of(timeout_s: float | None) -> float:
-    """Converts a timeout to a deadline on the monotonic clock. None gives an infinite deadline."""
+    """Converts a timeout to a deadline on the monotonic clock. None means no deadline."""
     return math.inf if timeout_s is None else time.monotonic() + timeout_s
 
 
@@ -148,7 +148,7 @@ class Channel:
         raise lost or nobody_at(self.address)
 
     def leave(self, endpoint: Endpoint) -> None:
-        """Fails over from this endpoint: later calls try the next address first."""
+        """Switches away from a failed endpoint, so that later calls try the next address first."""
         self._current = (self._endpoints.index(endpoint) + 1) % len(self._endpoints)
 
     def close(self) -> None:

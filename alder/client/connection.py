@@ -65,10 +65,10 @@ def connect(
     to 127.0.0.1:7700. Nothing is sent to the server before the first call. ``timeout_s`` is the
     default time limit of queries.
 
-    ``token`` is the access token. ``tls_ca`` turns TLS on: it is the file with the certificate of
-    the server's CA, or ``"system"`` for the public CAs. ``tls_cert`` and ``tls_key`` are the files
-    of a client certificate and its key. Missing arguments are read from ALDER_TOKEN, ALDER_TLS_CA
-    and so on, or else from the credentials file.
+    ``token`` is the access token. Setting ``tls_ca`` enables TLS. Its value is the path of the CA
+    certificate that verifies the server, or ``"system"`` to trust the public CAs. ``tls_cert`` and
+    ``tls_key`` are the files of a client certificate and its key. Missing arguments are read from
+    ALDER_TOKEN, ALDER_TLS_CA and so on, or else from the credentials file.
 
     Raises ProgrammingError for a malformed target, or credentials that can't be used.
     """
@@ -119,7 +119,7 @@ class Connection(QuarantineCalls):
         return Access(self._open_channel)
 
     def change(self, changes: Iterable[Change]) -> None:
-        """Changes the settings. Cursors call this for SET and RESET."""
+        """Changes the settings. Cursors call this method for SET and RESET."""
         self._open_channel()
         with self._settings_lock:
             for change in changes:
@@ -155,7 +155,7 @@ class Connection(QuarantineCalls):
         )
 
     def run(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> ResultStream:
-        """Starts a query. Cursors call this; programs use :meth:`execute`."""
+        """Starts a query. Cursors call this method; programs use :meth:`execute`."""
         deadline_s = self._timeout_s if timeout_s is None else timeout_s
         request.query_id = request.query_id or secrets.token_hex(16)
         with client_span(request):
@@ -187,7 +187,8 @@ class Connection(QuarantineCalls):
         ``timeout_s`` expires, or for 30 seconds without a timeout. Retries store no duplicates. If
         this method raises an error, some documents may have been appended.
 
-        Small appends that threads make at the same time on this connection are sent together.
+        If several threads append to this connection at the same time, small appends are sent
+        together.
         """
         channel = self._open_channel()
         if self._appends.pid != os.getpid():
@@ -198,9 +199,9 @@ class Connection(QuarantineCalls):
     def producer(self, collection: str, name: str | None = None) -> Producer:
         """Returns a producer, which appends documents with sequence numbers.
 
-        The log skips numbers that it already has from a producer of this name, so a program can
-        resume after a restart without storing duplicates. ``name`` has up to 128 characters; None
-        generates a random name.
+        The log skips a document if it has already stored the same sequence number from a producer
+        of this name. So a program can resume after a restart without storing duplicates. ``name``
+        has up to 128 characters; None generates a random name.
         """
         return Producer(self._open_channel(), collection, name)
 
@@ -232,8 +233,8 @@ class Connection(QuarantineCalls):
 
         A path is the name of a field; names of nested fields are joined by dots.
 
-        ``key_path`` names the primary key: a new document replaces the earlier one with the same
-        key. ``time_path`` names the field with the event time. Documents with the same value at
+        ``key_path`` is the path of the primary key: a new document replaces the earlier one with
+        the same key. ``time_path`` is the path of the event time. Documents with the same value at
         ``shard_by_path`` are stored in the same shard. ``source_urls`` lists files (``file://``,
         with wildcards) or Kafka topics (``kafka://host:port/topic``) to read documents from.
 
@@ -272,14 +273,15 @@ class Connection(QuarantineCalls):
     ) -> Collection:
         """Runs one step of a rebuild, which fills a new copy of a collection from the log.
 
-        Queries use the old copy until the rebuild is finished. ``step`` begins the rebuild,
-        finishes it (the new copy replaces the old one) or aborts it (the new copy is deleted).
+        Queries use the old copy until the rebuild is finished. ``step`` selects the action: begin,
+        finish (the new copy replaces the old copy) or abort (the new copy is deleted).
 
         When beginning, ``transform_sql`` sets the transformation of the new copy: None keeps the
         current transformation, and "" removes it. When finishing, ``collection_id`` must be the id
         of the new copy.
 
-        Beginning returns the new copy. Finishing and aborting return the copy that queries now use.
+        The first step returns the new copy. The other two steps return the copy that queries now
+        use.
         """
         request = catalog_pb2.RebuildRequest(
             name=name, step=step, transform_sql=transform_sql, collection_id=collection_id
@@ -300,11 +302,13 @@ class Connection(QuarantineCalls):
     ) -> Collection:
         """Adds, pauses, resumes or seeks the sources of a collection, and returns the collection.
 
-        ``sources`` names the sources to change; an empty list means all sources. ``paused`` is True
-        to pause, False to resume, or None to do neither. ``add_urls`` lists new sources to read.
+        ``sources`` holds the names of the sources to change; an empty list means all sources.
+        ``paused`` is True to pause, False to resume, or None to do neither. ``add_urls`` lists new
+        sources to read.
 
-        ``seeks`` moves the read positions of a single paused source. Seeking also needs ``epoch``:
-        the epoch that the collection had when the shards reported their current positions.
+        ``seeks`` moves the read positions of a single paused source. A seek also needs the argument
+        ``epoch``. Pass the collection's epoch from the time when the shards reported their current
+        positions.
         """
         request = catalog_pb2.ChangeSourcesRequest(
             collection=collection,

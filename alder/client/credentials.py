@@ -1,4 +1,4 @@
-"""Finds the access token and TLS files for a server: in arguments, the environment or a file.
+"""Looks up the access token and TLS files for a server, in arguments, the environment or a file.
 
 Error messages never include the value of a setting, because the value could be a secret token that
 the user put in the wrong setting.
@@ -28,9 +28,9 @@ _TOKEN: Final = re.compile(rf"[!-~]{{0,{TOKEN_LENGTH_MAX}}}")
 def credentials_for(address: str, **given: Given) -> ChannelSecurity:
     """Returns the access token and TLS settings for one server address.
 
-    ``given`` holds the arguments of ``connect``. An argument that is None is read from the
-    environment, or else from the credentials file. Raises ProgrammingError for an invalid token or
-    file.
+    The parameter ``given`` holds the arguments of ``connect``. An argument that is None is read
+    from the environment, or else from the credentials file. Raises ProgrammingError for an invalid
+    token or file.
     """
     try:
         arguments = {name: os.fspath(value) for name, value in given.items() if value is not None}

@@ -83,9 +83,9 @@ class Cursor:
     ) -> "Cursor":
         """Runs one statement and returns this cursor, from which the rows can be fetched.
 
-        SET and RESET change the settings of the connection and have no result. They may also
-        precede a query, each followed by a semicolon. The arguments of this call take precedence
-        over the settings.
+        SET and RESET change the settings of the connection and have no result. SET and RESET
+        statements may also precede a query, separated by semicolons. The arguments of this call
+        take precedence over the settings.
 
         ``params``: values for the statement's parameters: a list for ``?``, a dict for ``$name``.
 
@@ -188,8 +188,9 @@ class Cursor:
         """The log positions up to which the query read. Available once all rows have been fetched.
 
         To run another query on exactly the same data, for example for the next page, pass the
-        positions to :meth:`execute` as ``as_of``, or use their text in ``AS OF POSITION``. A
-        collection is omitted if the statement has an ``AS OF`` clause for that collection.
+        positions to :meth:`execute` as ``as_of``, or use their text in ``AS OF POSITION``. The
+        positions of a collection are omitted if the statement has an ``AS OF`` clause for that
+        collection.
         """
         return self.trailer.token
 
@@ -299,7 +300,7 @@ def request_of(
     as_of: Token | str | None = None,
     policy: str | None = None,
 ) -> query_pb2.ExecuteRequest:
-    """Builds the request for a query. Arguments that are given override the ``settings``."""
+    """Builds the request for a query. Explicit arguments override ``settings``."""
     planned = plan_class_of(plan_class) if plan_class else settings.plan_class
     return query_pb2.ExecuteRequest(
         parameters=parameters.to_proto(params),

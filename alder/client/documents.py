@@ -31,7 +31,7 @@ _ANY_PARTITION: Final = -1
 
 @dataclass(frozen=True, slots=True)
 class TruncatedDocument:
-    """The beginning of a document that was too long to read into memory, and its full size."""
+    """The first bytes and the full size of a document that was too long to read into memory."""
 
     prefix: bytes
     size_bytes: int
@@ -67,7 +67,7 @@ class Target:
 class Batch(NamedTuple):
     """The records that are sent to the log in one message.
 
-    For each record, ``types`` has its type declaration, if any. ``original_sizes`` has the full
+    ``types`` holds the type declaration of each record, if any. ``original_sizes`` holds the full
     size of each truncated record, and 0 for the other records.
     """
 
@@ -154,7 +154,7 @@ def _batches_of_rows(texts: pa.Array, types: str | None) -> Iterator[Batch]:
 
 
 def _record(document: Document, index: int) -> tuple[bytes, int, str | None]:
-    """Serializes a document, and truncates it if it exceeds the size limit.
+    """Serializes a document, and truncates the JSON if it exceeds the size limit.
 
     Returns the bytes, the size before truncation (0 if not truncated), and the document's type
     declaration, if any.

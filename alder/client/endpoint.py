@@ -24,7 +24,7 @@ from alder.rpc.methods import CHANNEL_OPTIONS, methods
 from alder.rpc.security import PLAIN, ChannelSecurity, tls_mistake
 from alder.v1 import access_pb2, catalog_pb2, cluster_pb2, log_pb2, query_pb2
 
-# A small query has half the latency without gRPC's thread per response stream.
+# Don't use a gRPC thread per response stream: this halves the latency of a small query.
 _OPTIONS: Final = (*CHANNEL_OPTIONS, (ChannelOptions.SingleThreadedUnaryStream, 1))
 # If there is another address, the client fails over from a hung server after 25 s. Servers allow a
 # ping every 10 s, and respond even while their Python interpreter is busy.
@@ -54,7 +54,7 @@ class NoAnswer(OperationalError):
 
 
 def nobody_at(address: str) -> NotSent:
-    """Returns the error that says that no server accepts connections at this address."""
+    """Builds the error for an address at which no server accepts connections."""
     return NotSent(
         Reason.UNAVAILABLE,
         f"no server answers at {address}; start one with `alder serve`, or give "
@@ -215,7 +215,7 @@ def closed_error() -> OperationalError:
 
 
 class _Feed:
-    """A bounded queue between the thread that makes requests and gRPC's thread that sends them."""
+    """A bounded queue that passes requests from the calling thread to gRPC's sender thread."""
 
     PENDING_MAX: Final = 4
 
@@ -226,7 +226,7 @@ class _Feed:
         self._abandoned = False
 
     def put(self, request: Message) -> bool:
-        """Adds a request, blocking while the queue is full. False if the call has already ended."""
+        """Adds a request; blocks while the queue is full. Returns False if the call has ended."""
         with self._changed:
             self._changed.wait_for(lambda: self._abandoned or len(self._pending) < self.PENDING_MAX)
             if self._abandoned:

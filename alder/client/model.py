@@ -77,7 +77,7 @@ class CollectionDescription:
 
 @dataclass(frozen=True, slots=True)
 class QuarantinedRecord:
-    """A record that could not be decoded, and the reason.
+    """A record that could not be decoded, with the reason for the failure.
 
     For a long record, ``value`` may hold only the first bytes. ``size_bytes`` is the record's full
     length.
@@ -114,7 +114,7 @@ class RecordPosition:
 
     @classmethod
     def parse(cls, text: str) -> "RecordPosition":
-        """Parses ``source/partition/offset``. Raises ProgrammingError."""
+        """Parses ``source/partition/offset``. Raises ProgrammingError if the text is invalid."""
         stream, _, offset = text.rpartition("/")
         source, _, partition = stream.rpartition("/")
         if not (source and partition.isdecimal() and offset.isdecimal()):
@@ -139,7 +139,7 @@ class RecordPosition:
 
 @dataclass(frozen=True, slots=True)
 class Redriven:
-    """The outcome of redriving one quarantined record, that is, of decoding it again.
+    """The outcome of an attempt to decode one quarantined record again (a redrive).
 
     ``reason`` says why the record stays in quarantine; it is empty if the record became a row.
     """
@@ -156,9 +156,10 @@ class RunningQuery:
     microseconds since 1970 UTC. ``stage`` is waiting, planning, gathering, finishing or sending.
 
     ``rows_gathered`` and ``size_bytes_gathered`` measure the data that leaves have sent so far.
-    ``shards_done`` of ``shards_total`` shards have responded, and have read ``rows_read`` rows.
-    ``lag_s`` is the age of the oldest record that the result will not include; it is None unless
-    the query was looked up by its id.
+    ``shards_done`` is the number of shards that have responded, out of ``shards_total``.
+    ``rows_read`` is the number of rows that those shards have read. ``lag_s`` is the age of the
+    oldest record that the result will not include; it is None unless the query was looked up by its
+    id.
     """
 
     query_id: str

@@ -118,7 +118,10 @@ def _microseconds(value: datetime.datetime) -> int:
 
 
 def _from_numpy(value: np.generic | np.ndarray[Any, Any]) -> object:
-    """Converts a numpy value to Python. A duration is not converted, so the caller rejects it."""
+    """Converts a numpy value to a Python value.
+
+    A duration can't be a parameter. It is returned unchanged, so that the caller rejects it.
+    """
     if value.dtype.kind == _DURATION:
         return value
     if value.dtype.kind == _TIME:

@@ -1,8 +1,8 @@
 """Makes appends idempotent by numbering their documents, and retries failed appends.
 
 A producer is a named sender of documents. The log counts the records that it has stored from each
-producer, and skips records whose numbers it already has. So an append whose response was lost can
-safely be retried, even at another server address.
+producer, and skips a record if its sequence number was already stored. So if a response is lost,
+the append can safely be retried, even at another server address.
 """
 
 import logging
@@ -46,8 +46,8 @@ class InDoubt(OperationalError):
 class Limit(NamedTuple):
     """The time limits of a call that may be retried, on the monotonic clock.
 
-    Retries end at ``deadline_s``. If that deadline is infinite, they end :data:`RETRY_S` after the
-    first failure or at ``retry_until_s``, whichever is later.
+    Retries end at ``deadline_s``. If that deadline is infinite, retries end :data:`RETRY_S` seconds
+    after the first failure or at ``retry_until_s``, whichever is later.
     """
 
     deadline_s: float
@@ -55,7 +55,7 @@ class Limit(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """How many documents the log has stored from a producer, and a position token for them."""
+    """The number of documents stored from a producer, and a position token that covers them."""
 
     documents: int
     token: Token
@@ -84,7 +84,7 @@ class Producer:
         )
 
     def forget(self, timeout_s: float | None = None) -> None:
-        """Resets the log's count of this producer's documents to 0, without deleting documents."""
+        """Resets this producer's sequence number in the log to 0. No documents are deleted."""
         limit = Limit(deadline_of(timeout_s))
         _retried(
             self._channel,
@@ -95,10 +95,11 @@ class Producer:
     def append(
         self, docs: Iterable[Document] | Table, first: int, timeout_s: float | None = None
     ) -> Token:
-        """Appends documents with sequence numbers that start at ``first``.
+        """Appends documents. The argument ``first`` is the sequence number of the first document.
 
-        The log skips a document whose number it already has. Raises OperationalError(CONFLICT) if
-        there would be a gap: if the log has fewer than ``first`` documents from this producer.
+        The log skips a document if its sequence number was already stored. Raises
+        OperationalError(CONFLICT) if the sequence numbers would have a gap, that is, if ``first``
+        is greater than the number of documents stored from this producer.
         """
         return self.send(documents.batches(docs), first, None, Limit(deadline_of(timeout_s)))
 
@@ -152,10 +153,10 @@ class Producer:
             raise _in_doubt(doubt if error.reason is Reason.DEADLINE else error) from error
 
     def _has_counted(self, endpoint: Endpoint, records: int, limit: Limit) -> bool:
-        """True if the log has counted at least ``records`` records from this producer.
+        """True if the log's record count for this producer is at least the given number.
 
-        False means that the log has lost the producer's sequence numbers, or does not support them.
-        A retry could then store duplicates.
+        False means that the log has lost the producer's sequence numbers, or does not support
+        sequence numbers. A retry could then store duplicates.
         """
         try:
             return self._fetch_progress(endpoint, limit).documents >= records
@@ -183,8 +184,9 @@ class _Window:
     """The messages of one append RPC, kept in memory so that a retry can resend them.
 
     ``failure`` holds an error that was raised while reading the documents, for example from a
-    cursor. Such an error must not be treated as a failure of the RPC: the retry would resend only
-    the messages read so far, succeed, and hide that documents are missing.
+    cursor. Such an error must not cause a retry. A retry would resend only the messages that were
+    already read. The retry would succeed, and the caller would not notice that documents are
+    missing.
     """
 
     def __init__(self, head: log_pb2.AppendRequest, rest: Iterator[log_pb2.AppendRequest]) -> None:
@@ -217,7 +219,7 @@ def _retried(channel: Channel, limit: Limit, call: Callable[[Endpoint], _Result]
             return call(endpoint)
         except Error as error:
             if error.reason in _TRANSIENT:
-                # Another aggregator may reach the log although this one does not.
+                # Another aggregator may be able to reach the log, even if this aggregator can't.
                 channel.leave(endpoint)
             raise
 

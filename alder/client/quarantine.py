@@ -24,13 +24,13 @@ class QuarantineCalls(Calls):
         dropped: bool = False,
         begin: RecordPosition | None = None,
     ) -> Iterator[QuarantinedRecord]:
-        """Lists the quarantined records of a collection: those that could not be decoded.
+        """Lists a collection's quarantined records, which are records that could not be decoded.
 
-        ``records_max`` limits the number of records; 0 lists all. If ``dropped`` is true, the
-        records that were dropped from quarantine are listed instead. Records before the position
-        ``begin`` are skipped.
+        ``records_max`` limits the number of records; 0 means no limit. If ``dropped`` is true, the
+        records that were dropped from quarantine are listed instead. The argument ``begin`` is the
+        position at which the list starts.
 
-        Records are fetched page by page. Each has only the first bytes of its value;
+        Records are fetched page by page. Each record contains only the first bytes of its value;
         :meth:`quarantined` returns the whole value.
         """
         left = checked_count("records_max", records_max)
@@ -80,8 +80,8 @@ class QuarantineCalls(Calls):
     ) -> Iterator[Redriven]:
         """Decodes quarantined records again, for example after a schema was corrected.
 
-        A record that can now be decoded becomes a row at its original log position, so it does not
-        replace a later document with the same key. If ``positions`` is None, all quarantined
+        A record that can now be decoded becomes a row at its original log position, so the row does
+        not replace a later document with the same key. If ``positions`` is None, all quarantined
         records are decoded.
 
         This method is a generator: records are processed only while the caller iterates over the
@@ -122,7 +122,7 @@ class QuarantineCalls(Calls):
 def _pages(
     name: str, positions: Iterable[RecordPosition] | None
 ) -> Iterator[quarantine_pb2.QuarantineRequest]:
-    """Yields one request per position, or a single request for all records if given None."""
+    """Yields one request per position. If ``positions`` is None, one request covers all records."""
     if positions is None:
         yield quarantine_pb2.QuarantineRequest(collection=name)
         return

@@ -29,7 +29,7 @@ _SECONDS_PER_US: Final = 1e-6
 
 @dataclass(frozen=True, slots=True)
 class MissingShard:
-    """A shard that is missing from a result, and the reason.
+    """A shard that is missing from a result, and the reason why it is missing.
 
     Shards can be missing only if the query's policy allows it.
     """
@@ -41,7 +41,7 @@ class MissingShard:
 
 @dataclass(frozen=True, slots=True)
 class CollectionInfo:
-    """Reports which data of one collection a query read, and how the leaves read the data.
+    """Describes how a query read one collection: up to which positions, and with which methods.
 
     The result includes the log's records before ``positions``. ``as_of`` is the statement's
     ``AS OF`` clause for this collection, or "". ``lag_records`` counts the records after
@@ -102,9 +102,9 @@ class CollectionInfo:
 
 @dataclass(frozen=True, slots=True)
 class ReferenceInfo:
-    """Reports how the leaves executed one reference to a collection in a statement.
+    """Describes how the leaves executed one table reference in a statement.
 
-    A statement may name a collection several times; each reference has its own report.
+    A statement may refer to the same collection several times; each reference has its own report.
 
     ``read_class`` is a one-letter code for the execution strategy (see :attr:`read_class_name`).
     ``rows`` and ``size_bytes`` measure the data that the leaves sent. ``input_bytes`` is the size
@@ -143,7 +143,7 @@ class ReferenceInfo:
 
 @dataclass(frozen=True, slots=True)
 class ResultInfo:
-    """Reports which data a query read, and how the query was executed.
+    """Describes the data that a query has read, and how the query was executed.
 
     ``plan_class`` is a one-letter code for the execution strategy (see :attr:`plan_class_name`).
     ``plan_s`` is the time for parsing and planning, ``scatter_s`` the time spent waiting for the
@@ -182,8 +182,8 @@ class ResultInfo:
         """A position token with the log positions up to which the query read.
 
         A later query sees at least the same data if you pass the token as ``min_positions``, and
-        exactly the same data if you pass it as ``as_of``. A collection is omitted if the statement
-        has an ``AS OF`` clause for that collection.
+        exactly the same data if you pass it as ``as_of``. The token omits a collection if the
+        statement has an ``AS OF`` clause for that collection.
         """
         return Token(
             {read.collection: read.positions for read in self.collections if not read.as_of}
@@ -263,7 +263,7 @@ class ResultStream:
 class _ArrowSource(io.RawIOBase):
     """A file-like reader over the Arrow data in a query's response messages.
 
-    It also saves the trailer, which follows the data.
+    The reader also saves the trailer, which follows the data.
     """
 
     def __init__(self, responses: ResponseStream) -> None:

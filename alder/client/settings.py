@@ -1,4 +1,4 @@
-"""Settings of a connection, and the statements that change them: ``SET name = value``, ``RESET``.
+"""Connection settings, and the statements that change them: ``SET name = value``, ``RESET``.
 
 The client stores the settings and sends them with every query. So servers keep no state between
 queries, and any aggregator can run the next query. Setting an unknown name or an invalid value
@@ -116,7 +116,7 @@ def _change(words: Sequence[Token]) -> Change:
 
 
 def _assignment(name: str, text: str | None) -> Change:
-    """Returns a function that sets a setting to ``text``, or to its default if ``text`` is None."""
+    """Returns a function that changes one setting. If ``text`` is None, the setting is reset."""
     key = name.lower()
     if key not in _PARSERS:
         close = difflib.get_close_matches(key, _PARSERS, n=1, cutoff=0.5)

@@ -1,8 +1,8 @@
 """Position tokens: positions in the log, as returned by an append or by a query.
 
-A query that is given a token sees all records before the token's positions, so a program can read
-its own writes. A token can be sent to other processes as text. Merging two tokens keeps the later
-position of each partition; the order of merging does not matter.
+If a token is passed to a query, the query sees all records before the token's positions, so a
+program can read its own writes. A token can be sent to other processes as text. Merging two tokens
+keeps the later position of each partition; the order of merging does not matter.
 """
 
 from collections.abc import Iterable, Mapping
@@ -90,7 +90,7 @@ class Token:
 
 
 def merged(tokens: "Token | Iterable[Token] | None") -> Token:
-    """Merges position tokens into one token, which has the latest position of each partition."""
+    """Merges position tokens into one token, keeping the highest position of each partition."""
     if tokens is None:
         return Token()
     result = Token()

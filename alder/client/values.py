@@ -1,8 +1,8 @@
 """Converts Arrow columns to Python values, and defines the type objects of DB-API 2.0.
 
-A ``HUGEINT``, such as a sum of integers, is a ``decimal(38,0)`` in Arrow and becomes an int. A
-field with values of several types is a JSON column. In such a column, numbers, strings and booleans
-become Python values, while lists and objects stay JSON text.
+A ``HUGEINT``, such as a sum of integers, is a ``decimal(38,0)`` in Arrow and becomes an int. If a
+field has values of several types, its column has the type JSON. In such a column, numbers, strings
+and booleans become Python values, while lists and objects stay JSON text.
 
 Nanoseconds are truncated, because Python's times have only microseconds. Times that Python can't
 represent become strings (:mod:`alder.client.conversion.times`). To get times unchanged, fetch the
@@ -154,15 +154,15 @@ Binary = bytes
 
 
 def DateFromTicks(ticks: float) -> datetime.date:
-    """The local date of a time in seconds since 1970."""
+    """Converts a Unix timestamp in seconds to a local date."""
     return datetime.date(*time.localtime(ticks)[:3])
 
 
 def TimeFromTicks(ticks: float) -> datetime.time:
-    """The local time of day of a time in seconds since 1970."""
+    """Converts a Unix timestamp in seconds to a local time of day."""
     return datetime.time(*time.localtime(ticks)[3:6])
 
 
 def TimestampFromTicks(ticks: float) -> datetime.datetime:
-    """The local date and time of a time in seconds since 1970."""
+    """Converts a Unix timestamp in seconds to a local date and time."""
     return datetime.datetime(*time.localtime(ticks)[:6])

@@ -7,7 +7,7 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class LazyCommand:
-    """A command that is imported only when it runs: its module's name and its one-line help."""
+    """The module name and the one-line help of a command that is imported only when it runs."""
 
     module: str
     help: str

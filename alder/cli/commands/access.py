@@ -131,7 +131,7 @@ def grant(access: Access, name: str, rights: tuple[str, ...], on: str, form: str
 @_on
 @_connected
 def revoke(access: Access, name: str, rights: tuple[str, ...], on: str, form: str) -> None:
-    """Revoke privileges that ROLE was granted on the same pattern."""
+    """Revoke privileges from ROLE. Use the same --on pattern as when they were granted."""
     access.revoke(name, rights, on)
     _print_done("revoked", f"{', '.join(rights)} on {on} from {name}", form)
 
@@ -158,7 +158,7 @@ def list_roles(access: Access, form: str) -> None:
 
 @click.group()
 def user() -> None:
-    """Assign roles to users, and remove them."""
+    """List and drop users, and change their roles."""
 
 
 @user.command()
@@ -185,7 +185,10 @@ def unassign(access: Access, name: str, roles: tuple[str, ...], form: str) -> No
 @click.argument("name", metavar="USER")
 @_connected
 def drop_user(access: Access, name: str, form: str) -> None:
-    """Delete USER and its access tokens. Views that USER published lose USER's privileges."""
+    """Delete USER and its access tokens.
+
+    A view that USER published can no longer run with the privileges of USER.
+    """
     access.drop_user(name)
     _print_done("dropped", name, form)
 

@@ -144,7 +144,7 @@ def create(
 ) -> None:
     """Create the collection NAME.
 
-    A PATH names a field; nested keys are joined by dots, as in actor.login.
+    A PATH is the name of a field; nested keys are joined by dots, as in actor.login.
     """
     with connect(server) as connection:
         made = connection.create_collection(

@@ -18,7 +18,7 @@ VALUE_LENGTH_MAX = 80
 @click.argument("name")
 @click.pass_context
 def quarantine(ctx: click.Context, name: str) -> None:
-    """Manage the records of the collection NAME that could not be decoded."""
+    """Manage the quarantine of the collection NAME: the records that could not be decoded."""
     ctx.obj = name
 
 
@@ -84,10 +84,11 @@ def show(name: str, position: str, server: str | None) -> None:
 @server_option
 @click.pass_obj
 def redrive(name: str, positions: tuple[str, ...], server: str | None) -> None:
-    """Decode quarantined records again after the cause is fixed: all, or those at POSITIONS.
+    """Retry decoding the quarantined records at POSITIONS (default: all quarantined records).
 
-    Records that can now be decoded become documents at their original log position, so an older
-    record does not replace a later one. Records that fail again stay in quarantine.
+    Run this command after you have corrected the cause of the failures. Records that can now be
+    decoded become documents at their original log position, so an older record does not replace a
+    later one. Records that fail again stay in quarantine.
     """
     chosen = [RecordPosition.parse(position) for position in positions] or None
     waiting, applied = [], 0
@@ -110,7 +111,7 @@ def redrive(name: str, positions: tuple[str, ...], server: str | None) -> None:
 def drop(
     name: str, positions: tuple[str, ...], everything: bool, yes: bool, server: str | None
 ) -> None:
-    """Drop the quarantined records at POSITIONS, or all of them.
+    """Drop the quarantined records at POSITIONS, or with --all every quarantined record.
 
     Dropped records are never redriven and no longer counted; `list --dropped` shows them.
     """
@@ -128,8 +129,8 @@ def drop(
 def _as_json(record: QuarantinedRecord) -> dict[str, object]:
     """Converts a record to a dict for JSON output.
 
-    The record's bytes are under the key ``value`` if they are UTF-8, and otherwise under
-    ``value_base64``.
+    The key ``value`` holds the record's bytes if they are valid UTF-8. Otherwise the key
+    ``value_base64`` holds the bytes.
     """
     fields = asdict(record)
     del fields["value"]

@@ -86,9 +86,10 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
 
 
 def _silent_leaves(state: ClusterStatus, name: str) -> list[str]:
-    """Returns the leaves that block a rebuild: those of shards with no responding replica.
+    """Returns the unresponsive leaves that block a rebuild.
 
-    Shards of both the old and the new copy of the collection are checked.
+    A rebuild is blocked if no replica of some shard responds. Shards of both the old and the new
+    copy of the collection are checked.
     """
     copies = map(state.catalog.collections.get, (name, next_name(name)))
     answered = {leaf.node_id for leaf in state.leaves}
@@ -108,8 +109,8 @@ def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
 def _cut_of_all(state: ClusterStatus, name: str) -> PositionVector | None:
     """Returns the positions that every undamaged replica of the collection has reached.
 
-    Unlike :func:`_cut`, this includes the slowest replicas, because a query may read any replica.
-    Returns None if a shard is closed or damaged.
+    Unlike :func:`_cut`, this function includes the slowest replicas, because a query may read any
+    replica. Returns None if a shard is closed or damaged.
     """
     if _cut(state, name) is None:
         return None

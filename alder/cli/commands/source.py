@@ -63,7 +63,10 @@ def list_(name: str, server: str | None) -> None:
 @server_option
 @click.pass_obj
 def add(name: str, urls: tuple[str, ...], server: str | None) -> None:
-    """Add files or Kafka topics as sources. URLs are as for `collection create --source`."""
+    """Add files or Kafka topics as sources.
+
+    The URLs have the same format as in `collection create --source`.
+    """
     with connect(server) as connection:
         collection = connection.change_sources(name, add_urls=list(map(checked_url, urls)))
         added = [one for one in collection.sources if one.url in urls]
@@ -94,7 +97,7 @@ def pause(name: str, sources: tuple[str, ...], server: str | None) -> None:
 @server_option
 @click.pass_obj
 def resume(name: str, sources: tuple[str, ...], server: str | None) -> None:
-    """Resume reading SOURCES (default: all) exactly where they were paused."""
+    """Resume reading SOURCES (default: all) at exactly the position where reading stopped."""
     with connect(server) as connection:
         connection.change_sources(name, sources, paused=False)
     click.echo(f"resumed {', '.join(sources) or 'all sources'} of {name}")
@@ -202,10 +205,10 @@ def _seeks(
 def _past_removed(
     seeks: list[catalog_pb2.PartitionSeek], firsts: Mapping[int, int]
 ) -> list[catalog_pb2.PartitionSeek]:
-    """Returns seeks that skip the unread records that Kafka's retention has already deleted.
+    """Returns the seeks that are needed to skip records which Kafka deleted while still unread.
 
-    ``firsts`` has the oldest retained offset of each partition. Only partitions that lost unread
-    records get a seek. If no partition did, ``seeks`` is returned unchanged.
+    ``firsts`` contains the oldest retained offset of each partition. Only partitions that lost
+    unread records get a seek. If no partition lost any records, ``seeks`` is returned unchanged.
     """
     moved = [
         catalog_pb2.PartitionSeek(partition=one.partition, position=one.position, offset=first)
@@ -218,7 +221,7 @@ def _past_removed(
 def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[int, int]:
     """Returns the oldest offset that Kafka still has, for each partition of a paused topic.
 
-    The offset is 0 for a partition whose tailer does not report it in time.
+    If the tailer does not report a partition's offset before the timeout, that offset is 0.
     """
     deadline = time.monotonic() + PAUSE_WAIT_S_MAX
     while True:
@@ -235,9 +238,9 @@ def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[in
 def _wait_until_paused(connection: Connection, collection: Collection) -> ClusterStatus:
     """Waits until every replica knows that the source is paused, so no position can advance.
 
-    Every replica must respond, because a replica that is down may already have stored records that
-    the seek would make the other replicas skip. Returns the cluster status. Raises
-    AlderError(UNAVAILABLE) on timeout.
+    Every replica must respond. A replica that is down may already have stored some of the records
+    that the seek skips, and would then differ from the other replicas. Returns the cluster status.
+    Raises AlderError(UNAVAILABLE) on timeout.
     """
     deadline = time.monotonic() + PAUSE_WAIT_S_MAX
     while True:
@@ -257,7 +260,7 @@ def _wait_until_paused(connection: Connection, collection: Collection) -> Cluste
 
 
 def _positions(state: ClusterStatus, name: str) -> PositionVector:
-    """For each partition, the position of the replica that has read furthest."""
+    """Returns, for each partition, the highest position that any replica has reached."""
     positions = (replica.positions for replica in state.replicas(name).values())
     return reduce(PositionVector.merged, positions, PositionVector())
 

@@ -71,7 +71,7 @@ def sql(
     stats: bool,
     server: str | None,
 ) -> None:
-    """Run STATEMENT, a SELECT in DuckDB's dialect; - reads it from stdin.
+    """Run STATEMENT, a SELECT in DuckDB's dialect. If STATEMENT is "-", it is read from stdin.
 
     If neither STATEMENT nor --file is given, the command opens a prompt on a terminal, or reads
     statements from a pipe.
@@ -104,7 +104,10 @@ def sql(
 
 
 def script_of(statement: str | None = None, file: IO[bytes] | None = None) -> str | None:
-    """Returns the SQL to run, from the argument, a file or stdin; None to open the prompt."""
+    """Returns the SQL to run, taken from the command line, a file or stdin.
+
+    Returns None if the interactive prompt should be opened instead.
+    """
     if file is not None:
         if statement is not None:
             raise click.UsageError("pass either STATEMENT or --file, not both")

@@ -22,7 +22,11 @@ CERTIFICATE_DAYS_MIN: Final = 14
 
 
 class Level(enum.IntEnum):
-    """A finding's severity. ``WARNING``: will cause harm later. ``FAILED``: causes harm now."""
+    """The severity of a check's result.
+
+    ``WARNING`` means that a problem will cause harm later. ``FAILED`` means that a problem causes
+    harm now.
+    """
 
     OK = 0
     WARNING = 1
@@ -31,7 +35,7 @@ class Level(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The result of one check on a node. If there is a problem, ``message`` ends with the fix."""
+    """The result of one check on a node. If there is a problem, ``message`` ends with advice."""
 
     check: str
     level: Level
@@ -43,7 +47,7 @@ class Finding:
 
 
 def of_machines(machines: Sequence[Machine]) -> Iterator[Finding]:
-    """Runs all checks on the machines. Clocks are compared with that of the first machine."""
+    """Runs all checks on the machines. Each clock is compared with the first machine's clock."""
     for one in machines:
         yield from (_disk(one.node, disk) for disk in one.disks)
         if one.memory_bytes:
@@ -58,7 +62,10 @@ def of_machines(machines: Sequence[Machine]) -> Iterator[Finding]:
 
 
 def clock(node: str, ahead_us: int, other: str) -> Finding:
-    """Checks the clock skew between two machines; ``node`` is ``ahead_us`` ahead of ``other``."""
+    """Checks the clock skew between the machines ``node`` and ``other``.
+
+    The clock of ``node`` is ``ahead_us`` microseconds ahead of the other clock.
+    """
     off_s = abs(ahead_us) / US_PER_S
     way = "ahead of" if ahead_us > 0 else "behind"
     is_off = off_s > CLOCK_OFF_S_MAX

@@ -13,7 +13,7 @@ from alder.contract.source_state import State
 
 _HEADS: Final = ("collection", "rows", "behind", "lag", "disk MB", "state")
 _LINES_BELOW_PROBLEMS: Final = 10
-"""Screen lines that the problem list leaves free for nodes, collections and the shell prompt."""
+"""The number of screen lines that are reserved for nodes, collections and the shell prompt."""
 
 
 def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
@@ -32,9 +32,10 @@ def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
 
 
 def _first(sentences: Sequence[str], width: int, height: int) -> list[str]:
-    """Line-wraps the first messages, as many as fit into ``height`` lines.
+    """Wraps messages to ``width``, and returns only the messages that fit into ``height`` lines.
 
-    A long message is wrapped instead of truncated, because its end says how to fix the problem.
+    A long message is wrapped instead of truncated, because the end of the message says how to fix
+    the problem.
     """
     wrapper = textwrap.TextWrapper(
         width, subsequent_indent="  ", break_on_hyphens=False, max_lines=height - 1
@@ -55,7 +56,7 @@ def _nodes(state: ClusterStatus) -> str:
 
 
 def _collections(state: ClusterStatus, width: int, height: int) -> list[str]:
-    """The table of collections; those with problems or lag come first."""
+    """Builds the table of collections. Collections with problems or lag come first."""
     if not state.catalog.collections:
         return ["No collections yet; `alder ingest NAME FILE --create` makes one."]
     sources, unhealthy = source_rows(state, False), {one.collection for one in state.problems}

@@ -17,7 +17,10 @@ Keys = tuple[str, ...]
 
 
 class Catalog:
-    """Looks up the names and columns that the user may see. Methods raise DB-API exceptions."""
+    """Looks up the collections, views and columns that the user may see.
+
+    The methods raise DB-API exceptions on failure.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection

@@ -32,7 +32,7 @@ Tab then offers the columns of all collections, but only if there are at most th
 
 
 def completions(document: Document, catalog: Catalog) -> Iterator[Completion]:
-    """Yields the completions at the cursor; catalog names come before keywords and functions."""
+    """Yields completions at the cursor. Names from the catalog precede keywords and functions."""
     if command := _COMMAND.fullmatch(document.current_line_before_cursor):
         return _in_command(command[1], command[2], catalog)
     return _in_statement(document, catalog)
@@ -97,7 +97,7 @@ def _parents(before: Sequence[Token]) -> Keys:
 def _members(parents: Keys, statement: Sequence[Token], catalog: Catalog) -> dict[str, str]:
     """Returns the fields directly below the path ``parents``, with their types, for completion.
 
-    The fields come from the collections and views that the statement names.
+    The fields come from the collections and views that appear in the statement.
     """
     known = catalog.names(COLLECTION, VIEW)
     words = [(name_of(one) or "").lower() for one in statement if one.word != "AS"]

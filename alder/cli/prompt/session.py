@@ -40,7 +40,7 @@ _Value = TypeVar("_Value")
 class Session:
     """The state of one interactive prompt session.
 
-    ``draft`` is text with which the next input line starts: an edited or unfinished statement.
+    ``draft`` is the initial text of the next input line: an edited or unfinished statement.
     """
 
     def __init__(self, server: str | None, choices: Choices) -> None:
@@ -83,7 +83,10 @@ class Session:
                 self._run_command(part)
 
     def _handle_statement(self, statement: Statement, following: Statement | Command) -> None:
-        """Runs a statement, unless it lacks a semicolon and a backslash command follows it."""
+        """Runs one statement of the input.
+
+        A statement is not run if a backslash command follows it without a semicolon in between.
+        """
         if statement.is_ended or isinstance(following, Statement):
             self._last = statement.sql
             self._deliver(run_statement(self.connection, statement.sql, self._choices))
@@ -196,7 +199,7 @@ class Session:
         click.echo("\r\x1b[K", nl=False)
 
     def _redrawn(self, result: Result, pause_s: float) -> Result:
-        """Redraws the screen for the watch command, with as many rows of the result as fit.
+        """Redraws the screen for the ``watch`` command, showing as many result rows as fit.
 
         Returns the result without its rows, so that the caller does not print the rows again.
         """

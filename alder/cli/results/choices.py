@@ -28,8 +28,8 @@ Scalar = str | int | float | bool | None
 class Destination:
     """Where and in which format results are written.
 
-    If ``file`` is None, results go to stdout. If ``append`` is true, they are added to the end of
-    the file.
+    If ``file`` is None, results go to stdout. If ``append`` is true, results are added to the end
+    of the file.
     """
 
     form: str
@@ -40,7 +40,8 @@ class Destination:
     def of(cls, form: str | None = None, file: Path | None = None) -> "Destination":
         """Creates a destination. Without ``form``, chooses a format that suits the file or stdout.
 
-        Raises UsageError for the table format with a file, and for a binary format on a terminal.
+        Raises UsageError if the format ``table`` would be written to a file, or if a binary format
+        would be written to a terminal.
         """
         if file is not None:
             if form == "table":
@@ -60,7 +61,7 @@ class Choices:
     """The options of `alder sql`. Backslash commands at the prompt can change some options.
 
     If ``expanded`` is true, results are printed with one line per value instead of as a table. If
-    it is None, that layout is used only when a table would be too wide.
+    ``expanded`` is None, that layout is used only when a table would be too wide.
     """
 
     destination: Destination = field(default_factory=Destination.of)

@@ -56,8 +56,8 @@ def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = Fa
     """Formats rows as lines of text: as a table, or with one line per value.
 
     If ``expanded`` is true, each value gets its own line. If ``expanded`` is None, that layout is
-    used only when a table would be too wide. Long values are wrapped if ``whole`` or ``expanded``
-    is true, and otherwise truncated.
+    used only when a table would be too wide. Long values are truncated, unless the argument
+    ``whole`` or ``expanded`` is true; then long values are wrapped.
     """
     if expanded:
         return list(_records(rows, width, whole=True))
@@ -69,7 +69,7 @@ def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = Fa
 
 
 def print_whole(rows: Rows, framed: bool = False) -> None:
-    """Prints a table without truncating values: long values are wrapped, line breaks escaped."""
+    """Prints a table without truncating values. Wraps long values and escapes line breaks."""
     values = [[value and printable(value) for value in row] for row in rows.values]
     rows = replace(rows, names=list(map(printable, rows.names)), values=values)
     wanted, _ = _needs(rows)
@@ -118,7 +118,10 @@ def _needs(rows: Rows) -> tuple[list[int], list[int]]:
 
 
 def _distributed(wanted: list[int], least: list[int], room: int) -> list[int]:
-    """Divides the available width among columns. Wide columns share what narrow ones leave over."""
+    """Divides the available width among the columns of a table.
+
+    Narrow columns get their preferred width first, and wide columns share the remaining width.
+    """
     widths = list(least)
     for _ in range(min(room, sum(wanted)) - sum(least)):
         short = (index for index, width in enumerate(widths) if width < wanted[index])
@@ -134,7 +137,7 @@ def _table(rows: Rows, widths: list[int], whole: bool) -> Iterator[str]:
 
 
 def _cells(rows: Rows, widths: list[int], whole: bool) -> tuple[_Cells, _Cells]:
-    """Splits the header and the body of a table into screen lines, each a list of padded cells."""
+    """Splits a table's header and body into screen lines. Each line is a list of padded cells."""
 
     def padded(row: Sequence[str | None], bold: bool = False) -> Iterator[list[str]]:
         cells = [_pieces(value, width, whole) for value, width in zip(row, widths, strict=True)]
@@ -163,7 +166,7 @@ def _records(rows: Rows, width: int, whole: bool) -> Iterator[str]:
 
 
 def _pieces(value: str | None, width: int, whole: bool) -> list[str]:
-    """The lines of one cell: wrapped if ``whole``, otherwise a single truncated line."""
+    """Splits a cell's text into lines. If ``whole`` is false, returns a single truncated line."""
     if whole and value:
         return [part for line in value.split("\n") for part in _wrapped(printable(line), width)]
     text = _short(value)

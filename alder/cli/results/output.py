@@ -65,7 +65,7 @@ def evaluated(
 
 
 def _lines(batches: Iterable[pa.RecordBatch], expression: str) -> Iterator[pa.ChunkedArray]:
-    """Evaluates the expression that formats a row, and yields the lines of each batch."""
+    """Formats each row as a line with an SQL expression. Yields the lines batch by batch."""
     with text_engine() as engine:
         for batch in batches:
             if batch.num_rows:

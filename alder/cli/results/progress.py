@@ -26,8 +26,8 @@ _CLEAR_LINE: Final = "\r\x1b[K"
 class Progress:
     """Shows a query's progress on the terminal.
 
-    This class wraps the connection that a cursor uses, so that it can assign the query's id. With
-    that id it polls the server for the query's progress.
+    This class wraps the cursor's connection in order to choose the query id. The id is then used to
+    poll the server for the query's progress.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -55,7 +55,7 @@ class Progress:
         return self._connection.run(request, timeout_s)
 
     def counted(self, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-        """Yields the batches and counts their rows. Sets ``elapsed_s`` after the last one."""
+        """Yields the batches and counts their rows. Sets ``elapsed_s`` after the last batch."""
         for batch in batches:
             self._rows_received += batch.num_rows
             yield batch
@@ -65,8 +65,8 @@ class Progress:
     def shown(self) -> Iterator[None]:
         """Shows the progress line while the ``with`` block runs.
 
-        Nothing is shown if the output goes to a pipe, because the program that reads the pipe, such
-        as a pager, may be using the terminal.
+        Nothing is shown if the output goes to a pipe. The program at the other end may be using the
+        terminal, as a pager does.
         """
         if sys.stdout.isatty() and sys.stderr.isatty():
             threading.Thread(target=self._follow, name="progress", daemon=True).start()

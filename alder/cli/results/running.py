@@ -29,8 +29,8 @@ _REPORTS: Final = frozenset({"CHECK", "DESC", "DESCRIBE", "EXPLAIN", "SHOW"})
 class Result:
     """The result of a finished statement.
 
-    ``rows`` is the table that remains to be printed. It is None if the result was already written
-    in another format.
+    ``rows`` is the table that still has to be printed. ``rows`` is None if the result was already
+    written in another format.
     """
 
     rows: Rows | None
@@ -77,7 +77,7 @@ def run_statement(connection: Connection, sql: str, choices: Choices) -> Result 
 
 
 def show(result: Result, choices: Choices) -> None:
-    """Prints the result's table if there is one, then warnings and statistics."""
+    """Prints a result's table (if any), followed by warnings and statistics."""
     if result.rows is not None:
         tables.print_rows(result.rows, choices.expanded, result.is_report)
     _warn_of_missing(result.info)
@@ -128,7 +128,7 @@ def _new_file(target: Path) -> Iterator[IO[bytes]]:
 
 @contextmanager
 def _continued(target: Path) -> Iterator[IO[bytes]]:
-    """Opens a file for appending. After an error, truncates it to its previous size."""
+    """Opens a file for appending. After an error, the file is truncated to its previous size."""
     size_bytes = target.stat().st_size
     try:
         with target.open("ab") as file:

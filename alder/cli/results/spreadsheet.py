@@ -102,7 +102,7 @@ def _reader(kind: pa.DataType) -> Callable[[str], Cell]:
 
 
 def _exact_number(text: str) -> Cell:
-    """Parses a number for a cell. A number that a spreadsheet would round stays text."""
+    """Converts numeric text to a float. Keeps the text if a spreadsheet would round the number."""
     number = float(text)
     return number if Decimal(f"{number:.{_DIGITS_MAX}g}") == Decimal(text) else text
 

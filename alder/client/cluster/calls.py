@@ -1,4 +1,4 @@
-"""Lists shards and nodes, and plans, submits and monitors the jobs that move shards.
+"""Methods to list shards and nodes, and to plan, submit and monitor jobs that move shards.
 
 A plan is a job that has not been submitted. Planning changes nothing in the cluster.
 """
@@ -38,9 +38,9 @@ class Cluster:
     """Inspects and changes replica placement. Failures raise subclasses of Error.
 
     Several methods share three arguments. ``by`` is the quantity to balance across leaves:
-    "replicas", "bytes", "rows" or "load". ``min_serving`` is the minimum number of serving replicas
-    that a shard keeps when one of its replicas is removed. ``max_concurrent`` is how many
-    operations run at a time. For the last two, None selects the controller's default.
+    "replicas", "bytes", "rows" or "load". A replica is removed only if its shard still has at least
+    ``min_serving`` serving replicas afterwards. ``max_concurrent`` is how many operations run at a
+    time. For ``min_serving`` and ``max_concurrent``, None selects the controller's default.
     """
 
     def __init__(self, open_channel: Callable[[], Channel]) -> None:
@@ -65,9 +65,10 @@ class Cluster:
         return list(self.describe().nodes)
 
     def plan_move(self, collection: str, shard: int, to: str, from_leaf: str = "") -> Job:
-        """Plans to move a replica of a shard from the leaf ``from_leaf`` to the leaf ``to``.
+        """Plans to move a replica of a shard to another leaf.
 
-        Without ``from_leaf``, the replica on the fullest leaf is moved.
+        The argument ``to`` is the destination leaf, and ``from_leaf`` is the source leaf. Without
+        ``from_leaf``, the replica on the fullest leaf is moved.
         """
         request = _about_shards(cluster_pb2.JOB_KIND_MOVE, collection, shard)
         request.to_leaf = to
@@ -102,9 +103,10 @@ class Cluster:
         min_serving: int | None = None,
         max_concurrent: int | None = None,
     ) -> Job:
-        """Plans to drain leaves: to move all their replicas away and place no new ones there.
+        """Plans to drain leaves: all their replicas move away, and the leaves get no new replicas.
 
-        The replicas go to the leaf ``to``, or by default to all other leaves.
+        The argument ``to`` is the destination leaf. By default, the replicas are spread over all
+        other leaves.
         """
         request = cluster_pb2.PlanJobRequest(
             kind=cluster_pb2.JOB_KIND_DRAIN,
@@ -181,7 +183,7 @@ class Cluster:
         return self._change_job(job, cluster_pb2.JOB_STATE_RUNNING)
 
     def cancel(self, job: Job | int) -> Job:
-        """Cancels a job: operations whose new replicas don't serve yet are rolled back."""
+        """Cancels a job. An operation is rolled back if its new replicas are not serving yet."""
         return self._change_job(job, cluster_pb2.JOB_STATE_CANCELLING)
 
     def set_replicas(self, collection: str, replicas: int) -> None:
@@ -208,7 +210,7 @@ class Cluster:
         min_serving: int | None = None,
         max_concurrent: int | None = None,
     ) -> None:
-        """Turns automatic rebalancing and splitting by the controller on or off."""
+        """Enables or disables the controller's automatic rebalancing and splitting."""
         rules = _rules(by, min_serving, max_concurrent)
         self._call("set_auto_balance", cluster_pb2.AutoBalance(enabled=enabled, **rules))
 

@@ -43,9 +43,10 @@ class ReplicaInfo:
 class ShardInfo:
     """A shard and all its replicas.
 
-    ``state`` is SERVING, unless a split or merge is still building the shard or has replaced it.
-    ``serving`` counts the replicas that can serve queries now, out of ``replicas_wanted``. ``rows``
-    and ``disk_bytes`` are the maximum over the replicas, and ``load`` is the sum.
+    ``state`` is normally SERVING. It differs while a split or merge is building the shard, and
+    after a split or merge has replaced the shard. ``serving`` is the number of replicas that can
+    serve queries now, and ``replicas_wanted`` is the target number. ``rows`` and ``disk_bytes`` are
+    the maximum over the replicas, and ``load`` is the sum.
     """
 
     collection: str
@@ -87,7 +88,7 @@ class NodeInfo:
 class AutoBalance:
     """The controller's settings for automatic rebalancing and splitting.
 
-    A limit that is None has the controller's default value.
+    If a limit is None, the controller uses its default.
     """
 
     enabled: bool

@@ -18,15 +18,15 @@ class ShardState:
     in a segment yet. ``rows_stored`` counts all rows on disk, including replaced, deleted and
     expired rows. ``rows_late`` counts rows that were already older than the retention period when
     they arrived. ``tombstones`` counts the markers of replaced or deleted rows, which are kept for
-    queries of earlier states.
+    ``AS OF`` queries.
 
-    ``positions`` says how far the replica has read the log, and ``history_from`` gives the earliest
+    ``positions`` says how far the replica has read the log, and ``history_from`` holds the earliest
     positions at which the replica can be queried. ``retained_from_us`` is the oldest event time
     that queries return, in microseconds since 1970 UTC, or None for no limit.
 
     ``digest`` is a checksum of all rows ever stored, independent of their order. ``damage``
-    describes unreadable data, and is empty if no damage was found. ``epoch`` is the oldest version
-    of the shard map with which a tailer may push rows to the replica.
+    describes unreadable data, and is empty if no damage was found. ``epoch`` is a version of the
+    shard map. The replica rejects rows from a tailer that uses an older version.
     """
 
     collection: str
@@ -62,7 +62,7 @@ class ShardState:
 
 @dataclass(frozen=True, slots=True)
 class CacheState:
-    """A cache of a leaf. Hits, misses and evictions are counted since the leaf started."""
+    """The statistics of one cache on a leaf, counted since the leaf started."""
 
     name: str
     size_bytes: int
@@ -91,9 +91,9 @@ class PartitionLag:
     """How far the shards are behind in one partition of a source. Unknown values are None.
 
     ``next_offset`` is the position of the shard that is furthest behind, and ``end_offset`` is the
-    end of the partition. ``lag_s`` is the lag in seconds: all shards have every record that is
-    older than that. ``applied_log_time_us`` is the log time of the last record that all shards
-    have, in microseconds since 1970 UTC.
+    end of the partition. ``lag_s`` is the lag in seconds: all shards have every record that is more
+    than ``lag_s`` seconds old. ``applied_log_time_us`` is the log time of the last record that all
+    shards have, in microseconds since 1970 UTC.
     """
 
     collection: str
@@ -131,7 +131,7 @@ class PartitionProgress:
     ``error`` says why the tailer is stalled, and is otherwise empty. ``held_bytes`` is the size of
     the rows that the tailer keeps in memory because no leaf has acknowledged them yet.
     ``at_open_transaction`` is true if the next record belongs to an uncommitted Kafka transaction.
-    ``begin_offset``, reported for a paused topic, is the oldest offset that Kafka still has.
+    ``begin_offset`` is the oldest offset that Kafka still has; it is reported for a paused topic.
     """
 
     collection: str
@@ -186,7 +186,7 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class ClusterStatus:
-    """The state of the cluster; ``unreachable`` names the nodes that did not answer."""
+    """The state of the cluster; ``unreachable`` holds the nodes that did not respond."""
 
     catalog: Snapshot
     leaves: tuple[LeafState, ...]
@@ -236,8 +236,8 @@ class ClusterStatus:
     def shards(self, collection: str) -> list[ShardState]:
         """Returns the state of each serving shard of a collection, taken from one replica.
 
-        That replica is the one that has read furthest; undamaged replicas are preferred. A shard is
-        omitted if none of its replicas responded.
+        Undamaged replicas are preferred. Among those replicas, the one with the highest log
+        position is used. A shard is omitted if none of its replicas responded.
         """
         replicas, entry = self.replicas(collection), self.catalog.collections.get(collection)
         serving = (
@@ -255,13 +255,13 @@ class ClusterStatus:
         return [one for tailer in self.tailers for one in tailer.partitions]
 
     def rows(self, collection: str) -> int:
-        """The number of rows of a collection, on the leaves that answered."""
+        """Counts the rows of a collection. Only leaves that responded are included."""
         return sum(shard.rows for shard in self.shards(collection))
 
     def quarantined(self, collection: str) -> int:
-        """The number of records of a collection in quarantine, on the leaves that answered."""
+        """Counts a collection's quarantined records. Only leaves that responded are included."""
         return sum(shard.quarantined for shard in self.shards(collection))
 
     def lag_records(self, collection: str) -> int:
-        """The number of records of a collection that queries don't see yet."""
+        """Counts the records in a collection's sources that are not yet visible to queries."""
         return sum(lag.lag_records for lag in self.lags if lag.collection == collection)

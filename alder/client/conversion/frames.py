@@ -47,10 +47,10 @@ def to_polars(table: pa.Table) -> "polars.DataFrame":
 
 
 def _needs_objects(column: pa.ChunkedArray) -> bool:
-    """True if no pandas type can hold a column, so that its values must become Python objects.
+    """True if a column must be converted to Python objects, because no pandas type can hold it.
 
     This is the case for unions and for some time values. It is never the case for timestamps
-    without a time zone, because pandas supports those for any year.
+    without a time zone, because pandas supports such timestamps for any year.
     """
     if pa.types.is_timestamp(column.type) and column.type.tz is None:
         return False
@@ -74,7 +74,7 @@ def _without_extensions(table: pa.Table) -> pa.Table:
 def _for_polars(table: pa.Table) -> pa.Table:
     """Prepares a table for Polars by converting intervals to durations.
 
-    Raises DataError for values that Polars has no type for.
+    Raises DataError if Polars can't represent a value.
     """
     for index, field in enumerate(table.schema):
         column = table.column(index)

@@ -2,7 +2,7 @@
 
 DuckDB evaluates the expressions over whole batches, which is much faster than Python code for each
 row. Numbers keep all their digits, and JSON columns stay unchanged. Times are written in ISO 8601
-(UTC) and bytes in base64. NaN and infinities, which JSON doesn't have, become null.
+(UTC) and bytes in base64. NaN and infinities, which JSON can't represent, become null.
 """
 
 import json
@@ -36,8 +36,8 @@ _WITH_COMMAS: Final = ", ',', "
 def json_object(schema: pa.Schema, columns: Iterable[str], stored: bool = False) -> str:
     """Returns an SQL expression that formats a row as a JSON object.
 
-    ``columns`` has the SQL expression of each column. Set ``stored`` if the JSON will be appended
-    as a document; maps and unions are then formatted by DuckDB's ``to_json``.
+    ``columns`` holds the SQL expression of each column. Set the flag ``stored`` if the JSON will be
+    appended as a document; maps and unions are then formatted by DuckDB's ``to_json``.
     """
     keys = [json.dumps(name, ensure_ascii=False) for name in unique_names(schema.names)]
     members = [

@@ -32,7 +32,7 @@ def is_json(data_type: pa.DataType) -> bool:
 
 
 def marked(field: pa.Field) -> pa.Field:
-    """Gives a field Arrow's JSON type if its SQL type is JSON or a list of JSON."""
+    """Sets a field's type to Arrow's JSON type if the SQL type is JSON or a list of JSON."""
     sql_type = (field.metadata or {}).get(SQL_TYPE_KEY, b"").decode()
     return field.with_type(_json_type(field.type, sql_type))
 

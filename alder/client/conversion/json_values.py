@@ -1,9 +1,9 @@
 """Encodes Python values as JSON.
 
-Types that JSON lacks are written in a form that SQL can read: times and UUIDs as strings, a Decimal
-as a number with all its digits, bytes in base64, and a duration as ``hours:minutes:seconds``.
-pandas' missing values become null. A value that JSON can't hold exactly is refused, so no value
-changes silently.
+Types that JSON lacks are written in a form that SQL can read. Times and UUIDs become strings, and a
+Decimal becomes a number with all its digits. Bytes are written in base64, and a duration as
+``hours:minutes:seconds``. The missing values of pandas become null. A value that JSON can't hold
+exactly is refused, so no value changes silently.
 """
 
 import base64
@@ -60,7 +60,7 @@ def is_record(value: object) -> TypeGuard[Record]:
 
 
 def _plain(value: Any) -> object:
-    """Converts a value that orjson can't serialize to one that it can, or raises TypeError."""
+    """Converts a value to a type that orjson can serialize. Raises TypeError if there is none."""
     if isinstance(value, np.generic | np.ndarray):
         return _plain_numpy(value)
     if is_missing(value):
@@ -140,8 +140,8 @@ def _inside(value: Any) -> Iterable[object]:
 def _encoded_exactly(value: object) -> bytes:
     """Serializes values that are valid in JSON but that orjson refuses.
 
-    These are very large integers, unpaired Unicode surrogates, keys whose type is a subclass of
-    str, and deeply nested values.
+    Such values are very large integers, unpaired Unicode surrogates, keys whose type is a subclass
+    of str, and deeply nested values.
     """
     try:
         return _written(value).encode("ascii")

@@ -1,4 +1,4 @@
-"""Converts data frames and Arrow tables to JSON documents, one for each row.
+"""Converts data frames and Arrow tables to JSON documents, one document per row.
 
 DuckDB converts whole batches at once, with the same SQL expressions that format the rows of files
 and of query results. Only pandas columns of Python objects are converted value by value.
@@ -21,7 +21,7 @@ from alder.errors import Reason
 
 ROWS_MAX: Final = 50_000
 BYTES_MAX: Final = 32 << 20
-"""The most rows and bytes that are converted at once. This limits memory use."""
+"""The maximum number of rows and of bytes to convert at once. This limits memory use."""
 _OBJECTS: Final = ("string", "bytes", "date", "time")
 """The results of pandas' ``infer_dtype`` for which Arrow can convert an object column directly."""
 
@@ -66,8 +66,9 @@ def _is(value: object, module: str, name: str) -> bool:
 def documents_of(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[pa.Array, str | None]]:
     """Converts batches of rows to JSON documents.
 
-    Yields pairs: an Arrow binary array with one document per row, and a declaration of the column
-    types that JSON can't express, such as dates. Raises DataError for a value that JSON can't hold.
+    Yields pairs. The first item is an Arrow binary array with one document per row. The second item
+    declares the column types that JSON can't express, such as dates. Raises DataError for a value
+    that JSON can't hold.
     """
     # Most programs that import this module never need DuckDB, which takes long to import.
     import duckdb
@@ -137,10 +138,10 @@ def _of_pandas(frame: Any) -> Iterator[pa.RecordBatch]:
 def _of_series(name: str, series: Any, begin: int) -> pa.Array:
     """Converts a pandas column to Arrow; missing values become null.
 
-    Arrow's own conversion would change Python objects: it coerces them to a common type, and gives
-    every dict the keys of all other dicts. So a column of objects is serialized as JSON value by
-    value, unless its inferred type is in :data:`_OBJECTS`. Columns of types that only pandas has
-    are also serialized value by value.
+    Arrow's own conversion would change Python objects: it coerces them to a common type, and adds
+    the keys of all dicts to every dict. So a column of objects is serialized as JSON value by
+    value, unless its inferred type is in :data:`_OBJECTS`. A column with a pandas-specific type is
+    also serialized value by value.
     """
     import pandas
 
@@ -181,7 +182,7 @@ def _writable(name: str, column: pa.Array) -> pa.Array:
     elif pa.types.is_decimal256(kind):
         column = pa.ExtensionArray.from_storage(JSON, column.cast(pa.string()))
     elif pa.types.is_timestamp(kind) and kind.tz is not None and kind.unit == "ns":
-        # DuckDB has no nanoseconds in times with a zone.
+        # DuckDB does not support nanoseconds in timestamps with a time zone.
         column = pc.strftime(column.cast(pa.timestamp("ns", "UTC")), "%Y-%m-%dT%H:%M:%SZ")
     for values in innermost(column):
         if pa.types.is_floating(values.type) and pc.any(pc.is_inf(values)).as_py():

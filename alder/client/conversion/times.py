@@ -1,8 +1,8 @@
-"""Handles times that SQL has and Python lacks: years outside 1 to 9999, infinity and 24:00:00.
+"""Handles SQL times that Python can't represent: years outside 1 to 9999, infinity and 24:00:00.
 
 When rows are fetched as Python values, such a time becomes an ISO 8601 string, such as
 ``20000-01-01T00:00:00``. The other values in the same column keep their type. As in ISO 8601, the
-year before 1 is 0.
+year before year 1 is year 0.
 """
 
 import datetime

@@ -57,7 +57,7 @@ def _moment(time_us: int) -> str:
 @format_option
 @server_option
 def show(job: int, form: str, server: str | None) -> None:
-    """Show the progress of each operation of JOB, and what it waits for."""
+    """Show the progress of each operation of JOB, and what each operation is waiting for."""
     with connect(server) as connection:
         job_text.print_job(connection.cluster.job(job), form)
 

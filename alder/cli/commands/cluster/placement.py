@@ -17,7 +17,7 @@ from alder.client.cluster.model import AutoBalance, NodeInfo, ReplicaInfo, Shard
 @format_option
 @server_option
 def shards(name: str | None, form: str, server: str | None) -> None:
-    """Show the shards of the collection NAME, or of all, and where their replicas are.
+    """Show shards and where their replicas are. NAME limits the output to one collection.
 
     Load is the time spent on a shard's queries and writes, in seconds per second, averaged over
     about the last minute.
@@ -64,7 +64,7 @@ def _replica_text(replica: ReplicaInfo) -> str:
 @server_option
 @click.pass_context
 def nodes(context: click.Context, form: str, server: str | None) -> None:
-    """Show the nodes and what each leaf stores, or undrain or remove nodes."""
+    """Show the nodes and what each leaf stores. Subcommands undrain or remove nodes."""
     if context.invoked_subcommand is None:
         with connect(server) as connection:
             _print_nodes(connection.cluster, form)

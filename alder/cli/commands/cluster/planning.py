@@ -170,7 +170,10 @@ def _refuse_beside(given: str, *names: str) -> None:
 @_rule_options
 @_run_options
 def drain(leaves: tuple[str, ...], zone: str | None, to: str, **options: Any) -> None:
-    """Move all replicas off some leaves. They accept no replicas until `alder nodes undrain`."""
+    """Move all replicas off some leaves.
+
+    These leaves accept no new replicas until you run `alder nodes undrain`.
+    """
     if not leaves and not zone:
         raise click.UsageError("specify which leaves to drain, or choose a zone with --zone")
     rules = {name: options.pop(name) for name in _RULES}

@@ -63,7 +63,7 @@ def wait_for(cluster: Cluster, job: Job | int, timeout_s: float | None, form: st
 
 
 def report(job: Job, form: str) -> None:
-    """Prints the state of a job, and raises if it failed or was cancelled."""
+    """Prints the state of a job. Raises JobNotDone if the job failed or was cancelled."""
     print_state(job, form)
     if job.state is JobState.CANCELLED:
         raise JobNotDone(f"job {job.job_id} was cancelled")
