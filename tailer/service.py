@@ -3,7 +3,7 @@
 Ownership is computed from the catalog alone, by rendezvous hashing over the live tailers, so the
 catalog stores no assignment per partition. Two tailers may briefly read the same partition when
 their catalog snapshots differ. That is harmless, because leaves apply each row only once (invariant
-I2). Leaves also reject the tailer with the older assignment as soon as they see the newer one
+I2). Also, once a leaf has seen a newer assignment number, it rejects pushes with an older number
 (``tailer.partition.fence``). A tailer without a lease owns no partition. A tailer stores no state:
 a new owner gets the positions from the leaves.
 """
@@ -80,9 +80,11 @@ class Tailer:
         holds_lease: Callable[[], bool] = lambda: True,
         open_source: Callable[..., PartitionSource] = open_partition,
     ) -> None:
-        """``holds_lease`` returns whether this node's lease is valid (by default always).
+        """Creates the tailer.
 
-        ``open_source`` can replace ``open_partition``, and has the same signature.
+        The function ``holds_lease`` returns whether this node's lease is valid; the default always
+        returns True. The function ``open_source`` creates the reader of a partition, and has the
+        signature of ``open_partition``.
         """
         self._node_id = node_id
         self._follower = follower
@@ -258,7 +260,7 @@ class Tailer:
                 changed.cancel()
 
     def _reconcile(self, snapshot: Snapshot) -> None:
-        """Starts and stops the work for those collections that have changed."""
+        """Starts and stops tasks for the collections that have changed in the catalog."""
         self._audit.follow_nodes(snapshot.nodes)
         tailers = [n.node_id for n in snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)]
         changed = self._changes.take(snapshot if self._holds_lease() else Snapshot())

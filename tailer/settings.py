@@ -95,7 +95,10 @@ class TailerSettings:
             )
 
     def log_read_bytes(self, partitions: int) -> int:
-        """The read size per partition, when this many busy partitions share the memory limit."""
+        """Returns the size in bytes of one read from the log.
+
+        ``partitions`` is the number of busy partitions, which share the read-ahead memory.
+        """
         share = self.read_ahead_bytes_max // (RANGES_MAX * max(1, partitions))
         return min(self.batch_size_bytes_max, max(share, LOG_READ_BYTES_MIN))
 

@@ -1,7 +1,7 @@
 """Converts Kafka Connect and Debezium values to readable values, according to their schema.
 
-JSON has no dates, times or decimals, so a converter writes them as numbers or in base64 and names
-the logical type in the schema
+JSON has no dates, times or decimals, so a converter writes them as numbers or in base64 and
+declares the logical type in the schema
 (https://debezium.io/documentation/reference/stable/connectors/postgresql.html, "Data type
 mappings"). This module converts them to ISO 8601 strings and to exact numbers. A value that does
 not match its schema is left unchanged.
@@ -60,7 +60,10 @@ _TIMES: Final = {
 
 
 def convert(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
-    """Converts JSON values that share one schema to their logical type. Nulls stay null."""
+    """Converts JSON values to the logical type that their shared schema declares.
+
+    Nulls stay null.
+    """
     name, kind = schema.get("name"), schema.get("type")
     if name in _TIMES:
         texts = engine.map(f"'\"' || TRY({_TIMES[name]})::VARCHAR || '\"'", values)
@@ -75,7 +78,10 @@ def convert(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
 def convert_by_schemas(
     values: pa.Array, schemas: pa.Array, parse: Callable[[str], Schema], engine: Engine
 ) -> pa.Array:
-    """Like :func:`convert`, but each value has its own schema text, or null for no schema."""
+    """Converts JSON values to their logical types, using a separate schema for each value.
+
+    Each schema is given as JSON text, and is null for a value without a schema.
+    """
     distinct = schemas.dictionary_encode()
     for code, text in enumerate(distinct.dictionary.to_pylist()):
         schema = parse(text)

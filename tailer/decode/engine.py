@@ -41,7 +41,10 @@ class Engine:
         return self.project([expression], column)[0]
 
     def takes(self, expression: str, kind: pa.DataType) -> bool:
-        """Whether DuckDB accepts an expression for a type; it may still fail on some values."""
+        """Whether DuckDB accepts a SQL expression for a column of type ``kind``.
+
+        An accepted expression may still fail on some values.
+        """
         key = (expression, kind)
         if key not in self._takes:
             try:

@@ -42,7 +42,8 @@ class Rejected:
 class NewPath(NamedTuple):
     """A path that the decoder sees for the first time.
 
-    ``row`` is the first row that has the path, and ``place`` the path's index within that document.
+    ``row`` is the index of the first document that has the path. ``place`` is the index of the path
+    among all paths of that document.
     """
 
     path: str

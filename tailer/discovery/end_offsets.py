@@ -4,8 +4,8 @@ Partitions that are not being read, because a leaf is slow or the source is paus
 their lag matters most. One call covers all partitions of a Kafka topic.
 
 The embedded log returns the end offset with each read, so a log partition is polled regularly only
-while no read is in progress. A partition whose read has long been waiting for records is polled
-only when the lag is requested.
+while no read is in progress. A read can wait a long time for new records. During such a wait, the
+partition is polled only when the lag is requested.
 """
 
 import asyncio
@@ -53,9 +53,10 @@ class EndOffsets:
     def follow(
         self, partitions: Mapping[Hashable, FollowedPartition], before: Iterable[Hashable]
     ) -> None:
-        """Replaces the polled partitions that have the keys ``before`` by ``partitions``.
+        """Replaces some of the partitions whose end offsets are polled.
 
-        A partition that is in both keeps its known end offsets.
+        The partitions with the keys in ``before`` are removed, and those in ``partitions`` are
+        added. A partition that is removed and added again keeps its known end offsets.
         """
         known = {key: self._partitions.pop(key)[1] for key in before}
         for key, one in partitions.items():
@@ -66,19 +67,25 @@ class EndOffsets:
         return self._partitions[key][1]
 
     async def run_forever(self) -> None:
-        """Polls at the configured interval until cancelled."""
+        """Polls the end offsets at the configured interval, until the task is cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(self.settings.look_interval_s)
 
     async def look(self) -> None:
-        """Polls once. Concurrent callers share the poll, and failing sources are ignored."""
+        """Polls the end offsets once, and ignores failing sources.
+
+        Concurrent callers share one poll.
+        """
         if self._polling is None or self._polling.done():
             self._polling = asyncio.create_task(self._look())
         await asyncio.shield(self._polling)
 
     async def poll_waiting_reads(self, keys: Iterable[Hashable]) -> None:
-        """Polls those of the given log partitions whose reads have been waiting a long time."""
+        """Refreshes the stale end offsets of log partitions that have a read in progress.
+
+        Only the partitions in ``keys`` are considered.
+        """
         known = filter(None, map(self._partitions.get, keys))
         await self._poll_stale((one, ends) for one, ends in known if ends.reads)
 

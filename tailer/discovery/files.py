@@ -32,7 +32,7 @@ class Discovery:
         self._rereads = settings.changed_files == "reread"
 
     async def run(self) -> None:
-        """Runs until cancelled. An exception from here means a bug."""
+        """Looks for new files until cancelled. An exception from this method means a bug."""
         before: dict[str, str] = {}
         failures = 0
         while True:
@@ -57,7 +57,7 @@ class Discovery:
             )
 
     async def _list(self) -> Listing | None:
-        """Lists the files. If that fails, records the error and returns None."""
+        """Lists the files. If the listing fails, stores the error and returns None."""
         looked_at_max = self._settings.files_listed_max
         try:
             listing = await asyncio.to_thread(list_files, self.source.url, looked_at_max)
@@ -80,10 +80,10 @@ class Discovery:
         return listing
 
     def _as_registered(self, found: dict[str, str]) -> dict[str, str]:
-        """Returns the listing, with the registered identity for each file that is unchanged.
+        """Returns the listed files, but keeps the registered identity of each unchanged file.
 
-        An object store may report a different modification time for the same bytes. That must not
-        count as a change.
+        An identity is the string that identifies one version of a file. An object store may report
+        a different modification time for the same bytes. That must not count as a change.
         """
         return found | {
             entry.name: entry.identity

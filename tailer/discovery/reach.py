@@ -20,11 +20,11 @@ NAMED_PARTITIONS_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """Which of the records that a collection read from one partition can still be read again.
+    """Describes whether the records that a collection read from one partition are still available.
 
-    ``begin_offset`` is the partition's first remaining offset, or 0 if none of those records were
-    removed. ``lost`` is the reason why the whole partition is unreadable, or empty if it is
-    readable.
+    ``begin_offset`` is the first offset that the partition still has. It is 0 if none of the
+    collection's records were removed. ``lost`` is the reason why the whole partition is unreadable,
+    and is empty if the partition is readable.
     """
 
     source: str
@@ -90,7 +90,7 @@ def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
 
 
 def _file_problem(name: str, identity: str) -> str:
-    """Why a registered file can't be read again: it is unreadable or has changed. Else empty."""
+    """Returns the reason if a registered file is now unreadable or has changed; otherwise empty."""
     try:
         found = stored_file(name, identity).identity()
     except OSError as error:

@@ -35,7 +35,7 @@ class TopicDiscovery:
     _listed: list[str] | None = field(default=None, init=False)
 
     async def run(self) -> None:
-        """Runs until cancelled. An exception from here means a bug."""
+        """Looks for new partitions until cancelled. An exception from this method means a bug."""
         while True:
             try:
                 await (self._find_partitions() if self.source.is_topic else self._find_topics())

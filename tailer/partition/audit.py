@@ -1,7 +1,7 @@
 """Detects replicas that lost their latest rows while their partition was idle.
 
 A leaf does not report such a loss, so the tailer polls the leaf's positions. The usual cause is a
-leaf restart, which is visible in the catalog; after one, all collections are checked at once.
+leaf restart, which is visible in the catalog. After a restart, all collections are checked at once.
 Otherwise each round checks only a few collections in turn, so that its cost does not grow with the
 number of collections.
 """
@@ -33,7 +33,7 @@ class Audit:
         self._nodes: Mapping[str, Node] = {}
 
     def follow(self, collection_ids: Iterable[int], partitions: Iterable[Audited]) -> None:
-        """Replaces the partitions whose positions are polled for the given collections."""
+        """Replaces the list of partitions to poll for each of the given collections."""
         for number in collection_ids:
             self._turns.pop(number, None)
         for one in partitions:
@@ -47,7 +47,10 @@ class Audit:
             self._urgent.update(self._turns)
 
     async def run_round(self) -> None:
-        """Polls the positions of the urgent collections, and of a few others in turn."""
+        """Polls the leaves for the positions of some collections.
+
+        Each round covers all collections that are marked as urgent, and a few others in rotation.
+        """
         turns = list(islice(self._turns, TURNS_PER_ROUND))
         for number in turns:
             self._turns.move_to_end(number)

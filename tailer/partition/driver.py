@@ -112,7 +112,7 @@ class Lane:
         self._perform(effects)
 
     async def run(self) -> None:
-        """Runs until cancelled. An exception from here means a bug."""
+        """Reads and pushes records until cancelled. An exception from this method means a bug."""
         self._feed.workload.log_lanes += self._reads_log
         self._note_busy(True)
         try:
@@ -125,7 +125,7 @@ class Lane:
             self._reader.close()
 
     def close(self) -> None:
-        """Makes this lane ignore all further events, because it no longer feeds its replicas."""
+        """Makes this reader ignore all further events, because it no longer feeds any replica."""
         self._is_closed = True
         self._note_busy(False)
 
@@ -146,14 +146,17 @@ class Lane:
         return self.state.error or self._reader.error
 
     def note_crash(self, defect: str) -> None:
-        """Reports ``defect`` as the error of this lane until a read succeeds.
+        """Sets the error that this reader reports until its next successful read.
 
-        ``defect`` says that the previous task for this partition crashed.
+        ``defect`` is the error message. It says that the previous task for this partition crashed.
         """
         self._reader.error = defect
 
     def unanswered_s(self, now_s: float) -> dict[str, float]:
-        """For each leaf with a pending call, the seconds waited so far. ``now_s`` is monotonic."""
+        """Returns how many seconds this reader has waited for each leaf that has a pending call.
+
+        ``now_s`` is the current time of the monotonic clock.
+        """
         return {leaf: now_s - since_s for leaf, since_s in self._unanswered.items()}
 
     def change_map(self, shard_map: events.ShardMap, positions: events.Offsets) -> None:
@@ -165,7 +168,7 @@ class Lane:
         self._handle(events.MapChanged(shard_map, positions, keeps))
 
     def release(self, replicas: events.Replicas) -> None:
-        """Stops feeding these replicas, so that the owner gives them separate lanes (readers).
+        """Removes these replicas from this lane (reader), so that they get readers of their own.
 
         Does nothing if no replica would remain in this lane.
         """
@@ -175,8 +178,8 @@ class Lane:
     def observe(self, idle_at: int, answers: LeafPositions) -> None:
         """Applies the positions that a periodic poll of the leaves returned.
 
-        ``idle_at`` is the lane's sequence number when the poll began. If the lane has done anything
-        since, the positions may be stale and are ignored.
+        ``idle_at`` is the lane's sequence number when the poll began. If that number has changed,
+        the positions may be stale and are ignored.
         """
         if idle_at == self.state.sequence:
             known = self.state.positions
@@ -215,7 +218,7 @@ class Lane:
         return 0
 
     def _forget_ranges(self) -> None:
-        """Frees the batches that are no longer needed, and records the last applied log time."""
+        """Frees the batches that are no longer needed, and stores the last applied log time."""
         held = self.state.ranges
         for gone in sorted(self._prepared.keys() - set(held), key=lambda one: one.begin):
             times = self._prepared.pop(gone).log_times_us

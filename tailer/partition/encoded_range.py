@@ -59,7 +59,7 @@ class PreparedRange:
         return sum(len(part.rows) + len(part.quarantined) for part in self.parts.values())
 
     def rows(self, shard: int, begin: int) -> ShardRows:
-        """Returns what to push to one shard: its rows of this range from offset ``begin`` on."""
+        """Returns the rows to push to one shard, starting at offset ``begin``."""
         part = self.parts[shard]
         rows, quarantined = part.rows, part.quarantined
         if begin > self.range.begin:
@@ -119,9 +119,9 @@ def _encoded(table: pa.Table) -> memoryview:
 
 
 def covers(prepared: PreparedRange, replicas: events.Replicas) -> bool:
-    """Whether the range was prepared for the shards of all these replicas.
+    """Whether an encoded range of records includes the shard of every given replica.
 
-    That is false if one of the shards was added after the range was prepared.
+    The result is false if a shard was added after the range was encoded.
     """
     return all(one.shard in prepared.parts for one in replicas)
 
@@ -130,9 +130,9 @@ def check_generations(prepared: PreparedRange, by_position: Mapping[int, int]) -
     """Raises AlderError(CONFLICT) if a shard's history differs from the log's within this range.
 
     ``by_position`` maps each shard's position to the log generation of its last record. All records
-    of a range have one generation, so a shard whose position is inside the range must have that
-    generation too. The log can't check this, because it compares generations only at the offset
-    where a read begins.
+    of a range have the same generation. If a shard's position is inside the range, the shard must
+    have that generation too. The log can't check this, because it compares generations only at the
+    offset where a read begins.
     """
     for offset, generation in by_position.items():
         is_inside = prepared.range.begin < offset <= prepared.range.end

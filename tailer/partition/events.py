@@ -13,7 +13,7 @@ from tailer.sources.model import Range
 
 
 class ReplicaId(NamedTuple):
-    """Names a replica of a collection."""
+    """Identifies one replica of a collection's shard."""
 
     shard: int
     leaf: str
@@ -54,8 +54,8 @@ class MapChanged:
     """Event: the epoch or the set of replicas to feed has changed.
 
     ``positions`` has the positions of the added replicas. ``keeps_ranges`` is false if the buffered
-    ranges of records must be read again, because they were not prepared for an added replica's
-    shard.
+    records must be read again. That is necessary if they were encoded without the shard of an added
+    replica.
     """
 
     shard_map: ShardMap
@@ -196,7 +196,10 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class AwaitAssignment:
-    """Effect: wait until the catalog has a newer partition assignment than a leaf rejected."""
+    """Effect: wait for the catalog to publish a newer assignment of partitions to tailers.
+
+    This is needed after a leaf rejects a push because its assignment number is outdated.
+    """
 
     number: int
 

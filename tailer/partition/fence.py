@@ -24,7 +24,7 @@ class Fence:
         self._changed = Signal()
 
     def follow(self, assignment: int) -> None:
-        """Records that this tailer still owns the partition under the given assignment."""
+        """Updates the assignment number. Called if this tailer still owns the partition."""
         if assignment > self.assignment:
             self.assignment = assignment
             self._changed.notify()

@@ -61,8 +61,8 @@ def falling_behind(
 ) -> Replicas:
     """Returns the replicas on slow leaves, which should no longer delay the other replicas.
 
-    ``unanswered_s`` says how long each leaf has not responded. The result is empty if all leaves
-    are slow, because then no leaf delays another.
+    ``unanswered_s`` has the seconds spent waiting for the response of each leaf. The result is
+    empty if all leaves are slow, because then no leaf delays another.
     """
 
     def silent_for(limit_s: float) -> Replicas:
@@ -108,7 +108,8 @@ def _takes(lane: LaneStatus, other: LaneStatus) -> bool:
 def slowest_needed(collection: Collection, positions: Offsets) -> ReplicaId | None:
     """Returns the replica that limits how fresh query results can be.
 
-    It takes the most advanced serving replica of each shard, and returns the slowest of those.
+    For each shard, only the serving replica with the highest position counts. Among these replicas,
+    the result is the replica with the lowest position.
     """
 
     def offset(one: ReplicaId) -> int:
@@ -121,7 +122,7 @@ def slowest_needed(collection: Collection, positions: Offsets) -> ReplicaId | No
 def behind_peers(collection: Collection, positions: Offsets) -> Offsets:
     """Finds the replicas that are behind another replica with overlapping slots.
 
-    Maps each of them to the highest position among those other replicas.
+    The result maps each lagging replica to the highest position of any overlapping replica.
     """
     known = {
         one: positions[key]

@@ -63,7 +63,7 @@ class PartitionLanes:
         self._lanes[0].note_crash(defect)
 
     async def run(self) -> None:
-        """Runs until cancelled. An exception from here means a bug."""
+        """Feeds the replicas until cancelled. An exception from this method means a bug."""
         running: dict[Lane, list[asyncio.Task[None]]] = {}
         async with asyncio.TaskGroup() as tasks:
             while True:
@@ -97,8 +97,8 @@ class PartitionLanes:
     def audit(self) -> tuple[Replicas, Callable[[LeafPositions], None]]:
         """Prepares a poll of the leaves' positions, which detects lost rows.
 
-        Returns the replicas to poll, which are those with no push pending, and the callback that
-        receives their positions.
+        Returns the replicas to poll, and a callback that receives their positions. Only replicas
+        without a pending push are polled.
         """
         idle = {lane: lane.state.sequence for lane in self._lanes if lane.state.idle}
 
@@ -154,9 +154,10 @@ class PartitionLanes:
         return told
 
     def _errors(self, positions: Offsets) -> tuple[str, str]:
-        """Returns two errors: one that blocks a whole shard, and one that blocks only a replica.
+        """Returns the partition's error as a pair: (shard error, replica error).
 
-        At most one of the two is set, and the error of a whole shard takes precedence.
+        A shard error blocks all replicas of a shard, and takes precedence. A replica error blocks
+        only some of them. At most one of the two strings is non-empty.
         """
         errors = {one: lane.error for lane in self._lanes if lane.error for one in lane.replicas}
         for shard in self.collection.shards if errors else ():

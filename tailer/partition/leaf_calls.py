@@ -18,9 +18,9 @@ class LeafPositions:
     """The positions that leaves reported for their replicas, and the paths that have columns.
 
     ``leader_epochs`` has, for each replica and partition, the leader epoch of the record just
-    before the position. ``errors`` has the error of each leaf that did not report all replicas.
-    ``complete`` has the replicas that may serve queries, because they have every row that their
-    shard ever served.
+    before the position. ``errors`` has the error of each leaf that did not report all replicas. The
+    set ``complete`` has the replicas that may serve queries. Such a replica has every row that
+    queries have ever seen in its shard.
     """
 
     positions: Mapping[ReplicaId, PositionVector] = field(default_factory=dict)
@@ -63,7 +63,7 @@ class PositionCalls:
         self._calls: dict[object, asyncio.Task[LeafPositions]] = {}
 
     async def ask_all(self, collection: Collection, replicas: Replicas) -> LeafPositions:
-        """Like :meth:`ask`, for all leaves that hold one of the replicas."""
+        """Requests the positions of these replicas from all leaves that hold any of them."""
         leaves = sorted({one.leaf for one in replicas})
         return joined(
             await asyncio.gather(*(self.ask(collection, one, replicas) for one in leaves))
@@ -74,8 +74,9 @@ class PositionCalls:
     ) -> LeafPositions:
         """Requests the positions of the open replicas on one leaf.
 
-        If a replica that is being added or removed is not open, the leaf waits briefly for it to
-        open. With ``patient``, the leaf waits in this way for every requested replica.
+        A replica may not be open at the time of the request. The leaf waits briefly for such a
+        replica only if the replica is being added or removed. If ``patient`` is true, the leaf
+        waits for every requested replica.
         """
         wanted = {one.shard for one in replicas if one.leaf == leaf}
         in_transit = {one.shard for one in collection.in_transit if one.leaf == leaf}

@@ -3,8 +3,8 @@
 A replica that is refilled or rebuilt starts to serve queries when its positions reach a target. If
 it skipped records on the way, it would reach the target without rows that queries have already
 seen, which violates invariant I8. So such a replica stops before the lost records. Its position is
-stored with its rows, so the replica still counts as incomplete after a restart, in a copy and in a
-backup, no matter when the loss is first noticed.
+stored with its rows. The replica therefore stays incomplete after a restart, and so does any copy
+or backup of the replica. It does not matter when the loss is first noticed.
 
 Ranges that the catalog lists as skipped (``seek``, ``accept-loss``) are never read, and are not
 checked here.

@@ -35,9 +35,10 @@ class CatalogChanges:
         self._repeated: set[int] = set()
 
     def repeat(self, collection_id: int) -> None:
-        """Makes the next :meth:`take` report this collection, so that its tasks are restarted.
+        """Marks a collection as changed, so that its tasks are restarted.
 
-        This is called when one of the collection's tasks has ended or failed to start.
+        The next call of :meth:`take` returns the collection. This is needed when one of the
+        collection's tasks has ended or failed to start.
         """
         self._repeated.add(collection_id)
 

@@ -1,7 +1,7 @@
 """Handles a partition of a paused source: no shard advances, but the lag is still reported.
 
-A replica that is behind another replica of the same slots is still fed, up to that other replica's
-position. Otherwise a new replica could not serve queries until the source is resumed.
+A lagging replica still receives rows, until it has caught up with the other replicas of the same
+slots. Otherwise a new replica could not serve queries until the source is resumed.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ class PausedPartition:
         self._lanes: dict[tuple[Replicas, int], tuple[Lane, asyncio.Task[None]]] = {}
 
     async def run(self) -> None:
-        """Runs one reader for each replica that is behind another replica, until cancelled."""
+        """Lets lagging replicas catch up, with one reader for each. Runs until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 await self._observed.wait()

@@ -35,9 +35,10 @@ the latency until rows are visible.
 def tick_s(log_times_us: TimesUs, prepared_in_s: float) -> float:
     """Returns the pause before the next read, after a read that reached the partition's end.
 
-    If that read returned several appends, they arrive faster than pushes complete, and the pause is
-    ``TICK_S_MAX`` so that they are batched. Otherwise the pause is proportional to the time spent
-    preparing, so that a client that waits for each append to become visible is not slowed down.
+    If that read returned several appends, then appends are arriving faster than pushes complete.
+    The pause is then ``TICK_S_MAX``, so that more appends are batched. Otherwise the pause is
+    proportional to the time spent decoding and encoding. This short pause avoids slowing down a
+    client that waits for each append to become visible.
     """
     count = len(log_times_us)
     # The records of one append are at most a microsecond apart.
@@ -57,7 +58,7 @@ class PartitionReader:
         gate: asyncio.Semaphore,
         ends: EndsSeen | None = None,
     ) -> None:
-        """The end offsets that the source returns are recorded in ``ends``."""
+        """Creates the reader. It stores each end offset that the source returns in ``ends``."""
         self.source_end = -1
         self.reads_at_end = 0
         """How many consecutive reads were at or near the partition's end.
@@ -89,8 +90,8 @@ class PartitionReader:
         """Waits for records from ``offset`` on, and returns them as a non-empty range.
 
         The rows are split for the replicas that ``replicas()`` returns. That function is called
-        after the wait, so that its result is current. ``leader_epoch`` is the epoch at ``offset``,
-        if known. Raises the source's AlderError.
+        after the wait, so that its result is current. ``leader_epoch`` is the Kafka leader epoch or
+        log generation at ``offset``, or -1 if unknown. Raises AlderError if the source fails.
         """
         loop = asyncio.get_running_loop()
         if self._pending and self._pending[0].range.begin == offset:
@@ -189,7 +190,7 @@ class PartitionReader:
         self._leave_gate()
 
     async def _enter_gate(self) -> None:
-        """Acquires a permit to read a file. Gives up if the semaphore is replaced meanwhile."""
+        """Acquires a permit to read a file. Stops waiting if the semaphore is replaced."""
         gate = self._gate
         try:
             async with asyncio.timeout(None) as self._queued:

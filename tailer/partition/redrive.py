@@ -9,8 +9,9 @@ is made durable first, and only then is the record removed from quarantine. If a
 interrupted between the two steps, the record stays in quarantine; the next redrive finds the row
 and removes the record. So nothing is lost or duplicated.
 
-All replicas get the same changes. Rows go to all replicas before any replica removes a record, so
-every replica's quarantine lists each record that some replica still lacks.
+All replicas get the same changes. The rows go to all replicas before any replica removes a record
+from its quarantine. So while any replica lacks a redriven row, the record is still in quarantine on
+all replicas.
 """
 
 import asyncio
@@ -202,7 +203,7 @@ class Redriver:
         return first, others
 
     def _homes(self, offsets: Sequence[int]) -> Iterator[tuple[int, int]]:
-        """Pairs each offset with each shard whose quarantine holds its record."""
+        """Finds the shards that hold these quarantined records. Yields (offset, shard) pairs."""
         wanted = np.asarray(offsets, dtype=np.int64)
         what = self._what
         slots = slots_of_offsets(what.source.name, what.partition.partition, wanted)
@@ -240,7 +241,7 @@ class Redriver:
 
 
 def chosen_of(raw: RawBatch, wanted: Offsets) -> RawBatch:
-    """Keeps only the records of a batch at the ``wanted`` offsets.
+    """Filters a batch, keeping only the records whose offsets are listed in ``wanted``.
 
     The offsets must be ascending, and within the batch's range.
     """
@@ -255,7 +256,7 @@ def chosen_of(raw: RawBatch, wanted: Offsets) -> RawBatch:
 
 
 def present_in(raw: RawBatch, rows: Rows) -> list[int]:
-    """The offsets of the batch's records that are within the range of ``rows``."""
+    """Returns the offsets of the records in ``raw`` that are within ``rows.range``."""
     found = raw.offsets[(raw.offsets >= rows.range.begin) & (raw.offsets < rows.range.end)]
     return [int(offset) for offset in found]
 

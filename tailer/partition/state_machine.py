@@ -14,8 +14,9 @@ all responses. If the lowest position is then past the range, the next range fol
 position is inside the range, the range is sent again to the shards that are behind. If it is before
 the range, reading restarts at that position.
 
-Between rounds the lane gives up the replicas that would delay the others: those that failed, lost
-rows or are far behind. The lane itself backs off or rereads only if all of its replicas need that.
+Between rounds, a replica moves to a separate lane if it has failed, has lost rows or is far behind,
+because it would delay the others. The lane itself backs off or rereads only if all of its replicas
+need that.
 """
 
 import enum
@@ -106,8 +107,9 @@ Transition = tuple[PartitionState, list[Effect]]
 def start(shard_map: ShardMap, spread_max: int, released: Release | None = None) -> Transition:
     """Returns the initial state and effects of a lane (a reader that feeds some replicas).
 
-    ``released`` is given if the replicas come from another lane that they delayed. The new lane
-    then starts with their known positions, and with a failure count of 1.
+    The argument ``released`` is set if the replicas were removed from another lane because they
+    delayed that lane. The new lane then starts with their known positions, and with a failure count
+    of 1.
     """
     state = PartitionState(shard_map, spread_max)
     if released is not None:
@@ -277,7 +279,7 @@ def _without(pushes: Mapping[int, Push], number: int) -> Mapping[int, Push]:
 
 
 def _advance(state: PartitionState) -> Transition:
-    """Starts the next round of pushes if the last is over, and reads ahead if there is room."""
+    """Starts the next round of pushes if none is running. Reads ahead if the buffer has room."""
     if state.phase is not Phase.RUNNING:
         return state, []
     effects: list[Effect] = []
@@ -309,7 +311,7 @@ def _release(state: PartitionState) -> Transition:
 
 
 def _staying(state: PartitionState) -> Replicas:
-    """Returns the replicas that can keep sharing this lane (reader); always at least one."""
+    """Returns the replicas that stay in this lane (reader). At least one replica always stays."""
     replicas = state.shard_map.replicas
     if state.fenced:
         return replicas

@@ -38,9 +38,10 @@ class Workload:
         return self._file_gates[frozenset() if is_common else leaves]
 
     def log_wait_ms(self) -> int:
-        """How long a read of the embedded log waits for a record; longer with many partitions.
+        """Returns how long a read of the embedded log may wait for a record, in milliseconds.
 
-        The read returns as soon as a record arrives.
+        The limit is higher if there are many partitions. The read returns as soon as a record
+        arrives.
         """
         shared_ms = self._wait_ms * self.log_lanes // EMPTY_READS_MAX
         return max(self._wait_ms, min(shared_ms, WAIT_MS_MAX))

@@ -1,4 +1,4 @@
-"""Converts epoch numbers to timestamps. The magnitude of a number determines its unit."""
+"""Converts numeric Unix timestamps to times. The magnitude of a number determines its unit."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -18,15 +18,16 @@ _OF_DATABASE: Final = ((1e6, 86_400_000_000, 1), *_FINER)
 
 
 def epoch_times(column: pa.Array) -> Times:
-    """Converts epoch integers or floats to times. Numbers below 10^11 are seconds."""
+    """Converts Unix timestamps (integers or floats) to times. Numbers below 10^11 are seconds."""
     return _scaled(column, _PLAIN)
 
 
 def database_times(column: pa.Array) -> Times:
-    """Converts epoch numbers from Debezium to times.
+    """Parses Debezium's numeric Unix timestamps as times.
 
-    Unlike :func:`epoch_times`, it never assumes seconds, because Debezium does not write them.
-    Numbers below one million are days, which is how Debezium writes dates.
+    Unlike :func:`epoch_times`, this function never assumes that the unit is seconds, because
+    Debezium does not use that unit. Numbers below one million are days, which is how Debezium
+    writes dates.
     """
     return _scaled(column, _OF_DATABASE)
 

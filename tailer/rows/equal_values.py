@@ -45,7 +45,10 @@ def value_at(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Arr
 
 
 def text_at(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
-    """Like :func:`value_at`, but strings are returned without their JSON quotes."""
+    """Returns the value at this key path of each document as text, or null.
+
+    A string is returned without its JSON quotes. Any other value is returned as canonical JSON.
+    """
     found = value_at(keys, documents, engine)
     if not pc.any(pc.starts_with(found, '"')).as_py():
         return found

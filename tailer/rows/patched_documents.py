@@ -2,8 +2,8 @@
 
 Only the tailer has a decoder, and a leaf must not import the tailer. So the program that starts the
 leaf injects :class:`MergedDocuments`. A merged document gets the same columns and event time as if
-it had been sent whole. A leaf that splits a shard also uses that class, to compute each row's
-routing value.
+it had been sent whole. During a shard split, the leaf also uses that class to compute the routing
+value of each row.
 """
 
 from collections.abc import Callable, Iterable
@@ -47,8 +47,8 @@ class MergedDocuments:
         """Decodes documents into a table with ``_time`` and the field columns.
 
         The table has one row per document. A document that the decoder rejects is null in all field
-        columns. The second result is true if any value got no column, because of a rejection or the
-        limit on fields.
+        columns. Also returns a flag, which is true if a document was rejected or if the limit on
+        fields left a value without a column.
         """
         decoded = self._decoder.decode(documents)
         places = np.full(len(documents), -1)

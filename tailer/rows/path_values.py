@@ -45,8 +45,8 @@ def deletes_key(
 ) -> pa.Array:
     """Returns a mask of the documents whose deletion flag, at ``path``, is set.
 
-    ``overflow`` means that the limit on fields was reached. The flag may then have no column, so it
-    is also looked up in the document texts.
+    ``overflow`` is true if the limit on fields was reached. The deletion flag may then have no
+    column, so the flag is also looked up in the document texts.
     """
     if overflow:
         flags = json_texts(path, columns, docs, rules, engine)

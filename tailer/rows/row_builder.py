@@ -161,7 +161,7 @@ class RowBuilder:
     def _table(
         self, raw: RawBatch, decoded: Decoded, docs: pa.Array
     ) -> tuple[pa.Table, pa.Array | None]:
-        """Returns the rows, still without their key columns, and their ``shard_by`` values."""
+        """Returns the table of rows without its key columns, and the ``shard_by`` values."""
         spec, columns = self._spec, decoded.batch
         offsets, log_times = raw.offsets[decoded.kept], raw.log_times_us[decoded.kept]
         times = event_times(columns, spec.time_path, log_times, self._rules, self._engine)
@@ -243,7 +243,7 @@ class RowBuilder:
         return value or b""
 
     def _first_seen(self, raw: RawBatch, decoded: Decoded, table: pa.Table) -> dict[str, FirstSeen]:
-        """The fields seen for the first time, except those in quarantined documents."""
+        """Returns the fields that are seen for the first time, ignoring quarantined documents."""
         if not decoded.first_seen:
             return {}
         rows = np.asarray([one.row for one in decoded.first_seen], dtype=np.int64)
@@ -296,7 +296,10 @@ def _beside(decoded: Decoded, columns: pa.Table) -> pa.Table:
 
 
 def _cut(whole: Rows, pieces: int) -> list[Rows]:
-    """Splits rows into consecutive ranges of about equal size. A record's rows stay together."""
+    """Splits rows into consecutive ranges of about equal size.
+
+    All rows that come from the same record stay in the same range.
+    """
     if pieces == 1:
         return [whole]
     offsets = whole.table.column("_offset").to_numpy()

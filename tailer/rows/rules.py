@@ -33,12 +33,12 @@ class Rules:
     texts share a key or a slot. ``same_keys`` normalises keys.
 
     ``text_times`` and ``text_versions`` parse strings as event times and as versions (int64), and
-    ``number_times`` parses numbers as event times. ``deleting`` has the lowercase JSON texts that
-    mark a deletion.
+    ``number_times`` parses numbers as event times. The set ``deleting`` has the lowercase JSON
+    texts that mark a deletion.
 
-    If ``meanings`` is set, Debezium values are converted to the logical types of their schema. If
-    ``strict_record_keys`` is set, a Kafka tombstone that does not contain a document's key goes to
-    quarantine.
+    If the flag ``meanings`` is set, Debezium values are converted to the logical types of their
+    schema. If ``strict_record_keys`` is set, a Kafka tombstone that does not contain a document's
+    key goes to quarantine.
     """
 
     text_at: Read

@@ -1,4 +1,4 @@
-"""Parses times from strings: common ISO 8601 forms, mail and HTTP dates, and epoch numbers.
+"""Parses times from strings: common ISO 8601 forms, mail and HTTP dates, and Unix timestamps.
 
 A time without a zone is UTC. The result depends only on the string. Dates with an ambiguous order
 of day and month (``05/06/2024``) are not parsed, nor are numeric dates with two-digit years.
@@ -76,7 +76,10 @@ _SHAPE[[ord("T"), ord("Z")]] = ord("T"), ord("Z")
 
 
 def times_in_texts(texts: pa.Array, engine: Engine, *, with_epochs: bool = True) -> pa.Array:
-    """Parses strings as times or epochs, in microseconds since 1970 UTC; null if neither."""
+    """Parses strings that hold a time or a Unix timestamp, as microseconds since 1970 UTC.
+
+    Any other string becomes null.
+    """
     # DuckDB is slow to reject a string, so it gets only strings that it is likely to parse.
     data = texts.cast(pa.binary())
     begins_as_date = pc.equal(pc.binary_slice(data, 4, 5), b"-")
@@ -168,9 +171,9 @@ def _repeated(text: str, count: int) -> _Bytes:
 
 
 def _named(names: _Bytes, meanings: Mapping[str, str]) -> _Bytes:
-    """Replaces month or zone names by their ISO 8601 text in ``meanings``, ignoring case.
+    """Replaces month or zone names by ISO 8601 text, using the lookup table ``meanings``.
 
-    An unknown name becomes question marks, so that parsing the time fails later.
+    Case is ignored. An unknown name becomes question marks, so that parsing the time fails later.
     """
     known = sorted((_code(name), text) for name, text in meanings.items())
     codes = np.array([code for code, _ in known])
@@ -195,7 +198,7 @@ def _texts(table: _Bytes) -> pa.Array:
 
 
 def _epochs(texts: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
-    """Parses epoch numbers that all have the same notation. 64-bit integers lose no digits."""
+    """Parses Unix timestamps that all have the same notation. 64-bit integers lose no digits."""
     sample: str = texts[0].as_py()
     is_integer = sample.lstrip("+-").isdigit() and len(sample) <= 19
     plain = pc.ascii_ltrim(texts, "+")

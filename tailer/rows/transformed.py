@@ -1,8 +1,8 @@
 """Builds the rows of a collection with a transformation: records are transformed, then decoded.
 
 A record that is not a valid document is quarantined before the transformation, with the same reason
-as in a collection without one. If a record can't be transformed, or one of the documents made from
-it is rejected, the original record goes to quarantine, and none of its documents becomes a row.
+as in a collection without one. The original record also goes to quarantine if the transformation
+fails, or if any resulting document is rejected. None of the record's documents then becomes a row.
 Deletions have no document and are not transformed.
 
 The documents made from one record may go to different shards, so they are numbered before they are
@@ -35,7 +35,10 @@ class TransformingBuilder:
         then: Builder,
         numbered: bool = False,
     ) -> None:
-        """Set ``numbered`` if a record may produce several documents; rows then get an ordinal."""
+        """Set the flag ``numbered`` if one record may produce several documents.
+
+        Each row then gets an ``_ordinal``, its index among the rows of the same record.
+        """
         self._origin = source, partition
         self._transformation = transformation
         self._settings = settings
@@ -82,10 +85,10 @@ class TransformingBuilder:
     def _transformed(
         self, raw: RawBatch, good: NDArray[np.int64], made: Transformed, begin: int, end: int
     ) -> RawBatch:
-        """Returns offsets ``[begin, end)`` of the batch, with the records transformed.
+        """Returns the part ``[begin, end)`` of a batch, with transformed documents as its records.
 
-        ``good`` has the indices of the valid input records. Only those are replaced by their
-        output.
+        The array ``good`` has the indices of the valid input records. Invalid records stay
+        unchanged.
         """
         first, last = np.searchsorted(raw.offsets, [begin, end])
         others = np.setdiff1d(np.arange(first, last), good)
@@ -118,7 +121,10 @@ class TransformingBuilder:
         )
 
     def _finished(self, rows: Rows, raw: RawBatch, good: NDArray[np.int64]) -> Rows:
-        """Quarantines each record that produced a rejected document; numbers the other rows."""
+        """Quarantines each record that produced a rejected document.
+
+        Adds the column ``_ordinal`` to the remaining rows, if a record may produce several rows.
+        """
         rows = self._with_whole_records(rows, raw, good)
         if not self._numbered:
             return rows

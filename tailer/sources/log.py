@@ -40,9 +40,9 @@ READ_TIMEOUT_S: Final = 10.0
 class LogSource:
     """Reads one partition of a collection's topic in the log.
 
-    ``size_bytes_max`` is called before each read, and can lower the size limit in ``limits``. With
-    ``skip_expired``, records that retention removed become one quarantine entry instead of causing
-    an error.
+    ``size_bytes_max`` is called before each read, and can lower the size limit in ``limits``. If
+    retention has removed unread records, the read fails. If ``skip_expired`` is true, the read
+    returns one quarantine entry for those records instead.
     """
 
     finite = False
@@ -116,7 +116,7 @@ class LogSource:
 
 
 def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
-    """Converts the log's response to a read from ``offset`` into a batch."""
+    """Converts a read response of the log to a batch. ``offset`` is where the read began."""
     table = from_bytes(response.records).slice(0, limits.rows_max)
     values, keys = (one_array(table.column(name)) for name in (VALUE, KEY))
     types = one_array(table.column(TYPES.name)) if TYPES.name in table.column_names else None
@@ -158,7 +158,7 @@ def to_batch(offset: int, response: ReadFields, limits: ReadLimits) -> RawBatch:
 def _lost(offset: int, end: int, reason: str) -> RawBatch:
     """Returns a batch that reports the offsets ``[offset, end)`` as lost.
 
-    Its quarantine entry has the last of those offsets. A shard may already be past the first one,
-    and would then not receive an entry at that offset.
+    The batch has one quarantine entry, at offset ``end - 1``. An earlier offset would not work: a
+    shard may already be past that offset, and would then miss the entry.
     """
     return replace(loss(end - 1, end, reason), begin=offset)

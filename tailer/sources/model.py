@@ -51,9 +51,9 @@ class RawBatch:
 
     ``source_end`` is the partition's end offset, or -1 if it is unknown. ``leader_epoch`` is the
     Kafka leader epoch or log generation of the last record before ``end``, or -1 if it is unknown
-    or the source has none. ``waited_s`` is how long the read waited for records; until then, the
-    partition ended at ``begin``. ``is_loss`` is true if the log or topic once had records in this
-    range and no longer has them.
+    or the source has none. ``waited_s`` is how long the read waited for records. During that wait,
+    the partition's end offset was ``begin``. ``is_loss`` is true if the log or topic once had
+    records in this range and no longer has them.
     """
 
     begin: int
@@ -106,13 +106,20 @@ class ReadLimits:
     prefix_bytes_max: int
 
     def rows_per_read(self, size_bytes: int, rows: int) -> int:
-        """How many rows fit into one read, if ``rows`` rows take ``size_bytes``. At least 1."""
+        """Estimates how many rows fit into one read. The result is at least 1.
+
+        The estimate is based on a sample: ``rows`` is its row count, and ``size_bytes`` is its
+        size.
+        """
         row_bytes = max(1, size_bytes // max(1, rows))
         return max(1, min(self.size_bytes_max // row_bytes, self.rows_max))
 
 
 class PartitionSource(Protocol):
-    """A partition that can be read from any offset, as often as needed, with the same result."""
+    """The interface for reading a partition from any offset.
+
+    Repeating a read gives the same records.
+    """
 
     @property
     def finite(self) -> bool:
@@ -131,12 +138,12 @@ class PartitionSource(Protocol):
         ...
 
     def close(self) -> None:
-        """Releases files; the source may not be read afterwards."""
+        """Releases open files. The source must not be read afterwards."""
         ...
 
 
 def empty_batch(offset: int, source_end: int = -1) -> RawBatch:
-    """A batch that says that there are no records at this offset yet."""
+    """Returns an empty batch, which means that there are no records at this offset yet."""
     return RawBatch(offset, offset, _NO_RECORDS, _NO_NUMBERS, _NO_NUMBERS, source_end=source_end)
 
 

@@ -5,9 +5,9 @@ template, see ``shape``) are decoded next. The remaining rows are checked for de
 keys, and DuckDB extracts their values in one vectorised statement.
 
 Rows with rare or new keys fall back to the strict parser, which parses them one by one in Python.
-That step also learns the new keys, so after some rows the vectorised extraction is retried on the
-rest. The strict parser reads rows in input order, so only the input determines which fields get a
-column first.
+The decoder learns the new keys from those rows, and then retries the vectorised extraction on the
+remaining rows. The strict parser reads rows in input order, so only the input determines which
+fields get a column first.
 """
 
 from bisect import bisect_left
@@ -86,7 +86,7 @@ class _Texts:
     plain: Mask
 
     def at(self, rows: RowIndices) -> pa.Array:
-        """Returns the given rows of ``marked``. The indices must be in ascending order."""
+        """Returns the documents at these ascending row indices, in the form that DuckDB reads."""
         return self.marked if len(rows) == len(self.keys) else self.marked.take(pa.array(rows))
 
 
@@ -144,7 +144,10 @@ class Round:
         return RoundResult(part, reasons, strict_count, first_seen)
 
     def _shaped(self, values: pa.Array, readable: RowIndices) -> Part:
-        """Decodes those of the ``readable`` rows that match a known shape (text template)."""
+        """Decodes the rows that match a known text template (shape).
+
+        Only the rows at the indices in ``readable`` are tried.
+        """
         whole = len(readable) == len(values)
         part = self._shapes.decode(values if whole else values.take(pa.array(readable)))
         return Part(readable[part.rows], part.columns)
@@ -174,7 +177,7 @@ class Round:
         }
 
     def _fast(self, texts: _Texts, rows: RowIndices) -> list[Part]:
-        """Decodes with DuckDB the rows that have only frequent keys, and skips all other rows."""
+        """Uses DuckDB to decode the rows whose keys are all frequent. Other rows are skipped."""
         plan = self._structure.root.plan
         if plan is None or not plan.layers:
             return []
@@ -313,7 +316,10 @@ class _Cells:
         texts.append(text)
 
     def split(self, place: int) -> tuple["_Cells", "_Cells"]:
-        """Splits the values at row ``place``. The rows of each half are numbered from 0."""
+        """Splits the values into two groups: the rows before index ``place``, and all other rows.
+
+        The rows of each group are numbered from 0.
+        """
         before, after = _Cells({}), _Cells({})
         for node, (places, texts) in self.by_node.items():
             at = bisect_left(places, place)

@@ -54,7 +54,7 @@ class Extracted:
 
     @property
     def doubtful(self) -> Mask:
-        """A mask of the rows in which a list or object may have been read as a string."""
+        """A mask of the rows in which DuckDB may have returned a list or object as a string."""
         return self.quotes >= _NEVER
 
     def filter(self, mask: Mask) -> "Extracted":
@@ -110,7 +110,10 @@ class _Batch:
         self.keys += self.own_keys
 
     def _add_struct(self, level: dict[str, Slot], struct: pa.Array) -> Mask:
-        """Adds the members of an object column; returns the rows that have at least one member."""
+        """Collects the members of a struct column.
+
+        Returns a mask of the rows that have at least one member.
+        """
         any_present = np.zeros(len(self.keys), dtype=np.bool_)
         for slot, column in zip(level.values(), struct.flatten(), strict=True):
             if slot.inner:
@@ -165,9 +168,9 @@ class _Batch:
             self.keys[rows] += count_keys(data, offsets)
 
     def _add_objects(self, plan: Plan, cells: pa.Array) -> int:
-        """Extracts the members of the values that are objects. Returns the number of objects.
+        """Extracts the members of the JSON objects in ``cells``, and returns the number of objects.
 
-        This is needed for a path that holds objects in some rows and other values in others.
+        This is needed for a path that holds objects in some rows and other values in other rows.
         """
         objects = pc.starts_with(cells, "{").fill_null(False)
         rows = np.flatnonzero(objects.to_numpy(zero_copy_only=False))

@@ -29,9 +29,10 @@ _LAYERS_MAX: Final = 4
 class Node:
     """One node of the key tree: a JSON key at one path in the documents.
 
-    ``field`` is true if the path has a column, and ``seen`` if this decoder has seen the path.
-    ``atoms`` counts the recent values at the path, except for non-empty objects. ``strings`` counts
-    the strings among those values, and ``textual`` is true if nearly all of them are strings.
+    The flag ``field`` is true if the path has a column. The flag ``seen`` is true if this decoder
+    has seen the path. ``atoms`` counts the recent values at the path, except for non-empty objects.
+    ``strings`` counts the strings among those values. ``textual`` is true if nearly all of the
+    values are strings.
     """
 
     key: str
@@ -70,7 +71,7 @@ class Plan:
     """The frequent paths to extract from the objects at one node, as ``from_json`` structures.
 
     DuckDB rejects a structure with two keys that differ only in case, so there may be several
-    structures (``layers``). No path is in more than one.
+    structures (``layers``). Each path is in only one structure.
     """
 
     layers: list[dict[str, Slot]]
@@ -107,7 +108,10 @@ class Structure:
         return node
 
     def admit(self, node: Node) -> bool:
-        """Gives a path a column. At the field limit, sets ``overflow`` and returns False."""
+        """Marks a path as a field, which means that the path gets a column.
+
+        If the limit on fields is already reached, sets ``overflow`` and returns False instead.
+        """
         if not node.field:
             if self._fields >= self._fields_max:
                 self.overflow = True
@@ -117,7 +121,10 @@ class Structure:
         return True
 
     def observe(self, row_count: int) -> None:
-        """Counts more rows, and rebuilds the extraction plan if the frequent paths changed."""
+        """Adds ``row_count`` to the number of rows seen, and determines which paths are frequent.
+
+        Rebuilds the extraction plan if the frequent paths have changed.
+        """
         self._rows += row_count
         changed = _heat(self.root, self._rows)
         if self._rows > _WINDOW_ROWS:

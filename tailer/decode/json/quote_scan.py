@@ -78,7 +78,10 @@ def scan(data: Bytes, offsets: Positions, depth_max: int) -> Scan:
 
 
 def count_keys(data: Bytes, offsets: Positions) -> npt.NDArray[np.int64]:
-    """The number of keys in each piece of valid, minified JSON text (padded as for ``scan``)."""
+    """Counts the keys in each of several valid, minified JSON texts.
+
+    ``data`` must end with ``PADDING`` zero bytes.
+    """
     quotes, _ = _unescaped_quotes(data)
     is_key = data[quotes[1::2] + 1] == _COLON
     totals = np.concatenate([[0], np.cumsum(is_key)])
@@ -86,7 +89,7 @@ def count_keys(data: Bytes, offsets: Positions) -> npt.NDArray[np.int64]:
 
 
 def mark_nulls(data: Bytes, nulls: Positions) -> Bytes:
-    """Returns the bytes with the JSON null at each position in ``nulls`` replaced by a marker.
+    """Replaces the JSON null at each position in ``nulls`` by a marker, and returns the bytes.
 
     DuckDB returns SQL NULL both for an absent key and for a null value. With the marker string
     ``NULL_MARK`` in place of null, every key that is present can be counted. Rows whose own text
@@ -118,8 +121,8 @@ def _unescaped_quotes(data: Bytes) -> tuple[Positions, Positions]:
 def skip_space(data: Bytes, positions: Positions) -> tuple[Positions, Mask]:
     """Advances each position to the next byte that is not whitespace.
 
-    Returns the new positions, and a mask of those where the search stopped early because the run of
-    whitespace was too long.
+    Returns the new positions and a mask. The mask marks the positions that are still on whitespace,
+    because only a limited number of bytes is skipped.
     """
     stuck = _IS_SPACE[data[positions]]
     if not stuck.any():

@@ -59,7 +59,10 @@ def with_sent_types(
 
 
 def _whole_paths(first_seen: Sequence[NewPath], types: pa.Array) -> Iterator[NewPath]:
-    """Replaces new paths inside an object declared as ``json`` by the path of that object."""
+    """Yields the newly seen paths, but treats an object declared as ``json`` as a single value.
+
+    A path inside such an object is replaced by the path of the object.
+    """
     found = set()
     for one in first_seen:
         told = types[one.row].as_py()
@@ -110,7 +113,7 @@ def _keep_objects(
     documents: pa.Array,
     engine: Engine,
 ) -> None:
-    """Stores the objects at a path as single JSON values, and clears their members' columns."""
+    """Stores each object at ``path`` as one JSON value, and sets its members' columns to null."""
     pointer = sql_text(json_pointer(split(path)))
     text = f"IF(json_type(v, {pointer}) = 'OBJECT', json_extract(v, {pointer}), NULL)"
     objects = engine.map(text, _only(documents, rows)).cast(pa.string())

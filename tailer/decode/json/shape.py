@@ -67,9 +67,9 @@ class Shape:
     the literals.
 
     The other fields say where each column gets its value. ``strings`` pairs a column name with a
-    hole, and ``numbers`` pairs a path with a hole. ``lists`` has the holes of each list of strings,
-    and ``texts`` the span of each other list. ``booleans`` has constants, because ``true`` and
-    ``false`` are part of the fixed text.
+    hole, and ``numbers`` pairs a path with a hole. ``lists`` has the holes of each list of strings.
+    For any other list, ``texts`` has its location in the template. ``booleans`` has constants,
+    because ``true`` and ``false`` are part of the fixed text.
     """
 
     literals: tuple[bytes, ...]
@@ -155,7 +155,11 @@ class _Reader:
         return holes
 
     def _object(self, node: Node | None) -> None:
-        """Reads a non-empty object. ``node`` is None inside a list, where values get no columns."""
+        """Parses a non-empty JSON object into the template.
+
+        ``node`` is the object's node in the key tree. It is None for an object inside a list,
+        because the members of such an object get no columns.
+        """
         keys: set[str] = set()
         self._at += 1
         while True:

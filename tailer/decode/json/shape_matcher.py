@@ -56,7 +56,7 @@ class _Known:
     matcher: Matcher | None = None
 
     def take(self, rows: FewRows) -> None:
-        """Decodes those of the rows that match this template, and counts them as hits."""
+        """Decodes the rows that match this template, and adds their number to the hit count."""
         self.matcher = self.matcher or Matcher.of(self.shape)
         self.hits += rows.take(self.matcher)
 
@@ -160,7 +160,7 @@ class _Texts:
     def equal(self, begins: Positions, literal: bytes) -> Mask:
         """For each position in ``begins``, whether ``literal`` occurs at that position.
 
-        The buffer must have at least ``len(literal)`` bytes from each position on.
+        At least ``len(literal)`` bytes must remain in the buffer at each position.
         """
         differs = np.zeros(len(begins), dtype=np.uint64)
         for place in range(0, len(literal), _WINDOW_BYTES):
@@ -174,7 +174,10 @@ class _Texts:
         return equal
 
     def cut(self, begins: Positions, ends: Positions, absent: Mask | None = None) -> pa.Array:
-        """Slices strings between ascending positions; null where ``absent`` is set."""
+        """Returns the strings ``data[begins[i]:ends[i]]``. The positions must be ascending.
+
+        The result is null wherever the mask ``absent`` is true.
+        """
         bounds = np.empty(2 * len(begins) + 1, dtype=np.int32)
         bounds[0:-1:2], bounds[1::2] = begins, ends
         bounds[-1] = bounds[-2] if len(begins) else 0
@@ -221,7 +224,10 @@ class _Fit:
 
 
 def _fit(shape: Shape, texts: _Texts, rows: RowIndices) -> _Fit:
-    """Finds the rows that match a template. All ``rows`` must have as many quotes as it has."""
+    """Finds the rows that match a document template.
+
+    Each row in ``rows`` must have the same number of quote characters as the template.
+    """
     first_quotes, row_ends = texts.first_quotes[rows], texts.ends[rows]
     begins: list[Positions] = []
     ends: list[Positions] = []
@@ -259,7 +265,10 @@ def _equal_literals(fit: _Fit, texts: _Texts) -> Mask:
 
 
 def _with_numbers(fit: _Fit, hole: int, texts: _Texts) -> _Fit:
-    """Keeps the rows whose value at index ``hole`` is a number, and records those numbers."""
+    """Keeps the rows whose value at index ``hole`` is a number.
+
+    The numbers are stored in ``fit.numbers``.
+    """
     cells = texts.cut(fit.begins[hole], fit.ends[hole])
     integers = _integers(cells)
     if integers is not None:
@@ -276,7 +285,10 @@ def _with_integers(fit: _Fit, hole: int, texts: _Texts) -> _Fit:
 
 
 def _integers(cells: pa.Array) -> pa.Array | None:
-    """Parses integers. None if any text is not a canonical 64-bit integer (``-0`` is not)."""
+    """Parses texts as integers. Returns None if any text is not a canonical 64-bit integer.
+
+    For example, ``-0`` is not canonical.
+    """
     try:
         integers = cells.cast(pa.int64())
     except pa.ArrowInvalid:

@@ -114,10 +114,11 @@ class _Bits:
 
 
 def _nulls(data: Bytes, ends: Positions) -> tuple[Positions, Positions]:
-    """Examines the value after each key; ``ends`` has the positions of the keys' closing quotes.
+    """Finds the null values of JSON keys.
 
-    Returns the positions of null values, and the positions of values that can't be examined here
-    because extra whitespace precedes them.
+    ``ends`` has the position of the closing quote of each key. Returns the positions of null
+    values, and the positions of values that can't be examined here because extra whitespace
+    precedes them.
     """
     values = ends + len('":')
     values = values + (data[values] == _SPACE)

@@ -65,8 +65,8 @@ class Typed:
 
     Each of ``columns`` is as long as the input, and null where the value has another type.
     ``refused`` marks the values that are not valid JSON (such as NaN), and is None if all are
-    valid. Invalid values are null in every column. So are non-empty objects, which the caller
-    decodes.
+    valid. Invalid values are null in every column. Non-empty objects are also null in every column,
+    because the caller decodes them.
     """
 
     columns: dict[str, pa.Array]
@@ -182,7 +182,10 @@ def _strings(cells: pa.Array, engine: Engine) -> pa.Array:
 
 
 def _parsed(texts: pa.Array, expression: str, kind: pa.DataType, engine: Engine) -> pa.Array:
-    """Parses JSON texts of one type: in Python if there are few, else with ``expression``."""
+    """Parses JSON texts that all have the same type.
+
+    A few texts are parsed in Python. For more texts, DuckDB evaluates the SQL in ``expression``.
+    """
     if len(texts) <= _FEW:
         return pa.array([json.loads(text) for text in texts.to_pylist()], kind)
     return engine.map(expression, texts)
@@ -230,7 +233,7 @@ def _numbers(cells: pa.Array, engine: Engine) -> dict[str, pa.Array]:
 
 
 def _lists(cells: pa.Array, engine: Engine) -> Typed:
-    """Splits JSON texts that are all lists into typed columns. The input must have no nulls."""
+    """Converts JSON lists to typed columns, one column per list type. The input has no nulls."""
     row_count = len(cells)
     columns: dict[str, pa.Array] = {}
     rows = np.arange(row_count)
@@ -261,7 +264,10 @@ def _lists(cells: pa.Array, engine: Engine) -> Typed:
 
 
 def _wide_number_lists(cells: pa.Array, numeric: Mask) -> dict[str, pa.Array]:
-    """Types lists of very large numbers one by one. Lists that fit no type become ``json``."""
+    """Converts JSON lists of very large numbers to typed columns, one list at a time.
+
+    A list that fits no numeric type is kept as text, with the type ``json``.
+    """
     texts: list[str | None] = cells.to_pylist()
     ints: list[list[int | None] | None] = [None] * len(texts)
     floats: list[list[float | None] | None] = [None] * len(texts)

@@ -28,9 +28,10 @@ _DECIMAL_PRECISION_MAX: Final = 38
 
 
 def decode_table(table: pa.Table, engine: Engine) -> Decoded:
-    """The columns of a table; rows with a value that does not fit its field type are rejected.
+    """Converts a typed table to one column per path and type.
 
-    Raises AlderError for a column type that Alder can't store, and for a duplicate column name.
+    A row is rejected if one of its values does not fit the field type. Raises AlderError for a
+    column type that Alder can't store, and for a duplicate column name.
     """
     parts: list[Part] = []
     known: dict[str, None] = {}
@@ -115,7 +116,7 @@ def _remainder(values: pa.Array, divisor: int) -> pa.Array:
 
 
 def _element_tag(column: pa.Array) -> str | None:
-    """The field type of a list column's elements; None unless they fit one scalar type."""
+    """Returns the field type of the elements of a list column; None if no scalar type fits them."""
     element = column.type.value_type
     if pa.types.is_dictionary(element):
         element = element.value_type

@@ -161,7 +161,7 @@ def _json(
 
 
 def is_plain_lines(head: bytes) -> bool:
-    """Whether a file with these first bytes is plain JSON lines, which can be streamed."""
+    """Whether a file that starts with these bytes is plain JSON Lines, which can be streamed."""
     is_text = not is_compressed(head) and b"\0" not in head
     return is_text and _found_format(head) == "jsonl"
 
@@ -177,9 +177,9 @@ def _found_format(head: bytes) -> str:
 
 
 def holds_table(head: bytes) -> bool:
-    """Whether a text looks like a table: its first two lines have the same number of delimiters.
+    """Whether a text looks like a CSV table.
 
-    It is not a table if any line looks like a JSON document.
+    Its first two lines must have the same number of delimiters, and no line may look like JSON.
     """
     lines = [line.strip() for line in head.splitlines() if line.strip()]
     if len(lines) < 2 or any(line.startswith((b"{", b"[")) for line in lines):

@@ -1,4 +1,4 @@
-"""The files that a source's URL names, on this machine or in an S3-compatible store.
+"""Lists the files that match a source's URL, on this machine or in an S3-compatible store.
 
 A listing examines a bounded number of files, and reports whether there are more.
 """

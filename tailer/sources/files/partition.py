@@ -37,7 +37,11 @@ class FileSource(PartitionSource):
         options: ReadOptions = NO_OPTIONS,
         rules: int = RULES,
     ) -> None:
-        """``name``: a path, or the URL of an object. ``rules``: see :data:`formats.RULES`."""
+        """Creates the reader of a file.
+
+        ``name`` is a local path or the URL of an S3 object. ``rules`` is the version of the reading
+        rules (:data:`formats.RULES`).
+        """
         self._file = stored_file(name, identity)
         self._identity = identity
         self._executor = executor

@@ -54,7 +54,7 @@ class LocalFile:
 
 
 def stored_file(name: str, identity: str = "") -> StoredFile:
-    """Returns the named local file or object. ``identity`` pins the version of an object."""
+    """Returns the local file or S3 object with this name. ``identity`` pins an object's version."""
     if name.startswith(S3_SCHEME):
         return StoredObject(name, identity)
     return LocalFile(name)

@@ -28,7 +28,7 @@ def is_compressed(head: bytes) -> bool:
 
 
 def format_suffix(path: str) -> str:
-    """The suffix that names the format: the last one, ignoring ``.gz`` or ``.zst``."""
+    """Returns the last suffix of a file name, ignoring ``.gz`` or ``.zst``."""
     pure = PurePath(path)
     return (pure.with_suffix("") if pure.suffix.lower() in _SUFFIXES else pure).suffix.lower()
 
@@ -56,8 +56,8 @@ class ByteStream(io.RawIOBase):
     def read(self, size: int = -1) -> bytes:
         """Reads ``size`` bytes, or fewer at the end; -1 reads all.
 
-        A parser of damaged data may request an absurd size. So any other negative size raises
-        ValueError, and memory is allocated only for bytes that the file really has.
+        A parser of damaged data may request an absurd size. So a size below -1 raises ValueError,
+        and memory is allocated only for bytes that the file really has.
         """
         if size < -1:
             raise ValueError(f"a size of {size} bytes")

@@ -1,9 +1,9 @@
 """Converts text files from their encoding to UTF-8.
 
 The encoding is detected from a byte-order mark, or from the zero bytes of UTF-16. Any other file is
-first read completely as UTF-8. It counts as Windows-1252 only if it then has more invalid bytes
-than valid non-ASCII characters. So one damaged character in UTF-8 text affects only its own row,
-and not the encoding of the whole file.
+first read completely as UTF-8. The file counts as Windows-1252 only if that pass finds more invalid
+bytes than valid non-ASCII characters. So one damaged character in UTF-8 text affects only its own
+row, and not the encoding of the whole file.
 """
 
 import codecs
@@ -102,12 +102,12 @@ class Utf8Stream(io.RawIOBase):
 
     @property
     def is_damaged(self) -> bool:
-        """Whether something that was read so far could not be decoded."""
+        """True if some of the bytes read so far could not be decoded."""
         return self._bad > 0
 
     @property
     def is_windows(self) -> bool:
-        """Whether what was read so far is Windows-1252 and not UTF-8."""
+        """True if the bytes read so far look like Windows-1252 rather than UTF-8."""
         return self._may_be_windows and self._bad > self._good and not self._is_binary
 
     def read(self, size: int = -1) -> bytes:
@@ -177,7 +177,7 @@ def _doubled(escaped: re.Match[bytes]) -> bytes:
 
 
 def begins_as_windows(head: bytes, is_whole: bool) -> bool:
-    """Guesses from ``head``, the start of a text or all of it, whether the text is Windows-1252.
+    """Guesses whether a text is in Windows-1252. ``head`` is the whole text, or only its start.
 
     If ``head`` is only the start, more evidence is required: a few invalid bytes could also be
     damage in a UTF-8 file.

@@ -21,10 +21,10 @@ _ENCODINGS: Final = {
 
 
 def utf8_blocks(stream: ByteStream, size: int, encoding: str | None = None) -> Iterator[bytes]:
-    """The text in blocks of about ``size`` bytes, without a byte-order mark.
+    """Yields a file's text as UTF-8, in blocks of about ``size`` bytes, without a byte-order mark.
 
-    ``encoding``: None to detect it. Bytes that are invalid in the source encoding stay invalid in
-    UTF-8, so that their record is rejected.
+    If ``encoding`` is None, the encoding is detected. Bytes that are invalid in the source encoding
+    stay invalid in UTF-8, so that their record is rejected.
     """
     block = stream.read_some(size)
     while len(block) < _MARK_BYTES and (more := stream.read_some(size)):

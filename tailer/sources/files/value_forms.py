@@ -32,7 +32,8 @@ class Form:
     ``assumes`` is the convention that the format depends on, if any: the decimal sign
     (:data:`POINT` or :data:`COMMA`), or the date order (:data:`DAY` or :data:`MONTH` first).
     ``proof``, if set, is a second pattern that at least one value of the column must match.
-    ``widens``, if set, is a narrower format: every value that matches it also matches this format.
+    ``widens``, if set, is a narrower format. Every value that matches the narrower format also
+    matches this format.
     """
 
     kind: pa.DataType

@@ -29,10 +29,10 @@ _MINUS: Final = pa.array(["-", "−"])
 class StrippedValues:
     """Values from which spaces, units and unusual sign notations were removed.
 
-    ``bare`` has the numbers in plain notation, and other values as trimmed text. ``units`` has the
-    removed units, including an empty string if some number had none. ``doubtful`` marks the values
-    that might not be meant as numbers, such as "(12)" or "12 kg". ``is_sure`` is true if at least
-    one value has no ambiguous sign notation.
+    The array ``bare`` has the numbers in plain notation, and other values as trimmed text.
+    ``units`` has the removed units; it includes an empty string if some number had no unit.
+    ``doubtful`` marks the values that might not be meant as numbers, such as "(12)" or "12 kg".
+    ``is_sure`` is true if at least one value has no ambiguous sign notation.
     """
 
     bare: Texts

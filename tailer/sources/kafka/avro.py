@@ -67,7 +67,7 @@ def _parsed(
     named: dict[str, dict[str, object]],
     wrap: Callable[[Schema], Schema] = lambda schema: schema,
 ) -> Schema:
-    """Fetches and parses a schema. The types that it references are added to ``named``."""
+    """Fetches and parses a schema. Adds the referenced types to the dict ``named``."""
     whole = registry.schema(number)
     try:
         for _, one in registry.referenced(whole):

@@ -1,4 +1,4 @@
-"""Gives a Kafka record that has no timestamp the timestamp of the nearest earlier record.
+"""Fills in the missing timestamp of a Kafka record from the nearest earlier record.
 
 Otherwise the record's time would be in 1970, and a collection's retention would drop the record.
 The time must not depend on where reading began (invariant I1), so the earlier record is fetched
@@ -37,9 +37,10 @@ def filled(times_us: TimesUs, before_us: int) -> TimesUs:
 
 
 def time_before(clients: KafkaClients, url: TopicUrl, partition: int, offset: int) -> int | None:
-    """The last timestamp before the record at an offset, in microseconds; None if there is none.
+    """Returns the timestamp of the last record before ``offset`` that has a timestamp.
 
-    Raises AlderError(UNAVAILABLE) and KafkaException.
+    The result is in microseconds, or None if there is no such record. Raises
+    AlderError(UNAVAILABLE) and KafkaException.
     """
     first = clients.offsets_at(url, (partition,), 0)[partition]
     end, window = offset, _WINDOW
@@ -55,7 +56,10 @@ def time_before(clients: KafkaClients, url: TopicUrl, partition: int, offset: in
 
 
 def _last_time(clients: KafkaClients, url: TopicUrl, consumer: Consumer, end: int) -> int | None:
-    """The last timestamp before offset ``end``. A record must exist at or after ``end``."""
+    """Returns the timestamp of the last record before offset ``end`` that has a timestamp.
+
+    The partition must have a record at or after ``end``, because that record ends the search.
+    """
     found = None
     while messages := consumer.consume(1, clients.settings.timeout_s):
         records, trouble = before_error(messages + consumer.consume(_WINDOW, 0))

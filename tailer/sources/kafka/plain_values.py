@@ -40,8 +40,8 @@ _UNUSUAL_STARTS: Final = frozenset({*_ADVICE, BOM_UTF8[:1]})
 class CheckedJson:
     """Handles Kafka values in the ``json`` format.
 
-    A value that looks like another supported format is quarantined, with a reason that names the
-    ``format`` option to use.
+    If a value appears to be in another supported format, the value is quarantined. The quarantine
+    reason says which ``format`` option to use.
     """
 
     def texts(self, values: Sequence[bytes]) -> Texts:
@@ -105,7 +105,10 @@ def _string(values: pa.Array, engine: Engine) -> pa.Array:
 
 
 def _payload(values: pa.Array, engine: Engine) -> pa.Array:
-    """Extracts and converts Connect payloads. Connect writes a tombstone as a null payload."""
+    """Extracts the ``payload`` of each Kafka Connect value, and converts its logical types.
+
+    A null payload is how Connect writes a Kafka tombstone, so it becomes an empty value.
+    """
     both = engine.map(f"json_extract({_JSON}, ['/schema', '/payload'])", values)
     schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
     payloads = pc.if_else(schemas.is_valid(), payloads, None)

@@ -119,7 +119,11 @@ def _built_in(name: str) -> bytes | None:
 
 
 def _message_place(value: bytes) -> tuple[tuple[int, ...], int]:
-    """Reads a value's header: the index path of its message type, and the payload's offset."""
+    """Parses the header of a Protobuf value.
+
+    Returns the indices that locate the message type in the schema, and the byte offset of the
+    payload.
+    """
     count, at = _varint(value, HEADER_BYTES)
     if count == 0:
         return (0,), at
@@ -165,7 +169,10 @@ def _plain(message: Message) -> object:
 
 
 def _names_of(field: FieldDescriptor) -> Names | None:
-    """The enumeration values, by number, of an enum field or a map of enums; otherwise None."""
+    """Returns the enum values, by number, of a Protobuf field that is an enum or a map of enums.
+
+    Returns None for any other field.
+    """
     entry = field.message_type
     if entry is not None and entry.GetOptions().map_entry:
         return _names_of(entry.fields_by_name["value"])

@@ -49,7 +49,7 @@ class SchemaRegistry:
             ) from error
 
     def schema(self, number: int, form: str | None = None) -> "Schema":
-        """Fetches the schema with this id: as text, or in the format that ``form`` names.
+        """Fetches the schema with this id, as text or in the format given by ``form``.
 
         Raises SchemaUnknown, and AlderError(UNAVAILABLE) if the registry does not respond.
         """

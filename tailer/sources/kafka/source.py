@@ -67,8 +67,9 @@ class KafkaSource(PartitionSource):
     ) -> None:
         """``added_us`` is the time at which the source was added to its collection.
 
-        It is 0 for sources that an earlier release added. Their records must decode as they did in
-        that release: JSON is not checked here, and a missing timestamp becomes 0.
+        ``added_us`` is 0 if an earlier release added the source. The records of such a source must
+        decode as they did in that release: JSON is not checked here, and a missing timestamp
+        becomes 0.
         """
         self._clients = clients
         self._url = url

@@ -70,7 +70,8 @@ def _is_json(text: bytes) -> bool:
 class JsonDocuments:
     """Reads a file of JSON documents that are concatenated, or are the elements of an array.
 
-    If ``encoding`` is None, it is detected. ``above`` has leading bytes to skip, such as comments.
+    If ``encoding`` is None, the encoding is detected. The argument ``above`` has the bytes to skip
+    at the start of the file, such as comments.
     """
 
     file: StoredFile

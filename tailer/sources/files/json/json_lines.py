@@ -98,7 +98,10 @@ class _Splitter:
         return lines, refused
 
     def passed(self, block: bytes, offset: int) -> bool:
-        """Skips a block if all lines that end in it precede ``offset``. True if it did."""
+        """Skips a block if every line that ends in the block is before line number ``offset``.
+
+        Returns True if the block was skipped.
+        """
         if self._oversize_bytes or self.next_line >= offset:
             return False
         feeds = int(np.count_nonzero(np.frombuffer(block, np.uint8) == ord("\n")))
@@ -109,7 +112,10 @@ class _Splitter:
         return True
 
     def finish(self, broken: str) -> tuple[pa.Array, tuple[Quarantined, ...]]:
-        """Returns the file's last line if it has no line ending, or quarantines it after damage."""
+        """Handles the end of the file, and returns the last line if that line has no line ending.
+
+        If the file is damaged or the line is too long, returns a quarantine entry instead.
+        """
         if broken:
             size = self._oversize_bytes or len(self._unfinished)
             kept = self._unfinished[: self._limits.prefix_bytes_max]

@@ -29,7 +29,7 @@ _LISTED_AT_ONCE: Final = 1000
 
 
 class StoredObject:
-    """One version of an S3 object: the one that ``identity`` names, or else the newest."""
+    """One version of an S3 object: the version given by ``identity``, or the newest by default."""
 
     def __init__(self, url: str, identity: str = "") -> None:
         self.name = url

@@ -42,7 +42,10 @@ def read(bucket: str, key: str, tag: str, begin: int, end: int) -> bytes:
 
 
 def list_after(bucket: str, prefix: str, after: str) -> Iterator[tuple[str, str]]:
-    """Keys with this prefix that come after a key, and their identities. Raises OSError."""
+    """Yields the key and identity (size, time and ETag) of each object with this key prefix.
+
+    The listing starts after the key given in ``after``. Raises OSError.
+    """
     start = {"StartAfter": after} if after else {}
     with _os_errors():
         pages = _client(bucket).get_paginator("list_objects_v2")

@@ -42,7 +42,11 @@ class ColumnForms:
     """Tracks the formats (:class:`Form`) that all values of a column have matched so far."""
 
     def __init__(self, forms: Iterable[Form], nulls: pa.Array = NULLS, strips: bool = True) -> None:
-        """With ``strips``, values that match no format are retried without spaces and units."""
+        """Starts with ``forms`` as the candidate formats.
+
+        If the flag ``strips`` is set and no format matches, the values are matched again after
+        spaces and units are removed.
+        """
         self.has_values = False
         self.first = ""
         self.example: str | None = None
@@ -110,8 +114,9 @@ class ColumnForms:
     def _remaining(self, values: pa.Array) -> dict[Form, bool]:
         """Returns the candidate formats that also match these values.
 
-        Each format maps to whether it is confirmed: some value so far matched its ``proof``
-        pattern, or it needs no such match.
+        The result maps each format to True if the format is confirmed. Some formats have a second
+        pattern (``Form.proof``), and are confirmed only after at least one value has matched that
+        pattern.
         """
         known: set[Form] = set()
         if INTEGER in self._forms and _are_integers(values):

@@ -1,8 +1,8 @@
 """Chooses the format of each column of a text table, based on all of the column's values.
 
 Each column has a set of formats that all its values match (:mod:`column_forms`). The decimal sign,
-or the order of day and month, may remain ambiguous. The other columns of the file then decide. If
-those are ambiguous too, a default applies, and a warning reports that.
+or the order of day and month, may remain ambiguous. The convention of the file's other columns is
+then used. If those columns are ambiguous too, a default is used, with a warning.
 """
 
 import re
@@ -63,8 +63,9 @@ def choose(
 ) -> Readings:
     """Chooses the format of each column of a file.
 
-    ``delimiter`` is empty if the file was a spreadsheet. ``texts`` are the columns that the file
-    itself marks as text: they stay text unless the options give them a type.
+    ``delimiter`` is empty if the file was a spreadsheet. ``texts`` has the names of the columns
+    that the file itself marks as text. These columns stay text unless the read options specify a
+    type.
     """
     readings = {name: column.readings() for name, column in columns.items() if column.has_values}
     facts = {
@@ -94,7 +95,8 @@ def choose(
 class _Facts:
     """The evidence in a file for its decimal sign and for the order of day and month.
 
-    ``shown`` has the signs and orders that at least one column requires.
+    The set ``shown`` has each decimal sign or date order that is the only possible one for some
+    column.
     """
 
     delimiter: str
@@ -189,9 +191,10 @@ def _note_on_values(name: str, column: ColumnForms, form: Form | None, told: str
 
 
 def _note_on_text(name: str, column: ColumnForms, form: Form | None, is_ambiguous: bool) -> str:
-    """Returns a hint on how to read a spreadsheet's text column as numbers or times.
+    """Returns a hint for a spreadsheet column whose text cells look like numbers or times.
 
-    The hint is empty if none is needed, for example because queries coerce such text implicitly.
+    The hint says how to convert the column. The hint is empty if none is needed, for example
+    because queries coerce such text implicitly.
     """
     if form is None:
         return _note_on_values(name, column, None, "text")

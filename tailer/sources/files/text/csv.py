@@ -34,7 +34,7 @@ class CsvRows:
 
     The first pass infers the layout and column types (:mod:`csv_survey`), and the second returns
     the rows. ``rules`` is the version of the reading rules (:data:`formats.RULES`). If the CSV was
-    converted from a spreadsheet, ``texts`` names the columns that have text cells.
+    converted from a spreadsheet, ``texts`` has the names of the columns with text cells.
     """
 
     file: StoredFile
@@ -79,7 +79,7 @@ class CsvRows:
         yield from self._last(numbers, held, found, broken)
 
     def _pieces(self, blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
-        """Splits the blocks into pieces within the limits on size and rows of one read."""
+        """Splits the parsed blocks into pieces that fit the byte and row limits of one read."""
         for block in blocks:
             rows = self.limits.rows_per_read(block.nbytes, block.num_rows)
             for first in range(0, block.num_rows, rows):

@@ -30,7 +30,7 @@ class RowNumbers:
         self._refused: dict[int, pcsv.InvalidRow] = {}
 
     def refuse(self, row: pcsv.InvalidRow) -> str:
-        """Records a row that has the wrong number of fields, and makes the parser skip it.
+        """Stores a row that has the wrong number of fields, and makes the parser skip that row.
 
         The parser may call this before :meth:`number` has counted the preceding rows.
         """
@@ -38,16 +38,20 @@ class RowNumbers:
         return "skip"
 
     def ends_refused(self, rows: int) -> bool:
-        """True if a rejected row follows the next ``rows`` successfully parsed rows."""
+        """Whether a rejected row comes after the next block of parsed rows.
+
+        ``rows`` is the number of successfully parsed rows in that block.
+        """
         return any(row >= self._offsets(rows)[-1] for row in self._refused) if rows else False
 
     def number(
         self, rows: int, last: bool, prefix_bytes_max: int
     ) -> tuple[NDArray[np.int64], list[Quarantined]]:
-        """Assigns offsets to the next ``rows`` successfully parsed rows.
+        """Assigns offsets to the next block of parsed rows. ``rows`` is the number of these rows.
 
-        Returns those offsets, and quarantine entries for the rejected rows before and between them.
-        With ``last``, the rejected rows after them are returned too. Blank lines are not records.
+        Returns the offsets, and quarantine entries for the rejected rows up to the end of the
+        block. If ``last`` is true, the entries also cover all later rejected rows. Blank lines are
+        not records.
         """
         offsets = self._offsets(rows)
         self.good_rows += rows
@@ -129,13 +133,16 @@ class _Callbacks:
         self._refuse = refuse
 
     def read(self, size: int) -> "_Block":
-        """Returns the next bytes, in a buffer that holds a reference to keep ``self`` alive."""
+        """Returns the next bytes of the file. The returned buffer keeps this object alive."""
         block = np.frombuffer(self._read(size), np.uint8).view(_Block)
         block.owner = self
         return block
 
     def refuse(self, row: pcsv.InvalidRow) -> str:
-        """Forwards a rejected row. While pyarrow holds this method, the object stays alive."""
+        """Passes a rejected CSV row to the callback.
+
+        This object stays alive as long as pyarrow holds a reference to this bound method.
+        """
         return self._refuse(row)
 
 

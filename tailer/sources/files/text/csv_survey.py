@@ -54,8 +54,8 @@ def survey(
 ) -> Survey:
     """Infers the encoding, layout and column types of a CSV file, by reading the whole file.
 
-    If the CSV was converted from a spreadsheet, ``texts`` names the columns that have text cells.
-    Raises OSError, and pa.ArrowInvalid if the header can't be found.
+    If the CSV was converted from a spreadsheet, ``texts`` has the names of the columns with text
+    cells. Raises OSError, and pa.ArrowInvalid if the header can't be found.
     """
     encoding = options.encoding or marked_encoding(file)
     found, is_windows = _survey(file, encoding, limits, options, texts)
@@ -96,8 +96,8 @@ def read_columns(
 ) -> tuple[int, pa.Table | None]:
     """Feeds all values of the file to the type inference of their columns.
 
-    Returns the number of successfully parsed rows without trailing empty rows, and the last
-    non-empty row.
+    Returns the number of successfully parsed rows, and the last non-empty row. Empty rows at the
+    end of the file are not counted.
     """
     numbers = RowNumbers()
     rows, last = 0, None
@@ -112,7 +112,10 @@ def read_columns(
 
 
 def _readable(blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
-    """Yields the blocks up to the first parse error. The second pass over the file reports it."""
+    """Yields the CSV blocks up to the first parse error.
+
+    The error is ignored here, because the second pass over the file reports it.
+    """
     with contextlib.suppress(pa.ArrowException):
         yield from blocks
 

@@ -40,7 +40,7 @@ class SpreadsheetError(Exception):
 
 @dataclass(eq=False)
 class SpreadsheetRows:
-    """Reads one sheet: the one that the options name, or the first with values."""
+    """Reads the sheet that the read options specify, or else the first sheet that has values."""
 
     file: StoredFile
     log_time_us: int
@@ -112,7 +112,7 @@ def _check_size(size_bytes: int) -> None:
 
 
 def _chosen_sheet(workbook: "CalamineWorkbook", wanted: str | None) -> tuple["CalamineSheet", str]:
-    """Returns the sheet to read, and a note that lists the others. Raises SpreadsheetError."""
+    """Returns the sheet to read, and a note about the other sheets. Raises SpreadsheetError."""
     names = workbook.sheet_names
     if wanted is not None:
         if wanted in names:
@@ -165,7 +165,10 @@ class _Written:
         return replace(self._options, encoding="utf-8", delimiter=",", skip=skip)
 
     def texts(self, options: ReadOptions) -> frozenset[str]:
-        """The names of the columns that have text cells; empty if the sheet has only text cells."""
+        """Returns the names of the columns that have text cells and must therefore stay text.
+
+        The result is empty if every cell of the sheet is text. All column types are then inferred.
+        """
         if not self._is_typed:
             return frozenset()
         is_whole = len(self.text) <= HEAD_BYTES

@@ -29,9 +29,10 @@ What looks like two columns could be a single column of sentences that contain a
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The index of the header row (``names``, None if absent) and of the first data row.
+    """The location of a table's header and of its data.
 
-    ``notes`` are warnings about guesses.
+    ``names`` is the index of the header row, or None if there is no header. ``values`` is the index
+    of the first data row. ``notes`` are warnings about guesses.
     """
 
     names: int | None
@@ -121,10 +122,11 @@ def _are_names(cells: Row) -> bool:
 
 
 def _value_in_names(first: Row, below: Sequence[Row]) -> str:
-    """Returns a cell that shows that the first row is data; empty if that row may be a header.
+    """Looks for evidence that the first row of a table is data and not a header.
 
-    The row may be a header if it has a word above a column of numbers or dates, or a date above a
-    column of numbers. Years and consecutive numbers are also accepted as column names.
+    Returns the cell that is the evidence, or an empty string if the row may be a header. The row
+    may be a header if it has a word above a column of numbers or dates, or a date above a column of
+    numbers. Years and consecutive numbers are also accepted as column names.
     """
     if not any(map(is_value, first)):
         return ""

@@ -30,11 +30,11 @@ _QUOTED: Final = r'"(?:[^"]|"")*"'
 class Layout:
     """The delimiter, column names and quoting of a text table.
 
-    ``begin`` is the UTF-8 byte offset of the first data row. ``unnamed`` are the columns without a
-    name in the header, and ``padded`` are the columns whose name starts with a space.
-    ``quotes_all`` is true if all column names are quoted; the writer then quotes every field, so a
-    quoted empty field is NULL. ``escapes_quotes`` is true if quotes are escaped with a backslash.
-    ``notes`` are warnings about guesses.
+    ``begin`` is the UTF-8 byte offset of the first data row. ``unnamed`` has the columns without a
+    name in the header. ``padded`` has the columns whose name starts with a space. ``quotes_all`` is
+    true if all column names are quoted; the writer then quotes every field, so a quoted empty field
+    is NULL. ``escapes_quotes`` is true if quotes are escaped with a backslash. ``notes`` are
+    warnings about guesses.
     """
 
     delimiter: str
@@ -148,7 +148,7 @@ class _Table:
         return Header(0, 1) if found.names is None and options.header else found
 
     def _end(self, row: int) -> int:
-        """The position in the text at which the rows before ``row`` end."""
+        """Returns the position in the text just after the row with index ``row - 1``."""
         return self.rows[row - 1][1] if row else self._begin
 
     def _named(self) -> list[str]:

@@ -18,8 +18,8 @@ T = TypeVar("T")
 def orc_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True) -> Iterator[Run]:
     """Yields one :class:`Run` per stripe. A stripe's row count is known only after it is read.
 
-    With ``far_times``, times outside the range of nanosecond timestamps are read correctly. Without
-    it, such a time makes the stripe count as damaged.
+    If ``far_times`` is true, times outside the range of nanosecond timestamps are read correctly.
+    Otherwise such a time makes the stripe count as damaged.
     """
     with file.open() as opened:
         watched = _Watched(opened)
