@@ -1,4 +1,4 @@
-"""Reads settings from TOML files into dataclasses, with an error for every wrong name or value.
+"""Reads settings from TOML files into dataclasses, and rejects wrong names and values.
 
 Leaves, tailers, aggregators and the controller each have a dataclass with their settings. The field
 names of that dataclass are the keys of a TOML table.
@@ -143,7 +143,7 @@ class NodeConfig:
 
 
 def load_node(path: Path | None, **options: object) -> NodeConfig:
-    """Reads a node's settings file, if there is one. ``options`` override its values.
+    """Reads a node's settings file, if there is one, and applies ``options`` as overrides.
 
     Raises AlderError(INVALID_ARGUMENT) for an invalid setting; the message says what is wrong and
     where.

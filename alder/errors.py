@@ -3,7 +3,7 @@
 An :class:`AlderError` says in one sentence what is wrong and what to do. The error is sent as a
 ``google.rpc.Status`` with an ``ErrorInfo``, and with a ``RetryInfo`` if it is known when to try
 again. Each receiver rebuilds the error from these messages, so the client gets the original error
-however many servers forwarded it.
+even if several servers forwarded it.
 """
 
 import enum
@@ -142,8 +142,8 @@ class AlderError(Exception):
 class Unreachable(AlderError):
     """The connection failed, so it is unknown whether the server has carried out the call.
 
-    A call that the server rejected before reading it gets a different error, because such a call
-    has certainly changed nothing.
+    If the server rejected a call before reading it, a different error is raised, because such a
+    call has certainly changed nothing.
     """
 
 

@@ -1,7 +1,7 @@
 """The SQLAlchemy dialect for ``alder://host:port``: queries and reflection over Alder's client.
 
-DuckDB's SQL is close to PostgreSQL's, so SQLAlchemy's compilers for PostgreSQL write it. The
-dialect works with SQLAlchemy 1.4 and 2.
+DuckDB's SQL is close to PostgreSQL's, so the dialect generates SQL with SQLAlchemy's compilers for
+PostgreSQL. The dialect works with SQLAlchemy 1.4 and 2.
 """
 
 import json
@@ -103,7 +103,7 @@ _COLUMN_TYPES: Final[dict[Any, Any]] = {types.Interval: _Interval}
 if not _IS_VERSION_1:
 
     class _Uuid(types.Uuid[Any]):
-        """Sends UUIDs with hyphens, as documents have them. SQLAlchemy would leave them out."""
+        """Sends UUIDs with hyphens, as in documents. By default, SQLAlchemy omits the hyphens."""
 
         def bind_processor(self, dialect: Any) -> None:
             return None
@@ -195,7 +195,7 @@ class AlderDialect(DefaultDialect):
     def get_columns(
         self, connection: Connection, table_name: str, schema: str | None = None, **options: Any
     ) -> list[Any]:
-        """The columns of ``SELECT *``; for a collection also ``_id`` and ``_time``."""
+        """Returns the columns of ``SELECT *``, plus ``_id`` and ``_time`` for a collection."""
         if not self.has_table(connection, table_name, schema, **options):
             raise exc.NoSuchTableError(table_name)
         is_view = table_name in self.get_view_names(connection, schema, **options)
@@ -246,7 +246,10 @@ def _decoded(value: object) -> Any:
 
 
 def _type_of(name: str) -> types.TypeEngine[Any]:
-    """The SQLAlchemy type for an SQL type. NullType, as for structs, leaves values unchanged."""
+    """Returns the SQLAlchemy type for an SQL type.
+
+    Types without an equivalent, such as structs, get NullType, which leaves values unchanged.
+    """
     if name.endswith("[]"):
         return types.ARRAY(_type_of(name.rstrip("[]")))
     if decimal := re.fullmatch(r"DECIMAL\((\d+), ?(\d+)\)", name):

@@ -68,7 +68,7 @@ class AccessList:
         return self.principal_of_id(token_id)
 
     def principal_of_id(self, token_id: str) -> Principal:
-        """Returns the user that an access token belongs to, given only the token's id.
+        """Looks up the owner of an access token by the token's id.
 
         The client must already have proved that it has the token, for example in a SCRAM login.
         Raises AlderError(UNAUTHENTICATED) if no token has this id.
@@ -101,8 +101,8 @@ class AccessList:
     def privileges_of(self, who: Publisher | Principal) -> Identity:
         """Returns a user's current privileges.
 
-        They come from the roles that the catalog assigns to the user, and from the roles that the
-        user's JWT lists. For a user who is not in the catalog, only the JWT's roles count.
+        The privileges come from the roles that the catalog assigns to the user, and from the roles
+        in the user's JWT. For a user who is not in the catalog, only the JWT's roles count.
         """
         key = who.user, who.claimed_roles
         identity = self._identities.get(key)
@@ -119,7 +119,10 @@ class AccessList:
         return role == ADMIN or role in self.message.roles
 
     def scram_verifier(self, user: str) -> ScramVerifier:
-        """Returns the salt and keys to check a user's SCRAM login. An unknown user has no keys."""
+        """Returns the salt and keys for checking a user's SCRAM login.
+
+        An unknown user has no keys.
+        """
         salt = tokens.salt_of(user, self.message.salt_seed)
         return ScramVerifier(salt, tokens.SCRAM_ITERATIONS, tuple(self._keys.get(user, ())))
 

@@ -59,7 +59,9 @@ class IssuerKeys:
         return self._keys if age_s < STALE_S else ()
 
     async def newest(self) -> tuple[Key, ...]:
-        """Reloads the issuer's keys, unless a reload was attempted very recently, and returns them.
+        """Reloads the issuer's keys and returns them.
+
+        The reload is skipped if the last attempt was very recent.
 
         Raises AlderError(UNAVAILABLE) if there are no usable keys.
         """

@@ -77,7 +77,7 @@ class Credentials:
 
     - ``token``: an Alder access token or a JWT.
     - ``certificate``: the common name of a client certificate that TLS has verified.
-    - ``proven_token_id``: the id of an access token that the caller authenticated with by SCRAM.
+    - ``proven_token_id``: the id of the access token that the caller used in a SCRAM login.
     - ``on_behalf_of``: the original caller, when a node forwards a call.
     """
 
@@ -92,9 +92,9 @@ NO_CREDENTIALS: Final = Credentials()
 
 @dataclass(frozen=True, slots=True)
 class Publisher:
-    """The user who published a view or saved query, and with whose privileges it runs.
+    """The user who published a view or saved query, which runs with this user's privileges.
 
-    ``claimed_roles`` are the roles that the user's JWT listed.
+    ``claimed_roles`` are the roles that were in the user's JWT.
     """
 
     user: str

@@ -25,8 +25,8 @@ def node_secrets(settings: AuthSettings, data: Path | None) -> tuple[str, ...]:
     """Returns the shared secrets that this process accepts from other nodes.
 
     The process sends the first secret in its own calls. ``data`` is the data directory of a
-    standalone server, which generates a secret there if none is configured. Raises AlderError if a
-    required secret is missing or invalid.
+    standalone server. If no secret is configured, such a server generates one in that directory.
+    Raises AlderError if a required secret is missing or invalid.
     """
     if settings.secret_file:
         return read_secrets(Path(settings.secret_file))

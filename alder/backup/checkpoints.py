@@ -1,7 +1,8 @@
 """Takes checkpoints on one node, hashes their files, and serves the files in chunks.
 
-A checkpoint is a directory of hard links to a store's files. The links prevent the files' disk
-space from being freed, so the checkpoint is removed as soon as the RPC that requested it ends.
+A checkpoint is a directory of hard links to a store's files. While the links exist, the disk space
+of these files can't be freed. So the checkpoint is removed as soon as the RPC that requested it
+ends.
 """
 
 import asyncio
@@ -71,7 +72,7 @@ class Checkpoints:
         self._removals: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
-        """Removes the checkpoints that a killed process left in the checkpoint folder.
+        """Removes leftover checkpoints of a killed process from the checkpoint folder.
 
         Other files in that folder are kept, because the folder may also be used as a backup store.
         """

@@ -8,8 +8,8 @@ Writers and pruners coordinate through small objects in the backup store:
   reads the claims, and keeps every claimed chunk.
 
 Both write before they read, so whichever comes second sees the other's object. The store needs no
-conditional writes, only listings that include all completed writes. Claims and notices that a
-killed process left behind expire by the store's clock.
+conditional writes, only listings that include all completed writes. A killed process may leave
+claims and notices behind. They expire after a time that is measured by the store's clock.
 """
 
 import asyncio
@@ -65,9 +65,9 @@ class Notice:
         )
 
     def contested(self, folder: str) -> frozenset[str]:
-        """Returns the chunks that both this notice and another notice in ``folder`` list.
+        """Returns the chunks of this notice that also appear in another notice in ``folder``.
 
-        Also deletes the expired notices in ``folder``, after including their chunks in this result.
+        Expired notices in ``folder`` still count for this result, and are then deleted.
         """
         named: set[str] = set()
         others = self._objects.listing(folder)

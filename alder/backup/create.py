@@ -102,8 +102,8 @@ class Backup:
     async def _hold_shards(self, stack: AsyncExitStack, snapshot: Snapshot) -> list[_Held]:
         """Takes a checkpoint of one replica of each shard.
 
-        The leaves that serve a shard are tried in turn, until one has a complete replica. An
-        incomplete replica is accepted only from the last leaf.
+        Tries each leaf that serves the shard, until it finds a complete replica. An incomplete
+        replica is accepted only if no other leaf is left to try.
         """
         down = {name for name, node in snapshot.nodes.items() if not node.live}
         left = {

@@ -44,8 +44,8 @@ def plan_of(
 
     ``only`` names the components to restore (the log, the catalog or leaves); empty means all.
     ``to`` maps collections to the positions at which their logs are truncated. ``earlier`` yields
-    the older backups, newest first. An older backup is read only if a shard in ``backup`` is ahead
-    of its truncated log.
+    the older backups, newest first. An older backup is read only if a shard in ``backup`` contains
+    records that the restore truncates from the log.
 
     Raises AlderError(INVALID_ARGUMENT, OUT_OF_RANGE).
     """
@@ -128,9 +128,9 @@ def _earlier_copies(
 ) -> dict[str, CheckpointPart]:
     """Finds replacements, in older backups, for shards that are ahead of the truncated log.
 
-    For each topic, takes the newest copies that can catch up from the restored log. The result is
-    keyed by the directory to restore to. All shards of a topic come from the same backup, because a
-    redrive between two backups can move a record from one shard to another.
+    For each topic, this function takes the newest shard copies that can catch up from the restored
+    log. The result is keyed by the directory to restore to. All shards of a topic come from the
+    same backup, because a redrive between two backups can move a record from one shard to another.
     """
     missing, others = set(topics), iter(earlier)
     found: dict[str, CheckpointPart] = {}

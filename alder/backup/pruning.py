@@ -45,7 +45,7 @@ def outdated(
     states = {one.state for one in replicas if one.shard == name.shard}
     if ReplicaState.JOINING in states:
         return 0
-    # A shard is also missing from a snapshot that is older than the shard.
+    # A shard that is missing from the snapshot may just be newer than the snapshot.
     is_gone = not states and max(revisions) <= snapshot.revision
     return len(revisions) if is_gone else max(len(revisions) - KEPT, 0)
 

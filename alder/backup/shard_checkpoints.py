@@ -1,4 +1,4 @@
-"""Stores regular checkpoints: the copies of its shards that a leaf uploads periodically.
+"""Stores the checkpoints of shards that each leaf uploads periodically.
 
 In the backup store, each shard has a folder with one manifest per checkpoint. Checkpoints share
 chunks with each other and with the backups in the same store.
@@ -51,7 +51,7 @@ class ShardName(NamedTuple):
 
     @classmethod
     def parse(cls, folder: str) -> "ShardName | None":
-        """Parses a folder name that :attr:`folder` produced; None for any other text."""
+        """Parses a name in the format of :attr:`folder`. Returns None for any other text."""
         try:
             name = cls(*map(int, folder.removeprefix(f"{SHARDS}/").split("_")))
         except (ValueError, TypeError):

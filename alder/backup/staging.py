@@ -1,8 +1,8 @@
 """Moves restored data into place: all or nothing, and never over existing data.
 
-The data is first written to a staging folder. That folder is inside the target directory, and so on
-the same disk, which lets the complete data be moved into place by renaming. If a restore does not
-finish, that folder remains and keeps servers from starting.
+The data is first written to a staging folder. That folder is inside the target directory, so both
+are on the same disk. The complete data can therefore be moved into place by renaming. If a restore
+does not finish, the staging folder remains and keeps servers from starting.
 """
 
 import fcntl
@@ -80,7 +80,7 @@ def _check_vacant(data: Path, plan: Plan) -> None:
 
 
 def _has_commits(journal: Path) -> bool:
-    """True if SQLite might apply this journal to a restored catalog.
+    """True if SQLite might apply this leftover journal file to a restored catalog database.
 
     SQLite zeroes the header of a journal that it no longer needs.
     """

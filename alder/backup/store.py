@@ -29,14 +29,18 @@ class BackupStore:
         self.objects = objects_at(location, retries)
 
     def ids(self, folder: str = MANIFESTS) -> list[str]:
-        """The ids of all backups, or of the manifests in another folder, the oldest first."""
+        """Returns the ids of the manifests in ``folder``, oldest first.
+
+        The default folder has the manifests of all backups.
+        """
         return ids_of(self.objects.listing(folder))
 
     def next_id(self, folder: str = MANIFESTS) -> str:
         """Generates an id for a new backup.
 
-        The number orders backups even if a clock is wrong. The random suffix distinguishes two
-        backups that start at the same time.
+        The id contains a sequence number, which keeps backups in order even if a clock is wrong.
+        The id ends with a random suffix, which distinguishes two backups that start at the same
+        time.
         """
         return f"{max(map(_number, self.ids(folder)), default=0) + 1}-{secrets.token_hex(3)}"
 
@@ -66,7 +70,7 @@ class BackupStore:
         self.objects.put(f"{folder}/{backup.backup_id}.json", manifest.encode(backup))
 
     def chunk_sizes(self) -> dict[str, int]:
-        """The sizes of the stored chunks, by their names."""
+        """Returns the size of each stored chunk, keyed by the chunk's name."""
         return {name: one.size_bytes for name, one in self.objects.listing(CHUNKS).items()}
 
     def delete_manifest(self, backup_id: str, folder: str) -> None:

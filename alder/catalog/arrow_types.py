@@ -84,7 +84,7 @@ _TAGS: Final = (
 
 
 def _uuid_texts(values: pa.Array) -> pa.Array:
-    """UUIDs of 16 bytes as text: lower-case hexadecimal digits in groups (RFC 9562)."""
+    """Formats 16-byte UUIDs as groups of lower-case hexadecimal digits (RFC 9562)."""
     _, data = values.buffers()
     first = values.offset * _UUID_BYTES
     octets = np.frombuffer(data, np.uint8)[first:][: len(values) * _UUID_BYTES]

@@ -35,7 +35,8 @@ class BoundTable:
     means. The table is a collection or another view.
 
     - ``paths``: the existing fields that the statement uses.
-    - ``reserved``: lower-case paths under which the statement does not see newly added fields.
+    - ``reserved``: paths in lower case. A field that is added later under one of these paths is
+      invisible to the statement.
     - ``by_position``: True if the statement refers to columns by position.
     """
 
@@ -53,8 +54,9 @@ class Version:
     - ``parameters``: the parameters of a saved query.
     - ``reads``: the collections and views that the statement reads, such as ``v`` or ``v@2``.
     - ``publisher``: the user with whose privileges the statement runs. None if the version was
-      published without authentication; readers then gain no privileges through it.
-    - ``tables``: how column names were resolved, for each entry of ``reads`` resolved so far.
+      published without authentication; users then gain no privileges by querying it.
+    - ``tables``: how column names were resolved in the tables of ``reads``. A table has no entry
+      until its column names are resolved.
     """
 
     number: int

@@ -1,9 +1,9 @@
 """Types of fields: how the values of a path are stored, and which type they have in SQL.
 
 A path has one stored column for each type of its values, named ``tag:path`` (``int:size``,
-``string:actor.login``, ``list<string>:tags``). The tag is the name of the type. It depends only on
-the value itself, never on other values in the batch, so that batch boundaries cannot change a
-query's result (invariant I1).
+``string:actor.login``, ``list<string>:tags``). The tag is the name of the type. A value's tag
+depends only on that value, never on other values in the batch, so that batch boundaries cannot
+change a query's result (invariant I1).
 
 Tags from JSON: ``bool``, ``int`` (fits 64 bits signed), ``decimal(38,0)`` (a longer integer of up
 to 38 digits), ``float``, ``string``, ``json`` (text of an empty object, of a list of objects or

@@ -1,4 +1,4 @@
-"""Index settings: choose the index of a path instead of the default one.
+"""Index settings, which override the default kind of index for a path.
 
 A setting is written ``PATH=KIND``, with one of these kinds:
 

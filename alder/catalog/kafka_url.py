@@ -1,8 +1,7 @@
 """Kafka topics as sources: ``kafka://host:port[,host:port...]/topic?format=...``.
 
-The URL contains no credentials. Otherwise anyone who may create a collection could have a tailer
-send its passwords to a broker of their choice. Credentials are configured on the tailers, per
-broker.
+The URL contains no credentials. Otherwise anyone who may create a collection could make a tailer
+send the configured passwords to any broker. Credentials are configured on the tailers, per broker.
 """
 
 import re
@@ -114,7 +113,7 @@ class TopicUrl:
 
 
 def is_pattern(url: str) -> bool:
-    """True if the URL names its topics by a pattern."""
+    """True if the URL has a topic pattern instead of a single topic name."""
     return "*" in unquote(url.partition("?")[0])
 
 

@@ -35,16 +35,16 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}\Z")
 
 
 def next_name(name: str) -> str:
-    """Returns the temporary name of the copy that a rebuild of the collection ``name`` creates.
+    """Returns the temporary name for the new copy of a collection that is being rebuilt.
 
-    It is not a valid name for users' collections, so it can't collide with one.
+    Users can't create a collection with such a name, so there are no name collisions.
     """
     return name + _NEXT
 
 
 @dataclass(frozen=True, slots=True)
 class CollectionSettings:
-    """How a collection stores its documents. These settings are fixed when it is created.
+    """How a collection stores its documents. These settings can't be changed later.
 
     - ``cluster_by_paths``: the fields by which rows are sorted on disk; empty for log order.
     - ``indexes``: index settings for fields that should not get the default index.
@@ -61,7 +61,8 @@ class CollectionSettings:
 
     - ``version_path``: the field with a document's version. The highest version of a key wins,
       instead of the last document in the log.
-    - ``deleted_path``: a document that has true in this field deletes its key.
+    - ``deleted_path``: if this field of a document is ``true``, the row with the document's key is
+      deleted.
     - ``merge``: each document is a JSON merge patch (RFC 7396) for the current document of its key.
     - ``envelope``: :data:`DEBEZIUM` if records are Debezium change events, else empty.
     """
@@ -102,8 +103,8 @@ class CollectionSettings:
 class Collection:
     """A collection with its sources and its shard map. Shards are sorted by slot.
 
-    - ``topic``: set only on the new copy that a rebuild creates: the topic of the embedded log that
-      the copy reads. Every other collection reads the topic that has the collection's name.
+    - ``topic``: the topic of the embedded log to read. This field is set only on the new copy that
+      a rebuild creates. Every other collection reads the topic that has the collection's name.
     - ``rules``: the version of the rules for extracting a document's key, event time and other
       attributes that decide where the document is stored. Only a rebuild upgrades this version,
       because a new document must get the same key as the document that it replaces.
@@ -163,8 +164,8 @@ class Collection:
         """True if a key's new document is computed from its previous document and the new record.
 
         This applies to merge patches. It also applies to database change events, because they omit
-        large unchanged values. The exception is a collection whose ``rules`` is 0, which stores
-        change events as they arrive.
+        large unchanged values. As an exception, a collection with ``rules == 0`` stores change
+        events as they arrive.
         """
         settings = self.settings
         of_database = bool(settings.envelope) or settings.deleted_path == _DEBEZIUM_DELETED
@@ -188,7 +189,7 @@ class Collection:
         raise KeyError(name)
 
     def shards_by_leaf(self) -> dict[str, list[int]]:
-        """The shard numbers that each leaf serves."""
+        """Maps each leaf to the numbers of the shards that it serves."""
         by_leaf: dict[str, list[int]] = {}
         for entry in self.shards:
             for leaf in entry.leaves:
@@ -198,7 +199,7 @@ class Collection:
     def fed_replicas(self) -> tuple[Replica, ...]:
         """All replicas except dropped ones.
 
-        Leaves keep them open, and tailers push rows to them.
+        Leaves keep these replicas open, and tailers push rows to these replicas.
         """
         serving = (one for shard in self.shards for one in shard.replicas)
         return *serving, *(one for one in self.in_transit if one.state is not ReplicaState.DROPPED)
@@ -272,7 +273,7 @@ class Snapshot:
     def to_proto(self) -> catalog_pb2.CatalogSnapshot:
         """Converts the snapshot to a protobuf message, without users, roles and tokens.
 
-        Those are left out because clients must not see them.
+        Clients must not see the users, roles and tokens.
         """
         return catalog_pb2.CatalogSnapshot(
             revision=self.revision,

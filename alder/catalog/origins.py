@@ -1,8 +1,8 @@
 """Origins: random numbers that say which catalog assigned the id of a collection.
 
-A catalog that was lost, or restored from an old backup, assigns ids again that shards on the leaves
-already have. To tell the ids apart, the controller picks a random number at each start. That number
-is the origin of all ids that the controller assigns until its next start.
+After a catalog is lost or restored from an old backup, the controller may reuse ids that shards on
+the leaves still have. To tell the ids apart, the controller picks a random number at each start.
+That number is the origin of all ids that the controller assigns until its next start.
 
 Leaves store the origin with their shards. When a shard is missing from the catalog, the origin
 shows why. Either the collection was dropped, and the shard may be deleted, or this catalog never
@@ -15,17 +15,18 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Origins:
-    """Maps collection ids to origins: random numbers that identify who assigned each id.
+    """Stores the origin of each collection id: which run of the controller assigned the id.
 
-    The controller picks a new origin at each start, for all ids that it assigns from then on.
-    ``by_first_id`` has each origin under the first id that it applies to. The map is empty for a
-    catalog from an early release, which had no origins.
+    An origin is a random number. The controller picks a new origin at each start, for all ids that
+    it assigns from then on. In ``by_first_id``, each value is an origin, and its key is the first
+    collection id with that origin. The map is empty for a catalog from an early release, which had
+    no origins.
     """
 
     by_first_id: Mapping[int, int] = field(default_factory=dict)
 
     def of(self, collection_id: int) -> int:
-        """Returns the random number that identifies who assigned a collection id; 0 if unknown."""
+        """Returns the random number of the controller run that assigned an id; 0 if unknown."""
         first = max((first for first in self.by_first_id if first <= collection_id), default=0)
         return self.by_first_id.get(first, 0)
 

@@ -1,10 +1,10 @@
 """Dotted paths: the names of fields inside nested documents.
 
-A path is the keys from the root, joined with dots. Escaping gives every key exactly one spelling: a
-dot or a backslash inside a key is written ``\\.`` or ``\\\\``, and an empty key ``\\e``. A root key
-with the name of a system field or a Kafka record field gets a leading backslash (``\\_id`` is the
-user's own ``_id``). ``split`` and ``join`` are inverses for every list of keys; a property test
-checks that.
+A path consists of the keys from the root of the document to the field, joined with dots. Escaping
+gives every key exactly one spelling: a dot or a backslash inside a key is written ``\\.`` or
+``\\\\``, and an empty key ``\\e``. A root key with the name of a system field or a Kafka record
+field gets a leading backslash (``\\_id`` is the user's own ``_id``). ``split`` and ``join`` are
+inverses for every list of keys; a property test checks that.
 """
 
 from collections.abc import Sequence
@@ -26,7 +26,7 @@ def escape(key: str) -> str:
 
 
 def join(keys: Sequence[str]) -> str:
-    """The path of these keys, from the root. Raises ValueError for no keys."""
+    """Joins keys to a dotted path, outermost key first. Raises ValueError if there are no keys."""
     if not keys:
         raise ValueError("a path needs at least one key")
     path = ".".join(escape(key) for key in keys)
@@ -39,7 +39,7 @@ def child(parent: str, key: str) -> str:
 
 
 def split(path: str) -> list[str]:
-    """The keys of a path. Raises ValueError where the path is not well formed."""
+    """Splits a dotted path into its keys. Raises ValueError if the path is malformed."""
     keys: list[str] = []
     key: list[str] = []
     characters = iter(path)

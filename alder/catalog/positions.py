@@ -81,7 +81,7 @@ class PositionVector:
         return all(self[key] >= offset for key, offset in other.offsets.items())
 
     def merged(self, other: "PositionVector") -> "PositionVector":
-        """Returns a vector with the larger of the two vectors' offsets for each partition."""
+        """Merges two position vectors by taking the larger offset for each partition."""
         keys = {*self.offsets, *other.offsets}
         return PositionVector({key: max(self[key], other[key]) for key in keys})
 

@@ -1,6 +1,6 @@
 """Converts between a dataclass and the protobuf message that has the same field names.
 
-Fields that have the same value on both sides are copied. The caller passes the others, such as
+Fields that need no conversion are copied. The caller passes the values of the other fields, such as
 nested messages and enums, as keyword arguments.
 """
 

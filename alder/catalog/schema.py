@@ -62,7 +62,7 @@ class Schema:
         )
 
     def in_order(self) -> list[str]:
-        """The paths in the order in which they were first seen."""
+        """Returns the fields' paths, in the order of their first occurrence in the log."""
         earlier = [path for path in self.fields if path not in self.first_seen]
         return earlier + sorted(self.first_seen, key=lambda path: (self.first_seen[path], path))
 
@@ -84,7 +84,7 @@ class Schema:
         return Schema(self.version + 1, fields, self.overflow or overflow, self.first_seen)
 
     def with_first_seen(self, found: Mapping[str, FirstSeen]) -> "Schema":
-        """Returns the schema updated with where the given fields first occur in the log.
+        """Returns a schema that also stores the first occurrence in the log of each given field.
 
         An unknown field is added without types. For a known field, the earlier of the two
         occurrences is kept. Returns ``self`` if nothing changes.
@@ -102,7 +102,8 @@ class Schema:
     def merged(self, other: "Schema") -> "Schema":
         """Returns the union of two schemas.
 
-        The union's version is the sum of the two versions, so it increases whenever either does.
+        The union's version is the sum of the two versions, so it increases whenever one of the two
+        schemas changes.
         """
         fields = dict(self.fields)
         for path, types in other.fields.items():
@@ -120,7 +121,7 @@ class Schema:
 
 
 def first_seen_of(fields: Iterable[common_pb2.SchemaField]) -> dict[str, FirstSeen]:
-    """Extracts from protobuf schema fields where each field first occurred in the log.
+    """Returns the first occurrence of each field in the log, taken from protobuf messages.
 
     The result is keyed by path. Fields without that information are left out.
     """

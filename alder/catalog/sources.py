@@ -63,11 +63,12 @@ class Source:
     - ``url``: ``log``, ``file://glob`` or ``kafka://host:port/topic``.
     - ``topic_id``: for a Kafka topic, empty until the topic is registered.
     - ``paused``: True if the source is not being read.
-    - ``added_us``, ``listed``: when a Kafka source was added, and whether the brokers have listed
-      its topics yet. Together they determine where ``start=latest`` begins.
+    - ``added_us``: when a Kafka source was added.
+    - ``listed``: True once the source's topics have been listed by the brokers. Together with
+      ``added_us``, this flag determines where ``start=latest`` begins.
 
     A source whose URL is a topic pattern has no partitions. Instead, each matching topic becomes a
-    separate source, which has the name of the pattern source in ``found_by``.
+    separate source. Its ``found_by`` field is the name of the source with the pattern.
     """
 
     name: str

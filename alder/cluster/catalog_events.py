@@ -19,7 +19,7 @@ def log_changes(before: Snapshot, after: Snapshot) -> None:
 def _of_nodes(before: Snapshot, after: Snapshot) -> Iterator[str]:
     """Yields log messages for nodes that joined, came back, or had their drained flag changed.
 
-    A node's departure is not reported here, but by the code that expires its lease.
+    A node that leaves the cluster is not logged here. The code that expires leases does that.
     """
     for name, node in after.nodes.items():
         known = before.nodes.get(name)

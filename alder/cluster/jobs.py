@@ -50,7 +50,10 @@ class Step(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """A move, split or merge: atomically replaces the ``removed`` replicas by ``added`` ones."""
+    """A move, split or merge of shards.
+
+    The operation atomically replaces the replicas in ``removed`` with the replicas in ``added``.
+    """
 
     collection: str
     collection_id: int

@@ -2,8 +2,8 @@
 
 The controller grants leases, and expires them by its own clock. If a process was stopped, suspended
 or starved of CPU while its lease expired, it must get a new lease before it continues. The process
-measures the lease from the moment at which it sent the request, so it never believes that the lease
-lasts longer than the controller does.
+measures the lease from the moment at which it requested the lease. So the lease never expires later
+for the process than for the controller.
 
 A process that was not paused, but can't reach the controller, keeps working. That is safe in both
 possible cases. If the controller is down, no other node can take over. If only the connection is
@@ -35,7 +35,7 @@ class Lease:
         self._held = False
 
     def observe(self) -> float:
-        """Records that the process is running, and returns the monotonic time.
+        """Marks the process as running at this moment, and returns the monotonic time.
 
         Call this often: a long gap between calls counts as a pause, and a lease that expires during
         a pause is lost.
@@ -48,7 +48,7 @@ class Lease:
         return now_s
 
     def renewed(self, asked_s: float, lease_s: float) -> None:
-        """Records that the controller granted a lease of ``lease_s`` seconds.
+        """Updates the lease after the controller has granted it for ``lease_s`` seconds.
 
         ``asked_s`` is the time that :meth:`observe` returned just before the request was sent.
         """

@@ -179,8 +179,8 @@ class CatalogFollower:
     async def _uses_newer_than(self, revision: int) -> None:
         """Waits until all running queries use a catalog revision newer than ``revision``.
 
-        The node should report this promptly, because the controller does not delete old replicas
-        while queries may still read them.
+        The node should then notify the controller promptly, because the controller does not delete
+        old replicas while queries may still read them.
         """
         while self._revision_in_use is None or self.snapshot.revision <= revision:
             await self.changed()
@@ -211,7 +211,7 @@ class Directory:
         self._clients: dict[tuple[tuple[str, int], Callable[..., Any]], Any] = {}
 
     def add_leaf(self, node_id: str, leaf: LeafClient, prover: VerifyClient) -> None:
-        """Registers a leaf of this process, and its verification service."""
+        """Registers a leaf that runs in this process, together with its verification service."""
         self._local[node_id, leaf_client] = leaf
         self._local[node_id, verify_client] = prover
 
@@ -220,7 +220,7 @@ class Directory:
         self._local[node_id, checkpoint_client] = checkpoints
 
     def add_tailer(self, node_id: str, tailer: TailerClient) -> None:
-        """Registers a tailer of this process."""
+        """Registers a tailer that runs in this process."""
         self._local[node_id, tailer_client] = tailer
 
     def leaf(self, node_id: str) -> LeafClient:

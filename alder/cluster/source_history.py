@@ -62,9 +62,10 @@ class SourceHistory:
     async def missing(self, collection: Collection, since: PositionVector = BEGINNING) -> str:
         """Describes the records after ``since`` that the sources no longer have; empty if none.
 
-        Files are checked only if ``since`` is empty, that is, for a replica without rows. For a
-        Kafka topic, only the earliest offset is checked. A topic that ends before the replica's
-        position is detected by the tailer instead, which stops reading and reports the problem.
+        Files are checked only for a replica without rows, whose positions ``since`` are empty. For
+        a Kafka topic, only the earliest offset is checked. If a topic ends before the replica's
+        position, the tailer detects that instead. The tailer then stops reading and reports the
+        problem.
         """
         if any(source.url == LOG_SOURCE for source in collection.sources):
             request = log_pb2.OffsetsRequest(topic=collection.log_topic)
@@ -95,7 +96,7 @@ class SourceHistory:
 
 
 def topics_since(collection: Collection, since: PositionVector) -> Collection:
-    """Returns a copy of the collection that describes what a replica has yet to read from Kafka.
+    """Describes what a replica still has to read from Kafka, as a modified copy of a collection.
 
     The copy has only the Kafka sources. Each partition begins at the offset from which a replica at
     the positions ``since`` would resume.
@@ -117,10 +118,11 @@ def topics_since(collection: Collection, since: PositionVector) -> Collection:
 
 
 def target_of(collection: Collection, ends: PositionVector) -> tuple[PositionVector, str]:
-    """Returns the positions that a replica must reach to have caught up with ``ends``.
+    """Returns the positions at which a replica has caught up with the end offsets ``ends``.
 
-    The first value has the end offset of every partition that the collection reads. The second
-    value names a partition that is missing from ``ends``, or is "" if none is missing.
+    The result is a pair. Its first value has the end offset of every partition that the collection
+    reads. Its second value is the name of a partition that is missing from ``ends``, or is "" if
+    none is missing.
     """
     read = [
         (source.name, one.partition)

@@ -73,7 +73,7 @@ class _Sink:
         """Does nothing: the data is in memory."""
 
     def close(self) -> None:
-        """Does nothing. The buffered data stays available to :meth:`taken`."""
+        """Does nothing. The buffered data can still be fetched with the method :meth:`taken`."""
 
     def taken(self) -> bytes:
         """Returns the data written since the last call, and clears the buffer."""

@@ -6,7 +6,7 @@ from alder.v1 import cluster_pb2
 
 
 class ClusterClient(Protocol):
-    """The calls of the controller's Cluster service that aggregators and gateways make."""
+    """The controller's Cluster service, as aggregators and gateways call it."""
 
     async def describe_cluster(
         self, request: cluster_pb2.DescribeClusterRequest, timeout_s: float | None = None

@@ -23,10 +23,11 @@ Take = Callable[[int], None]
 class FixedRows:
     """Marks a range of rows in a fragment's result as immutable, so the caller may cache them.
 
-    The range has ``rows`` rows, starting at row ``begin``. ``name`` is the cache key: within this
-    process, the same name always refers to the same rows in the same order. ``columns`` has the
-    stored name of each of the table's columns, without duplicates. For these rows, the same column
-    name always refers to the same values.
+    ``begin`` is the index of the first row in the range, and ``rows`` is the number of rows.
+    ``name`` is the cache key: within this process, the same name always refers to the same rows in
+    the same order. ``columns`` has one unique name for each column of the table: the name under
+    which the column is stored. For these rows, the same column name always refers to the same
+    values.
     """
 
     name: Hashable

@@ -18,8 +18,8 @@ LOG_PART: Final = "log"
 class State(enum.StrEnum):
     """The ways in which a replica or the log can be unhealthy.
 
-    An AlderError names the state in its ``state`` metadata, unless the error's reason already
-    implies the state.
+    An AlderError carries the state in its metadata, under the key ``state``. The key is omitted if
+    the error's reason already implies the state.
     """
 
     UNAVAILABLE = "unavailable"

@@ -39,8 +39,8 @@ Callers repeat the call for more.
 class DocumentColumns(Protocol):
     """Converts JSON documents to columns on a leaf.
 
-    Normally tailers do this conversion. A leaf needs it for the documents that it produces itself
-    by applying merge patches. Both use the same limits.
+    Normally tailers do this conversion. A leaf needs the conversion for documents that result from
+    merge patches. Leaves and tailers use the same limits.
     """
 
     @property
@@ -64,7 +64,7 @@ class DocumentColumns(Protocol):
         ...
 
     def slot_texts(self, rows: pa.Table) -> pa.Array:
-        """Returns for each row the string whose hash determines the row's slot.
+        """Returns one string per row. The hash of that string determines the row's slot.
 
         That string is the row's key or its ``shard_by`` value, and null for a row that lacks the
         value. ``rows`` has ``_doc`` and the stored columns.
@@ -197,8 +197,8 @@ class LeafClient(PushClient, Protocol):
     ) -> FragmentAnswer:
         """Runs a fragment like ``execute``, but returns the whole result instead of a stream.
 
-        With ``unfinished``, the leaf may return the fragment's input rows instead. The caller must
-        then run the fragment's SQL itself.
+        If the argument ``unfinished`` is True, the leaf may return the fragment's input rows
+        instead. The caller must then run the fragment's SQL itself.
         """
         ...
 
@@ -251,8 +251,9 @@ class SourceReach(Protocol):
     ) -> str:
         """Describes the records that the sources no longer have; empty if there are none.
 
-        With ``since``, considers only the Kafka records after those positions, which a replica at
-        ``since`` still has to read. Raises AlderError if the sources can't be checked.
+        If the positions ``since`` are given, only the Kafka records after those positions are
+        checked. A replica at those positions still has to read these records. Raises AlderError if
+        the sources can't be checked.
         """
         ...
 

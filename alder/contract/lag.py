@@ -8,8 +8,8 @@ on record timestamps, which producers can set freely, nor on a clock that can ju
 
 A shard may not have reached any of these offsets, for example if a new tailer has a large backlog.
 Then the lag is the age of the oldest record that the shard lacks, by the record's own timestamp.
-That lag is raised to at least the age of the first poll, because the record already existed at that
-poll.
+That lag is never reported as less than the age of the first poll, because the record already
+existed at that poll.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ US_PER_S: Final = 1_000_000
 
 
 class EndSeen(Protocol):
-    """One poll of a partition's end offset, and the poll's age. See ``tailer.proto``."""
+    """A partition's end offset, and how long ago it was polled. See ``tailer.proto``."""
 
     @property
     def end_offset(self) -> int: ...
@@ -42,7 +42,10 @@ class EndsSeen:
         """For a paused Kafka topic: the earliest offset that the topic still has."""
 
     def saw(self, end_offset: int, at_s: float) -> None:
-        """Records an end offset. ``at_s`` is the monotonic time at which the poll began."""
+        """Adds an end offset to the history.
+
+        ``at_s`` is the monotonic time at which the poll began.
+        """
         # An older entry with the same or a later end offset is now redundant.
         while self._polls and self._polls[-1][0] >= end_offset:
             self._polls.pop()
@@ -51,7 +54,7 @@ class EndsSeen:
             del self._polls[self._least_useful(at_s)]
 
     def _least_useful(self, now_s: float) -> int:
-        """Returns the index of the poll that is best dropped from the history.
+        """Chooses which poll of the end offset to drop from the history, and returns its index.
 
         Dropping a poll makes some computed lags too high. This picks the poll that causes the
         smallest relative error.
@@ -64,18 +67,19 @@ class EndsSeen:
         return min(range(1, len(self._polls) - 1), key=excess)
 
     def ended(self, end_offset: int) -> None:
-        """Records that the partition will never grow beyond this offset."""
+        """Marks this offset as the final end of the partition."""
         self._polls, self._is_final = [(end_offset, 0.0)], True
 
     def is_at_open_transaction(self, position: int) -> bool:
-        """True if an open Kafka transaction keeps consumers from reading on from this position."""
+        """True if an open Kafka transaction blocks consumers at this position."""
         stable = self.stable_offset
         return stable is not None and stable <= position < self._polls[-1][0]
 
     def seen_at_s(self) -> float:
         """The monotonic time at which the newest poll began; minus infinity if there was none.
 
-        Returns infinity once the partition has ended for good, because that end can't go stale.
+        Returns infinity if the partition can no longer grow, because its end offset is then always
+        up to date.
         """
         if self._is_final:
             return float("inf")

@@ -50,7 +50,7 @@ def missing_in_log(
 def unaccepted_losses(
     collection: Collection, bounds: log_pb2.PartitionOffsets
 ) -> list[log_pb2.LostRange]:
-    """Returns the offset ranges that a log partition has lost, except accepted losses.
+    """Returns the lost offset ranges of a log partition, except those whose loss was accepted.
 
     A loss is accepted if the catalog lists its range as skipped.
     """

@@ -1,4 +1,4 @@
-"""The result of a read from the log, without a copy of its records.
+"""Passes log records to a reader without copying them.
 
 The records can be megabytes. A protobuf message would copy them on assignment and on each access,
 while holding the GIL. So a reader in the same process gets a :class:`Read`, which only references
@@ -29,7 +29,7 @@ ReadFields = Read | log_pb2.ReadResponse
 
 
 def message_of(read: ReadFields) -> log_pb2.ReadResponse:
-    """Converts the result of a read to a protobuf message."""
+    """Converts the result of reading the log to a protobuf message."""
     return log_pb2.ReadResponse(
         offset=read.offset,
         records=bytes(read.records),

@@ -1,4 +1,4 @@
-"""The Arrow format of log records, used for appends, on disk and for reads.
+"""The Arrow format of log records, used in append requests, on disk and in read responses.
 
 Records are handled as whole columns, never as one Python object each. A client's data may have only
 the columns defined here, and must not be compressed. This ensures that decoding needs little more
@@ -63,8 +63,9 @@ def encode(
 def decode(data: bytes | memoryview) -> pa.Table:
     """Decodes and validates the records of an append.
 
-    The table has the columns of :data:`SCHEMA`, each in one chunk, followed by :data:`TYPES` if any
-    record declares types. Raises AlderError(INVALID_ARGUMENT) for invalid data.
+    The returned table has the columns of :data:`SCHEMA`, each in one chunk. If any record declares
+    types, the table also has the column :data:`TYPES`. Raises AlderError(INVALID_ARGUMENT) for
+    invalid data.
     """
     try:
         _check_messages(data)

@@ -1,4 +1,4 @@
-"""What the controller needs from the component that checks the log against the shards."""
+"""The interface through which the controller checks the log against the shards."""
 
 from typing import Protocol
 
@@ -12,10 +12,10 @@ class LogValidator(Protocol):
         """Starts to compare the log's offsets with the positions of the shards."""
 
     async def close(self) -> None:
-        """Stops comparing."""
+        """Stops comparing the log with the shards."""
 
     async def new_generation(self, collection: Collection) -> None:
-        """Lets a log that was rolled back accept appends again, by starting a new log generation.
+        """Starts a new log generation after a rollback, so that the log accepts appends again.
 
         Each partition resumes after the last record that any shard has. The records between the
         log's old end and that offset remain missing from the log.

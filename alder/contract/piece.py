@@ -48,7 +48,7 @@ def parsed_response(message: bytes) -> HoldCheckpointResponse:
     outer = first_field(HoldCheckpointResponse.PIECE_FIELD_NUMBER, memoryview(message))
     if outer and not outer[1] and (inner := first_field(FilePiece.DATA_FIELD_NUMBER, outer[0])):
         rest = FilePiece.FromString(bytes(inner[1]))
-        # If a field occurs twice, the last one wins. Leave such messages to protobuf.
+        # If a field occurs twice, the last one wins. Let protobuf parse such messages.
         if rest.SerializeToString() == inner[1] and not rest.data:
             return piece_response(rest.name, inner[0], rest.crc32)
     return HoldCheckpointResponse.FromString(message)

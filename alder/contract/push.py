@@ -14,7 +14,7 @@ from alder.v1 import common_pb2, leaf_pb2
 
 @dataclass(frozen=True, slots=True)
 class ShardRows:
-    """The rows that a push has for one shard: the message ``ShardRows``, without copying.
+    """The rows for one shard in a push. Like the message ``ShardRows``, but copies no data.
 
     ``rows`` and ``quarantine`` are each an Arrow IPC stream, or empty.
     """
@@ -28,7 +28,7 @@ class ShardRows:
 
 @dataclass(frozen=True, slots=True)
 class Push:
-    """The rows that a tailer sends to a leaf: the message ``ApplyRequest``, without copying."""
+    """The rows that a tailer sends to a leaf. Like ``ApplyRequest``, but copies no data."""
 
     collection: str
     collection_id: int
@@ -48,7 +48,7 @@ PushFields = Push | leaf_pb2.ApplyRequest
 
 
 def serialized(push: PushFields) -> bytes:
-    """A push as the bytes of the message ``ApplyRequest``, in protobuf's wire format.
+    """Serializes a push as an ``ApplyRequest`` message, in protobuf's wire format.
 
     This copies the rows once; making a message first would copy them three times. In the wire
     format, fields may have any order. A field of bytes, or a message inside another one, is written

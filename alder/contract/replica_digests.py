@@ -1,8 +1,8 @@
 """Compares the digests of two replicas of a shard while both keep receiving pushes.
 
-A digest is a checksum that is computed as a sum over rows. Subtracting what the latest pushes added
-therefore gives the digest at earlier positions, which both replicas have passed. Each partition
-contributes to the sum independently, so each partition can be rewound separately.
+A digest is a checksum that is computed as a sum over rows. So the contribution of the latest pushes
+can be subtracted. This rewinds both digests to earlier positions that both replicas have reached.
+Each partition contributes to the sum independently, so each partition can be rewound separately.
 """
 
 from collections import defaultdict
@@ -48,8 +48,8 @@ def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:
 def _added_since(report: ReplicaReport) -> dict[PartitionKey, dict[int, int]]:
     """Computes what to subtract from a replica's digest to rewind it to an earlier offset.
 
-    The result maps partition and offset to the amount that the rows from that offset on added to
-    the digest.
+    The result has one amount per partition and offset. That amount is the contribution to the
+    digest of all rows at or after the offset.
     """
     since: dict[PartitionKey, dict[int, int]] = defaultdict(lambda: {0: 0})
     for key, offset in PositionVector.from_proto(report.positions).offsets.items():

@@ -49,11 +49,12 @@ def declared_types(text: str) -> Mapping[str, str]:
 
 
 def types_of(names: Sequence[str], columns: Sequence[pa.Array], binary: str) -> str | None:
-    """Builds the JSON that declares column types which JSON can't express, such as dates.
+    """Builds a type declaration for the columns whose types JSON can't express, such as dates.
 
-    The declaration is sent along with the documents made from these columns. ``binary`` is the type
-    tag for the way in which the documents encode binary data. Returns None if no column needs a
-    declaration, or if the declaration would be longer than ``SIZE_BYTES_MAX``.
+    The declaration is a JSON object. It is sent along with the documents made from these columns.
+    The argument ``binary`` is the type tag that says how the documents encode binary data. Returns
+    None if no column needs a declaration, or if the declaration would be longer than
+    ``SIZE_BYTES_MAX``.
     """
     told = {path: tag for path, tag in _tags("", names, columns, binary) if tag is not None}
     text = orjson.dumps(told)

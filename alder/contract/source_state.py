@@ -19,7 +19,8 @@ _HELD: Final = "an open transaction holds later records back until its producer 
 class State(enum.StrEnum):
     """Whether a source partition is being read.
 
-    ``HELD`` means that an open Kafka transaction blocks reading, ``STALLED`` that an error does.
+    ``HELD`` means that an open Kafka transaction blocks reading. ``STALLED`` means that an error
+    blocks reading.
     """
 
     READING = "reading"
@@ -48,7 +49,7 @@ class Report(Protocol):
 
 
 def state_of(report: Report) -> State:
-    """Derives whether a partition is reading, paused, held or stalled from its tailer's report."""
+    """Derives a partition's state (reading, paused, held or stalled) from the tailer's report."""
     if report.paused:
         return State.PAUSED
     if report.error:

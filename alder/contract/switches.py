@@ -9,7 +9,7 @@ from alder.v1 import leaf_pb2, query_pb2
 def copy_switches(
     query: query_pb2.ExecuteRequest, to: query_pb2.ExecuteRequest | leaf_pb2.FragmentRequest
 ) -> None:
-    """Copies a query's flags that disable optimisations to a request that is sent for the query."""
+    """Copies the flags that disable optimisations from a query to one of its requests."""
     to.no_memoised_partials = query.no_memoised_partials
     to.no_code_kernels = query.no_code_kernels
     to.no_direct_lookup = query.no_direct_lookup

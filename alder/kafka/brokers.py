@@ -81,8 +81,8 @@ class Brokers:
     def consumer(self, url: TopicUrl, queue_bytes_max: int, fetch_wait_ms: int = 0) -> Consumer:
         """Creates an unassigned consumer that prefetches about ``queue_bytes_max`` bytes.
 
-        ``fetch_wait_ms`` overrides how long brokers hold a fetch that finds no records. Raises
-        AlderError(INVALID_ARGUMENT) for invalid connection settings.
+        ``fetch_wait_ms`` overrides how long a broker waits for new records before it returns an
+        empty response. Raises AlderError(INVALID_ARGUMENT) for invalid connection settings.
         """
         fetch_bytes = max(queue_bytes_max // 2, FETCH_BYTES_MIN)
         owned: dict[str, Property] = {
@@ -132,7 +132,10 @@ class Brokers:
         )
 
     def matching_topics(self, url: TopicUrl) -> list[str]:
-        """Lists the topics that match the URL's pattern and are visible to the client, sorted."""
+        """Returns the topics that match the URL's pattern and are visible to the client.
+
+        The result is sorted.
+        """
         try:
             listed = self.admin(url).list_topics(timeout=self.timeout_s)
         except KafkaException as error:
@@ -158,7 +161,11 @@ class Brokers:
         return self._offsets(url, partitions, OffsetSpec.latest(), IsolationLevel.READ_UNCOMMITTED)
 
     def stable_offsets(self, url: TopicUrl, partitions: tuple[int, ...]) -> dict[int, int]:
-        """The last stable offset of each partition: its end, or its first open transaction."""
+        """Returns the last stable offset of each partition.
+
+        That is the start of the first open transaction, or the end offset if no transaction is
+        open.
+        """
         return self._offsets(url, partitions, OffsetSpec.latest())
 
     def _offsets(

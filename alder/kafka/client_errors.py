@@ -23,7 +23,7 @@ class LastConnectionError:
         return self._last is not None and self._last.code() in _SETTINGS_ERRORS
 
     def record(self, error: KafkaError) -> None:
-        """Records an error. Pass this method to a client as ``error_cb``."""
+        """Stores a connection error. Pass this method to a client as ``error_cb``."""
         # "All brokers down" follows the errors of single brokers, which are more specific.
         if error.code() != KafkaError._ALL_BROKERS_DOWN:
             self._last = error

@@ -44,7 +44,7 @@ class SharedCall(Generic[T]):
         return outcome
 
     def _outcome_or_turn(self) -> T | AlderError | None:
-        """Waits for another thread's call, and returns its result or error if that is fresh enough.
+        """Waits for another thread's call, and returns its result or error unless that is stale.
 
         Returns None if it is this thread's turn to run the call.
         """

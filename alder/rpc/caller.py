@@ -33,7 +33,7 @@ GUARDED_CALL: Final[ContextVar[GuardedCall | None]] = ContextVar("guarded_call",
 
 
 def on_behalf_of(path: str) -> bytes:
-    """Returns the :data:`ON_BEHALF_KEY` header, which names the user, for an outgoing RPC.
+    """Returns the :data:`ON_BEHALF_KEY` header, which identifies the user, for an outgoing RPC.
 
     If ``path`` is the method that this node is currently serving, the node is forwarding a user's
     call. The header then lets the next node authorize the call for the same user. For any other
@@ -44,7 +44,7 @@ def on_behalf_of(path: str) -> bytes:
 
 
 def note_names(names: Iterable[str]) -> None:
-    """Records which collections, views or saved queries the current statement uses.
+    """Stores the names of the collections, views and saved queries in the current statement.
 
     The names are needed for the audit log and for rechecking privileges.
     """

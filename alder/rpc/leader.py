@@ -75,7 +75,7 @@ class _Limit:
     async def pause_or_raise(self, error: AlderError) -> None:
         """Sleeps briefly before a retry if the call failed because no controller is the leader yet.
 
-        Raises ``error`` if it has another cause, or if no time is left for a retry.
+        Raises ``error`` if the call failed for another reason, or if no time is left for a retry.
         """
         wait_s = min(ELECTION_WAIT_S, math.inf if self._timeout_s is None else self._timeout_s)
         waited_s = time.monotonic() - self._begun_s
@@ -138,8 +138,8 @@ class Controllers:
     ) -> _Client:
         """Creates a client whose calls go to the leader.
 
-        ``make`` creates the client for a single controller. With ``bulk``, the client gets its own
-        connection, so that its large transfers do not delay other calls.
+        ``make`` creates the client for a single controller. If ``bulk`` is True, the client gets
+        its own connection, so that its large transfers do not delay other calls.
         """
         client_on = lru_cache(maxsize=1)(make)
 
@@ -224,7 +224,7 @@ class Controllers:
             await limit.pause_or_raise(error)
 
     async def _ask_all(self) -> AlderError | None:
-        """Probes all controllers and records which is the leader. Returns an error if none is."""
+        """Probes all controllers to find the leader. Returns an error if there is no leader."""
         found = zip(self._names, await asyncio.gather(*map(_addresses, self._names)), strict=True)
         self._hosts = {address: name for name, several in found for address in several}
         addresses, self._refusal = set(self._hosts), ""

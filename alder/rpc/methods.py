@@ -1,6 +1,7 @@
 """The methods of a gRPC service, for clients and the server.
 
-They are read from the generated protobuf code, so that no list of methods has to be maintained.
+The methods are read from the generated protobuf code, so that no list of methods has to be
+maintained.
 """
 
 import re
@@ -64,7 +65,7 @@ class Method:
 
     @property
     def kind(self) -> str:
-        """The kind of the method as in the names of gRPC's functions, such as ``unary_stream``."""
+        """gRPC's name for the streaming type of the method, such as ``unary_stream``."""
         names = ("unary", "stream")
         return f"{names[self.client_streaming]}_{names[self.server_streaming]}"
 

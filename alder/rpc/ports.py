@@ -66,8 +66,8 @@ def _bind_any(host: str, port: int) -> None:
     """Checks that the port can be bound, without listening on it.
 
     The check follows gRPC's rules: binding one of the host's addresses is enough, and binding IPv4
-    is enough for ``::``. It must not listen, because a command that waits for the port to open
-    would conclude that the server has started.
+    is enough for ``::``. The check must not listen on the port. Otherwise a command that waits for
+    the port to open would conclude that the server has started.
     """
     failures = []
     for family, *_, address in socket.getaddrinfo(

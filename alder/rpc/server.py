@@ -67,7 +67,7 @@ class Server:
         authenticate: Authenticate | None = None,
         tls: TlsFiles | None = None,
     ) -> None:
-        """With ``shared_port``, several processes listen on the port and share its connections."""
+        """If ``shared_port`` is True, several processes can accept connections on the same port."""
         options = (
             *SERVER_OPTIONS,
             ("grpc.server_handshake_timeout_ms", HANDSHAKE_MS_MAX),
@@ -124,7 +124,7 @@ class Server:
         await self._health.set(LEADER_HEALTH, status.SERVING if leads else status.NOT_SERVING)
 
     async def stop(self, grace_s: float) -> None:
-        """Refuses new calls, lets running ones end within ``grace_s``, then cancels them."""
+        """Refuses new calls, and cancels the calls that still run after ``grace_s`` seconds."""
         await self._health.enter_graceful_shutdown()
         await self._server.stop(grace_s)
 
@@ -193,7 +193,10 @@ class Server:
         return handler
 
     async def _admit(self, method: Method, request: Any, context: Context) -> Any:
-        """Records and authenticates the caller. Returns the request, or the request stream."""
+        """Stores the caller's address and authenticates the caller.
+
+        Returns the request, or the request stream.
+        """
         CALLER.set(context.peer())
         if self._authenticate is None:
             return request

@@ -3,8 +3,8 @@
 The express lane is one extra execution slot with a time limit. The cost of a query is not known in
 advance, so it is found by trial. Work that has been queued for a while gets a trial run in the
 express lane, for at most a second. If the work does not finish in that time, the trial is
-cancelled, and the work keeps its place in the normal queue. Work that runs in its regular turn is
-never cancelled.
+cancelled, and the work keeps its place in the normal queue. Work that has reached the front of the
+normal queue is never cancelled.
 
 Work may thus be started more than once, so it must have no side effects.
 """
@@ -42,9 +42,9 @@ class ExpressLane:
     async def run(self, turn: asyncio.Future[Any], work: Callable[[], Awaitable[T]]) -> T:
         """Runs ``work`` and returns its result.
 
-        ``turn`` completes when the work reaches the front of the normal queue, and the work then
-        runs without a time limit. Until then it gets time-limited trial runs, and the result of a
-        trial that finishes is returned early.
+        The future ``turn`` completes when the work reaches the front of the normal queue. The work
+        then runs without a time limit. Until then, the work gets time-limited trial runs. If a
+        trial finishes, its result is returned at once.
         """
         trials = 0
         while not turn.done():
@@ -60,7 +60,7 @@ class ExpressLane:
 
     @contextmanager
     def _queued(self, trials: int) -> Iterator[asyncio.Future[None]]:
-        """Joins the queue for trial runs. Yields a future that completes when it is our turn.
+        """Joins the queue for trial runs. Yields a future that completes when a trial may start.
 
         Leaving the ``with`` block lets the next waiting caller start its trial.
         """
@@ -73,8 +73,8 @@ class ExpressLane:
         finally:
             del self._waiting[entered]
             if entered.done() and self._waiting:
-                # Among those with the fewest trials the newest goes first, so that it need not wait
-                # for the trials of a whole burst.
+                # Among the waiters with the fewest trials, the newest goes first. It then need not
+                # wait for the trials of a whole burst.
                 min(reversed(self._waiting), key=self._waiting.__getitem__).set_result(None)
 
 

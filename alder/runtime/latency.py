@@ -66,14 +66,14 @@ class Latencies:
         """The row of the shared histograms that this process writes to."""
 
     def observe(self, stage: Timed, seconds: float) -> None:
-        """Records a duration."""
+        """Adds a duration to its histogram."""
         cells, first = self._cells[stage], self.process * _ROW
         cells[first + bisect_left(BOUNDS_S, seconds)] += 1
         cells[first + _ROW - 1] += seconds
 
     @contextmanager
     def timing(self, stage: Timed) -> Iterator[None]:
-        """Records the duration of the ``with`` block, unless it raises."""
+        """Adds the duration of the ``with`` block to a histogram, unless the block raises."""
         begun_s = time.monotonic()
         yield
         self.observe(stage, time.monotonic() - begun_s)

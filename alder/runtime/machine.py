@@ -1,6 +1,7 @@
-"""Measures the machine of a process: disks, memory, open files, the clock, certificates.
+"""Measures the local machine: disks, memory, open files, the clock, certificates.
 
-Status, doctor and metrics all use this module. Values that the system does not report stay 0.
+``alder status``, ``alder doctor`` and the metrics all use this module. Values that the system does
+not report stay 0.
 """
 
 import asyncio
@@ -37,9 +38,9 @@ class Host:
         self.node, self.data, self.certificates = node, data, certificates
 
     def measure(self) -> common_pb2.Machine:
-        """Measures the machine. It reads files, so don't call it on the event loop."""
+        """Measures the machine's resources. Don't call this on the event loop: it reads files."""
         machine = common_pb2.Machine(node=self.node, version=self.version)
-        with suppress(ImportError):  # `alder doctor` also runs on Windows, which lacks it.
+        with suppress(ImportError):  # `alder doctor` also runs on Windows, which lacks this module.
             import resource
 
             machine.open_files_max = max(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 0)

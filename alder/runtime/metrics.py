@@ -39,7 +39,7 @@ class Metric:
 
 
 class Shared(Metric):
-    """A metric in shared memory, with one cell per series and server process."""
+    """A metric in shared memory. Each server process has its own value for each series."""
 
     def __init__(self, name: str, meaning: str, labels: dict[str, Iterable[str]]) -> None:
         super().__init__(name, meaning, *labels)
@@ -48,11 +48,17 @@ class Shared(Metric):
         self._cells = shared_cells(len(self._firsts) * PROCESSES_MAX)
 
     def add(self, amount: float, *labels: str) -> None:
-        """Adds to this process's value of a series. Prometheus gets the sum over all processes."""
+        """Increases the value of a series for this process.
+
+        Prometheus gets the sum over all processes.
+        """
         self._cells[self._firsts[labels] + LATENCIES.process] += amount
 
     def set(self, value: float, *labels: str) -> None:
-        """Sets this process's value of a series. Prometheus gets the sum over all processes."""
+        """Sets the value of a series for this process.
+
+        Prometheus gets the sum over all processes.
+        """
         self._cells[self._firsts[labels] + LATENCIES.process] = value
 
     def totals(self) -> list[Sample]:

@@ -38,7 +38,7 @@ def open_s3(bucket: str, prefix: str, retries: int, retry_s: int = 180, **config
 def as_unavailable(url: str, *also: type[Exception]) -> Iterator[None]:
     """Converts errors of the S3 library (obstore) to AlderError(UNAVAILABLE).
 
-    ``also`` lists further exception types to convert.
+    Exceptions of the types in the argument ``also`` are converted too.
     """
     converted: tuple[type[Exception], ...] = (BaseError, ValueError, *also)
     try:

@@ -45,7 +45,7 @@ def plain_sql(text: str) -> str:
 
 
 def words_sql(text: str) -> str:
-    """SQL for the list of a text's words, in their order."""
+    """Builds the SQL that splits a text into a list of words, in their original order."""
     return f"regexp_extract_all({plain_sql(text)}, '[^{_SEPARATORS}]+')"
 
 
@@ -66,7 +66,7 @@ def pattern(words: Sequence[str], prefix: bool) -> str:
 
 
 def of_pattern(text: str) -> tuple[tuple[str, ...], bool] | None:
-    """Parses a regular expression that :func:`pattern` built; None for any other text."""
+    """The inverse of :func:`pattern`. Returns None for any other regular expression."""
     body = text.removeprefix(_BEGIN)
     words = tuple(body.removesuffix(_END).split(_BETWEEN))
     prefix = not body.endswith(_END)
@@ -80,15 +80,15 @@ def written(words: Sequence[str], prefix: bool) -> str:
 
 
 def of_written(text: str) -> tuple[tuple[str, ...], bool]:
-    """Parses a search phrase that :func:`written` serialized."""
+    """Parses a serialized search phrase. This is the inverse of :func:`written`."""
     return tuple(text.removesuffix(_PREFIX).split(" ")), text.endswith(_PREFIX)
 
 
 def occurrences_sql(text: str, words: Sequence[str], prefix: bool) -> str:
     """Builds the SQL that counts the non-overlapping occurrences of a phrase in ``text``.
 
-    The SQL gives each word its own space on both sides. Two adjacent occurrences of the phrase then
-    share no space, so both are counted.
+    The SQL puts a separate space character before and after each word. Two adjacent occurrences of
+    the phrase then do not overlap in a space character, so both are counted.
     """
     padded = f"' ' || array_to_string({words_sql(text)}, '  ') || ' '"
     wanted = " " + "  ".join(words) + ("" if prefix else " ")

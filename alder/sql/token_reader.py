@@ -87,7 +87,7 @@ class TokenReader:
                 raise self.unexpected("the end of the statement")
 
     def unexpected(self, wanted: str) -> Exception:
-        """Returns the syntax error for finding the next token where ``wanted`` was expected."""
+        """Returns the syntax error for an unexpected token. ``wanted`` is what was expected."""
         where = "the end" if self.next is None else repr(self.next.text[:80])
         return self._error(f"syntax error at {where}: expected {wanted}")
 

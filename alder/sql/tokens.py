@@ -1,8 +1,8 @@
 """Splits SQL text into tokens: finds where comments, literals, names and statements begin and end.
 
-This follows DuckDB's rules, but is only enough to find the first words of a statement and its end;
-DuckDB's parser does the rest. An unterminated literal or comment extends to the end of the text, so
-that the whole statement is sent and the user sees the parser's error message.
+The tokenizer follows DuckDB's rules. It is only meant to find the first words and the end of a
+statement; DuckDB's parser does the rest. An unterminated literal or comment extends to the end of
+the text, so that the whole statement is sent and the user sees the parser's error message.
 """
 
 import re

@@ -92,7 +92,8 @@ class Transformed:
 class _Run:
     """The outcome of transforming a range of records that ends before the index ``end``.
 
-    ``made`` has the documents, and ``failed`` the reason for each record that failed.
+    The field ``made`` has the documents. The field ``failed`` has the reason for each record that
+    could not be transformed.
     """
 
     end: int
@@ -131,9 +132,10 @@ class Transformation:
             self._sql = self._prepared(node, KAFKA_COLUMNS)
 
     def apply(self, records: pa.Table) -> Iterator[Transformed]:
-        """Transforms records to documents, and yields the documents in batches of limited size.
+        """Converts records to documents, and yields the documents in batches of limited size.
 
-        ``records`` must have those columns of :data:`KAFKA_COLUMNS` that the SQL uses.
+        If the SQL uses a column of :data:`KAFKA_COLUMNS`, the table ``records`` must have that
+        column.
         """
         numbered = records.append_column(ROW, pa.array(range(records.num_rows), pa.int64()))
         runs: list[_Run] = []
@@ -175,7 +177,7 @@ class Transformation:
     def _runs(self, records: pa.Table, end: int) -> Iterator[_Run]:
         """Transforms ``records``. If that fails, bisects them to isolate the records that fail.
 
-        ``end`` is the index, within the whole batch, after the last of these records.
+        The records are a slice of a batch, and ``end`` is the exclusive end index of that slice.
         """
         if not records.num_rows:
             return

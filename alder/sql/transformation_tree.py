@@ -1,9 +1,9 @@
-"""Checks the syntax tree of a transformation, and adds the columns that it needs to run.
+"""Checks the syntax tree of a transformation, and adds the helper columns needed to run it.
 
-Allowed are SELECTs with expressions over single rows of ``_input``, with ``unnest`` in the select
-list or in FROM, and UNION ALL of such SELECTs. The result must not depend on which records are in
-the same batch (invariant I1). So aggregates, window functions, DISTINCT, ORDER BY, LIMIT and joins
-of records are rejected, with an error that names the construct.
+A transformation is a SELECT, or a UNION ALL of SELECTs. Each SELECT may have expressions over
+single rows of ``_input``, and ``unnest`` in the select list or in FROM. The result must not depend
+on which records are in the same batch (invariant I1). So aggregates, window functions, DISTINCT,
+ORDER BY, LIMIT and joins of records are rejected, with an error that names the construct.
 
 The added columns number the records and sort the documents of each record.
 """
@@ -121,7 +121,7 @@ def unnests(branch: Node) -> bool:
 
 
 def lists_max(branches: Sequence[Node]) -> int:
-    """Returns the largest number of ``unnest`` calls in the FROM clause of any of the SELECTs."""
+    """Counts the ``unnest`` calls in each SELECT's FROM clause, and returns the highest count."""
     return max(len(_lists(branch)) - 1 for branch in branches)
 
 

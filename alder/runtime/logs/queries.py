@@ -30,7 +30,7 @@ def level_of(error: AlderError) -> int:
 
 
 def add_query_id(record: logging.LogRecord) -> bool:
-    """A logging filter that adds the query id and trace id to each record, and passes them all."""
+    """A logging filter that adds the query id and trace id to each log record. It drops nothing."""
     record.__dict__.setdefault("query_id", QUERY_ID.get())
     if traceparent := TRACEPARENT.get():
         record.__dict__["trace_id"] = traceparent.split("-")[1]

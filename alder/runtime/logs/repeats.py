@@ -28,7 +28,7 @@ class _Kind:
 
 
 class Repeats(logging.Filter):
-    """A logging filter that passes a line once and then only counts its repeats. Thread-safe."""
+    """A logging filter that lets a line through once, and then only counts repeats. Thread-safe."""
 
     def __init__(self) -> None:
         super().__init__()

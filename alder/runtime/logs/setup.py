@@ -29,7 +29,10 @@ _REPEATS: Final = Repeats()
 
 
 def configure_logs(form: str, level: str, node: str) -> None:
-    """Sets up logging. ``form`` is text or json. At level debug, repeats are not suppressed."""
+    """Sets up logging. ``form`` is ``"text"`` or ``"json"``.
+
+    Repeated log lines are suppressed, except at the level ``debug``.
+    """
     os.environ[_INHERITED] = f"{form} {level} {node}"
     # gRPC's core bypasses `logging`, and only writes what also reaches us as an error.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
@@ -49,7 +52,7 @@ def configure_logs(form: str, level: str, node: str) -> None:
 
 
 def log_like_parent() -> None:
-    """Gives a spawned process the logging settings of its parent.
+    """Applies the parent's logging settings in a spawned process.
 
     A forked process does not need this call, because it inherits the settings.
     """

@@ -1,12 +1,12 @@
 """Decides whether an error of RocksDB means damage or a transient problem, such as a full disk.
 
 A damaged replica is deleted and built again. Deleting is drastic, so only two things count as
-damage: errors that RocksDB itself reports as corruption, and lost files. After all other errors the
-store is left unchanged and tried again.
+damage: errors that RocksDB itself reports as corruption, and lost files. After any other error, the
+store is left unchanged, and Alder tries again later.
 
 The Python binding has only one exception class. The exception's text begins with RocksDB's status,
-followed by messages and file paths. Those may contain any word, so errors are classified by the
-beginning of the text.
+followed by messages and file paths. The messages and paths may contain any word, so errors are
+classified by the beginning of the text.
 """
 
 import os
@@ -43,7 +43,8 @@ def is_locked(error: Exception) -> bool:
 def store_failure(path: Path, done: str, error: Exception) -> AlderError:
     """Converts a RocksDB error to CORRUPT if the store is damaged, and otherwise to UNAVAILABLE.
 
-    ``done`` completes the message "the store can't be ...": opened, read or written.
+    The argument ``done`` is "opened", "read" or "written". It completes the message "the store
+    can't be ...".
     """
     text = str(error) or type(error).__name__
     if is_locked(error):

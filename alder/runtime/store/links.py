@@ -1,4 +1,4 @@
-"""Uses hard links to make an immutable copy of a RocksDB store that another process is writing.
+"""Makes an immutable, hard-linked copy of a RocksDB store while another process writes the store.
 
 RocksDB's secondary instances fail once the writer removes a blob file, and its checkpoints pause
 the writer. This copy needs no help from the writer. It has all flushed data, and nothing from the

@@ -31,7 +31,8 @@ class StoreMark:
     def __init__(self, store: Path, kept_open: bool) -> None:
         """Reads the mark file. Call this before RocksDB opens the store.
 
-        ``kept_open`` keeps the mark file open between updates, for stores that sync often.
+        If ``kept_open`` is True, the mark file stays open between updates. Use this for stores that
+        sync often.
 
         Raises AlderError(CORRUPT) if RocksDB's manifest is shorter than the mark says. Such a store
         must not be opened, because RocksDB would delete the data files that the manifest no longer
@@ -59,7 +60,7 @@ class StoreMark:
         self.note(last_write)
 
     def note(self, write: int) -> None:
-        """Records that all writes up to the sequence number ``write`` are durable.
+        """Marks all writes up to the sequence number ``write`` as durable.
 
         Raises AlderError(UNAVAILABLE) if the store's directory is gone.
         """

@@ -1,4 +1,4 @@
-"""Removes the files that a failed attempt to open a RocksDB store leaves behind.
+"""Removes leftover files after a RocksDB store has failed to open.
 
 When RocksDB opens a store, it writes the data from its write-ahead log to new files. If opening
 then fails, RocksDB does not remove those files, so retrying every few seconds would fill the disk.
@@ -58,10 +58,11 @@ def _restore(path: Path, files: frozenset[str], named: tuple[bytes, int] | None)
 
 
 def _named(path: Path, files: frozenset[str]) -> tuple[bytes, int] | None:
-    """Returns the content of RocksDB's CURRENT file and the size of the manifest that it names.
+    """Returns the content of RocksDB's CURRENT file and the size of the current manifest.
 
-    If both values are the same at two times, the store consisted of the same files at both. Returns
-    None if there is no CURRENT file. Raises OSError if that file can't be read.
+    If two calls return the same result, the set of files that belong to the store has not changed
+    between the calls. Returns None if there is no CURRENT file. Raises OSError if that file can't
+    be read.
     """
     if FIRST_FILE not in files:
         return None

@@ -43,7 +43,7 @@ _DEFAULT: Final = "default"
 
 
 class Batch:
-    """Writes that become visible and durable together. A batch can be written only once."""
+    """A group of changes that are committed atomically. A batch can be written only once."""
 
     def __init__(self, store: "Store") -> None:
         self._store = store
@@ -54,7 +54,7 @@ class Batch:
         self.raw.put(key, value, self._store.handle(family))
 
     def put_all(self, family: str, values: Mapping[bytes, bytes]) -> None:
-        """Sets many keys, faster than one by one."""
+        """Sets the values of many keys. This is faster than one :meth:`put` per key."""
         put, handle = self.raw.put, self._store.handle(family)
         for key, value in values.items():
             put(key, value, handle)
@@ -94,8 +94,8 @@ class Store:
         data that exists nowhere else.
 
         ``read_only`` is for files that no process changes (:mod:`alder.runtime.store.links`). A
-        read-only store may have more column families than the caller names, and it closes when the
-        last reference to it is dropped.
+        read-only store may have more column families than the caller specifies. Such a store closes
+        when the last reference to it is dropped.
 
         Raises AlderError: CORRUPT if the store is damaged; UNAVAILABLE if it can't be opened now,
         for example because another process uses it or the disk is full.
@@ -140,12 +140,12 @@ class Store:
     def write(self, batch: Batch, sync: bool = False) -> None:
         """Commits a batch atomically. With ``sync``, the batch is on disk when the call returns.
 
-        If the write fails, the batch may or may not be on disk. This and all other writes raise
+        If the write fails, the batch may or may not be on disk. All methods that write raise
         AlderError: UNAVAILABLE if the disk refuses the write; CORRUPT if RocksDB has found damage,
         after which RocksDB accepts no more writes.
         """
         with self._writing():
-            # Read the sequence number first: later it may be of another thread's unlogged write.
+            # Read the sequence number first: later it may include another thread's unlogged write.
             number = 0 if batch.raw.is_empty() else self._db.latest_sequence_number() + 1
             self._db.write(batch.raw)
             self._logged = max(self._logged, number)
@@ -185,7 +185,7 @@ class Store:
 
         Data files are hard links.
         """
-        # RocksDB would flush by itself, but with the interpreter's lock held.
+        # RocksDB would flush by itself, but while holding the GIL.
         self.flush_all()
         with self._failing("copied"):
             target.parent.mkdir(parents=True, exist_ok=True)
@@ -205,7 +205,7 @@ class Store:
     def get(self, family: str, key: bytes) -> bytes | None:
         """The value of a key.
 
-        None if there is no such key. This and all other reads raise AlderError: CORRUPT for damaged
+        None if there is no such key. All methods that read raise AlderError: CORRUPT for damaged
         data, UNAVAILABLE if the disk can't be read now.
         """
         with self._reading():
@@ -213,7 +213,7 @@ class Store:
         return value
 
     def get_many(self, family: str, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The values of keys, in their order."""
+        """Returns the values of several keys, in the order of the given keys."""
         if not keys:
             return []
         with self._reading():
@@ -262,7 +262,7 @@ class Store:
                 del iterator
 
     def size_bytes(self) -> int:
-        """Bytes of the store's files on disk; 0 while they can't be listed."""
+        """The total size of the store's files on disk; 0 if the files can't be listed."""
         return directory_bytes(self._path)
 
     def close(self) -> None:
@@ -343,7 +343,7 @@ def prefix_end(prefix: bytes) -> bytes | None:
 
 
 def directory_bytes(path: Path) -> int:
-    """The total size of a store's files, whether it is open or not; 0 if they can't be listed."""
+    """The total file size of an open or closed store; 0 if the files can't be listed."""
     try:
         return sum(map(file_bytes, path.iterdir()))
     except OSError:

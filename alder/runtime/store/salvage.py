@@ -43,7 +43,8 @@ def readable_copies(path: Path, families: Mapping[str, FamilyOptions]) -> Iterat
 def unless_damaged() -> AbstractContextManager[None]:
     """Suppresses AlderError(CORRUPT), so that a salvage skips damaged data.
 
-    All other errors are raised, because after those the data may still be readable later.
+    All other errors are raised, because they may be transient: a later attempt may be able to read
+    the data.
     """
     return ignoring(Reason.CORRUPT)
 
