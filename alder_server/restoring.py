@@ -97,8 +97,8 @@ def _prepare_catalog(path: Path, plan: Plan) -> None:
 def _restored(collection: Collection, plan: Plan) -> Collection:
     """Adjusts a collection's catalog entry to match the restored data.
 
-    The backup does not contain replicas that were being moved between leaves, so they are removed
-    from the entry. They are not marked as dropped, because the move may have finished since the
+    Replicas that were being moved between leaves are not in the backup, so they are removed from
+    the entry. These replicas are not marked as dropped. Their move may have finished after the
     backup, and they may be serving queries by now.
     """
     collection = _without_skips_after(collection, plan.cut.get(collection.log_topic, {}))
@@ -107,10 +107,10 @@ def _restored(collection: Collection, plan: Plan) -> Collection:
 
 
 def _cancelled(job: Job, at_us: int) -> Job:
-    """Marks a job that was unfinished at backup time, such as a rebalance, as cancelled.
+    """Cancels a job, such as a rebalance, that was still unfinished when the backup was taken.
 
-    Each of its operations is marked as done or undone, so that the replicas that were serving
-    queries at backup time are kept.
+    Each operation of the job is marked as either completed or rolled back. In both cases, the
+    replicas that were serving queries at the time of the backup are kept.
     """
     operations = tuple(
         replace(one, step=Step.DONE)
@@ -122,7 +122,7 @@ def _cancelled(job: Job, at_us: int) -> Job:
 
 
 def _without_skips_after(collection: Collection, ends: Mapping[int, int]) -> Collection:
-    """Removes skipped offset ranges that lie beyond the end of the restored log.
+    """Removes the catalog's entries for skipped offsets beyond the end of the restored log.
 
     The catalog lists the offsets that a user skipped with `seek`. If the restored log ends before
     such offsets, new records will reuse them, and these new records must not be skipped.

@@ -33,8 +33,8 @@ PROGRESS_S: Final = 2.0
 def backup() -> None:
     """Create, list and restore backups.
 
-    STORE is a directory or s3://BUCKET/PREFIX. This command, not the server, reads and writes
-    STORE, using the AWS_* variables of its own environment.
+    STORE is a directory or s3://BUCKET/PREFIX. The server never accesses STORE. This command
+    accesses it directly, with the AWS_* variables of your environment.
     """
 
 
@@ -67,7 +67,7 @@ def create(store: str, form: str, server: str | None) -> None:
 def list_backups(store: str, form: str) -> None:
     """List the backups in STORE, oldest first.
 
-    Exits with an error after the list if any backup is incomplete.
+    If any backup is incomplete, the command prints the list and then exits with an error.
     """
     whole, problems = _read_all(BackupStore(store))
     if form == "json":

@@ -70,7 +70,9 @@ def dev(directory: Path, hosts: Sequence[str], users: Sequence[str], days: int) 
 def write_certificates(
     directory: Path, hosts: Sequence[str] = (), users: Sequence[str] = ("admin",), days: int = 1
 ) -> None:
-    """Writes a new CA's certificate, and a certificate and a key for the nodes and for each user.
+    """Creates a new CA and writes its certificate, along with certificates that it has signed.
+
+    All nodes share one certificate and key. Each user gets a separate certificate and key.
 
     The files are ``ca.pem``, ``node.pem``, ``node.key``, ``USER.pem`` and ``USER.key``.
     """
@@ -101,7 +103,10 @@ class _CertificateAuthority:
 
     @property
     def name(self) -> str:
-        """The CA's name, derived from its key so that a client can trust two trial CAs at once."""
+        """The CA's name, which is derived from its key.
+
+        Two trial CAs therefore get different names, and a client can trust both at once.
+        """
         return f"Alder trial authority {self.key.public_key().public_numbers().x % 10**8:08}"
 
     def own_certificate(self) -> bytes:

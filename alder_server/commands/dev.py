@@ -92,8 +92,8 @@ def _clear_client_credentials() -> None:
 def _load(address: str, collections: dict[str, list[DocumentInput]], keep_going: bool) -> None:
     """Creates the collections and loads their files.
 
-    With ``keep_going``, a damaged file is reported but does not stop the load, because an
-    interactive user can judge whether the remaining data is useful.
+    With ``keep_going``, a damaged file is reported but does not stop the load. An interactive user
+    can judge whether the remaining data is useful.
     """
     with connect(address) as connection:
         for name, inputs in collections.items():

@@ -1,8 +1,8 @@
 """``alder ingest``: appends documents from files or stdin to a collection.
 
-The command sends a batch only after the server has acknowledged the previous batch. Therefore every
-document that the final summary counts is on the server's disk, and the log has the documents in
-file order. An interrupted run can be resumed (see :mod:`alder_server.ingest.resuming`).
+The command sends a batch only after the server has acknowledged the previous batch. The documents
+therefore reach the log in file order, and the final summary counts only documents that are on the
+server's disk. An interrupted run can be resumed (see :mod:`alder_server.ingest.resuming`).
 """
 
 import difflib
@@ -103,8 +103,8 @@ def send_files(
 ) -> None:
     """Appends the documents of files to a collection, with progress and a summary on stderr.
 
-    ``wait_s`` is how long to wait until queries see all documents; 0 means don't wait. Raises
-    CommandError if a file is damaged or all its records are rejected.
+    ``wait_s`` is the longest time to wait until queries see all documents; 0 means don't wait.
+    Raises CommandError if a file is damaged or all its records are rejected.
     """
     before = Before.of(connection, name) if wait_s else None
     with closing(Uploads(connection, name, resumable)) as uploads:
@@ -147,8 +147,8 @@ def _append_all(
 ) -> tuple[Token, list[SentFile], list[str]]:
     """Appends the documents of all files to the collection.
 
-    Returns a position token that covers the appends, the record counts of each file, and an error
-    message for each damaged file.
+    Returns a position token that covers the appends, the number of records in each file, and an
+    error message for each damaged file.
     """
     token = Token()
     sent, damages = [], []
@@ -255,9 +255,10 @@ class _Display:
         self.progress.console.out(one_line(line), highlight=False)
 
     def advance(self, events: int, position_bytes: int) -> None:
-        """Updates the progress bar after the server has acknowledged ``events`` more documents.
+        """Updates the progress bar after the server has acknowledged a batch.
 
-        ``position_bytes`` is the number of bytes read so far from all files.
+        ``events`` is the number of documents in the batch. ``position_bytes`` is the number of
+        bytes read so far from all files.
         """
         self.events += events
         self._appended_s = time.monotonic() - self._started

@@ -62,11 +62,11 @@ def status(names: tuple[str, ...], form: str, server: str | None) -> None:
 @click.argument("name")
 @server_option
 def new_generation(name: str, server: str | None) -> None:
-    """Keep the rows of NAME, and resume its log at offsets after them.
+    """Resume the log of NAME after a rollback, and keep all rows.
 
-    Use this command after the log was rolled back and lost records that the shards have already
-    stored as rows. Those rows exist only in the shards and can't be rebuilt from the log, so make a
-    backup afterwards.
+    Use this command if the log has lost records that the shards have already stored as rows. New
+    records get offsets after the lost records. The rows of the lost records can't be rebuilt from
+    the log, so make a backup afterwards.
     """
     with connect(server), _channel(server) as channel:
         _new_generation(channel, name)
@@ -84,7 +84,7 @@ def new_generation(name: str, server: str | None) -> None:
 @click.confirmation_option(prompt="Rows whose records the log has lost will be deleted. Continue?")
 @server_option
 def accept_loss(name: str, server: str | None) -> None:
-    """Rebuild NAME from what its log still has, deleting rows whose log records were lost.
+    """Rebuild NAME from its log, and delete the rows whose log records were lost.
 
     If you interrupt this command, the rebuild continues. Run the command again to wait for it.
     """
@@ -92,7 +92,7 @@ def accept_loss(name: str, server: str | None) -> None:
         try:
             _new_generation(channel, name)
         except AlderError as error:
-            # The log disagrees with the shards, which are about to be replaced.
+            # A rolled-back log is no problem here, because the shards are about to be replaced.
             if state_of(error) != State.WENT_BACK:
                 raise
         step = catalog_pb2.REBUILD_STEP_BEGIN

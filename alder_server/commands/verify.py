@@ -123,8 +123,8 @@ def verify(
     results. Ingestion can continue meanwhile.
 
     The exit code is 0 if everything compared is equal, and 3 if something differs or is damaged;
-    the output says what. It is 4 if nothing differs but some data can't be verified, because the
-    log no longer has its records or a leaf is down.
+    the output says what. The exit code is 4 if nothing differs but some data can't be verified.
+    That happens if a leaf is down, or if the log no longer has the necessary records.
     """
     os.nice(NICENESS)
     settings = VerifySettings(

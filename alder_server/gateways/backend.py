@@ -22,7 +22,7 @@ class Login(Protocol):
     async def authenticate(self, action: str) -> Identity:
         """Authenticates the current caller and returns the caller's identity.
 
-        On failure, records the attempted ``action`` in the audit log and raises
+        On failure, it writes the attempted ``action`` to the audit log and raises
         AlderError(UNAUTHENTICATED).
         """
         ...
@@ -30,8 +30,8 @@ class Login(Protocol):
     def scram_verifier(self, user: str) -> ScramVerifier:
         """Returns the salt and keys that are needed to check a user's SCRAM login.
 
-        For an unknown user it returns a verifier without keys instead of failing, so that a caller
-        can't find out which users exist.
+        For an unknown user, it does not fail but returns a verifier without keys. A caller
+        therefore can't find out which users exist.
         """
         ...
 
@@ -63,5 +63,5 @@ def common_name(transport: asyncio.BaseTransport) -> str:
 
 
 async def as_stream(request: AppendRequest) -> AsyncIterator[AppendRequest]:
-    """Wraps one append request in an async iterator, which is what the log's ``append`` takes."""
+    """Wraps one request in an async iterator, because the log's ``append`` expects a stream."""
     yield request

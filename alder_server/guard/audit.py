@@ -1,8 +1,9 @@
 """The audit log: who requested what, from where, and whether it was allowed.
 
-An event that repeats within a minute is written once, and its repeats are only counted, so a busy
-client does not produce one line per call. Each user may produce a limited number of lines per
-minute. A flood of calls therefore can't fill the disk or crowd out the entries of other users.
+If the same event occurs several times within a minute, it is written once and then only counted.
+This keeps a busy client from producing one line per call. Each user may produce a limited number of
+lines per minute. A flood of calls therefore can't fill the disk or crowd out the entries of other
+users.
 """
 
 import asyncio
@@ -74,16 +75,17 @@ class AuditLog:
             raise invalid(f"can't write the audit log {self._path}: {error.strerror}") from error
 
     async def close(self) -> None:
-        """Writes the repeat counts of recent events, and waits until all lines are written."""
+        """Logs how often each recent event was repeated, and waits until all lines are written."""
         self._end_window()
         if self._writing is not None:
             await self._writing
 
     def record(self, event: Event, is_change: bool = False) -> None:
-        """Writes an event to the audit log, or only counts it if it repeats a recent event.
+        """Writes an event to the audit log. A duplicate of a recent event is only counted.
 
-        An event that changes something (``is_change``) is written even if it is a repeat, because
-        the order of changes matters. Events beyond the user's limit of lines are only counted.
+        An event that changes something (``is_change``) is written even if it is a duplicate,
+        because the order of changes matters. If a user exceeds the limit of lines per minute, that
+        user's further events are only counted.
         """
         if event.refusal in REFUSALS:
             AUTH_REFUSALS.add(1, event.refusal)

@@ -61,7 +61,7 @@ class Authenticator:
 def header_of(principal: Principal, roles: Sequence[str], client: str) -> bytes:
     """Encodes the header that identifies the original caller of a forwarded call.
 
-    ``roles`` lists the roles that the caller's JWT claims. The size of a header is limited, so pass
+    ``roles`` contains role names from the caller's JWT. The size of a header is limited, so pass
     only the roles that exist in the catalog.
     """
     return orjson.dumps([principal.user, principal.proof, roles, principal.expires_s, client])
@@ -70,7 +70,8 @@ def header_of(principal: Principal, roles: Sequence[str], client: str) -> bytes:
 def from_header(header: bytes) -> tuple[Principal, str]:
     """Decodes the original caller and client host from the header of a forwarded call.
 
-    An expiry time of null means that the credentials never expire; JSON can't represent infinity.
+    If the credentials never expire, the expiry time in the header is null, because JSON can't
+    represent infinity.
     """
     user, proof, roles, expires_s, client, *_ = orjson.loads(header)
     return Principal(user, proof, tuple(roles), expires_s or math.inf), client

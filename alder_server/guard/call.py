@@ -1,7 +1,7 @@
 """Access control for one authenticated RPC call.
 
-It authorizes the call's requests, filters its responses, and aborts the call if the caller loses a
-privilege.
+This module authorizes the call's requests, filters its responses, and aborts the call if the caller
+loses a privilege.
 """
 
 import asyncio
@@ -100,7 +100,7 @@ class Call:
             request.definition.publisher.CopyFrom(by)
 
     async def step(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Awaits ``work``, which produces the service's next response, on behalf of the caller.
+        """Awaits the service's next response, ``work()``, with the caller's identity in effect.
 
         The context variables with the caller's identity are set only while ``work`` runs.
         """
@@ -119,7 +119,7 @@ class Call:
                 self._raise_if_ended()
 
     def trimmed(self, answer: T) -> T:
-        """Returns a response without the data that the caller currently may not see."""
+        """Returns the response, after removing data that the caller is not allowed to see."""
         if (trim := self.rpc.rule.trim) is not None and not self.identity.node:
             self.review()
             self._raise_if_ended()
@@ -150,9 +150,9 @@ class Call:
     def refusal_in(self, error: AlderError) -> str:
         """Decides whether the audit log should record a failed call as refused access.
 
-        Returns the error reason to record, or "" if access was not refused. If the request names an
-        object that the caller may not see, any error counts as a refusal, because the service may
-        report such an object as not existing.
+        Returns the error reason to log, or "" if access was not refused. If the caller is not
+        allowed to see an object in the request, the service may report that the object does not
+        exist. In that case, every error therefore counts as a refusal.
         """
         if error.reason in REFUSALS:
             return error.reason.value
@@ -173,10 +173,10 @@ class Call:
 
 
 def _other_matches(snapshot: Snapshot, name: str, collection_id: int) -> list[str]:
-    """Returns the collections that a request could reach other than by an exact name match.
+    """Returns all collections that a request could refer to, if it has no exact match by name.
 
-    Some services match names case-insensitively, and some look up the collection id. The caller's
-    privileges must therefore be checked on these collections too.
+    Some services match names case-insensitively, and some look up a collection by its id. The
+    caller's privileges must therefore be checked on every collection that matches in either way.
     """
     named = snapshot.collections.get(name)
     if named is not None and collection_id in (0, named.collection_id):

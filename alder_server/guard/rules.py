@@ -26,9 +26,9 @@ class Rule:
     """The access rule of one RPC: how its calls are authorized, audited and filtered.
 
     ``check`` raises an error if the caller lacks a privilege. ``field`` is the request field that
-    names the target, such as a collection; if ``field`` is empty, the RPC targets all collections.
-    If ``is_change`` is true, each call gets its own line in the audit log. ``trim`` removes from a
-    response what the caller may not see.
+    identifies the target, such as a collection; if ``field`` is empty, the RPC targets all
+    collections. If ``is_change`` is true, each call gets its own line in the audit log. ``trim``
+    filters a response, so that it contains only what the caller may see.
     """
 
     check: Check

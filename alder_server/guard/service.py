@@ -39,7 +39,7 @@ _UNAUTHENTICATED: Final = Principal("", "")
 
 
 class Guard:
-    """Authenticates, authorizes and audits the calls to the services that it wraps.
+    """Wraps services so that each call is authenticated, authorized and audited.
 
     Use it on one event loop, between :meth:`start` and :meth:`close`.
     """
@@ -76,7 +76,7 @@ class Guard:
     def services(
         self, services: Mapping[ServiceDescriptor, object]
     ) -> dict[ServiceDescriptor, object]:
-        """Wraps each service so that its RPCs are access-checked (see :meth:`service`)."""
+        """Adds access control to each of the services (see :meth:`service`)."""
         return {service: self.service(service, one) for service, one in services.items()}
 
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
@@ -100,17 +100,17 @@ class Guard:
     async def authenticate(self, action: str) -> Identity:
         """Authenticates the current caller and returns the caller's identity.
 
-        On failure, records the attempted ``action`` in the audit log and raises
+        On failure, it writes the attempted ``action`` to the audit log and raises
         AlderError(UNAUTHENTICATED).
 
         If a node forwards a call on behalf of a user, this method authenticates the node, not the
-        user. A standby controller has no list of users, so it would otherwise refuse the call, when
-        it should respond that it is not the leader.
+        user. The reason is that a standby controller has no list of users. It would reject every
+        user, instead of responding that it is not the leader.
         """
         return (await self._caller(action, b""))[1]
 
     def scram_verifier(self, user: str) -> ScramVerifier:
-        """Returns the salt and keys to check a user's SCRAM login; no keys for an unknown user."""
+        """Returns the salt and keys for checking a SCRAM login. An unknown user has no keys."""
         return self._snapshot().access.scram_verifier(user)
 
     async def _unary(
@@ -184,8 +184,8 @@ class Guard:
     ) -> tuple[Principal, Identity, str, bool]:
         """Authenticates the current caller. If that fails, the failure goes to the audit log.
 
-        Returns the caller's principal, identity (with privileges) and host, and whether another
-        node forwarded the call.
+        Returns four values: the caller's principal, the caller's identity with its privileges, the
+        caller's host, and whether another node forwarded the call.
         """
         shown, client, principal = CREDENTIALS.get(), _host_of(CALLER.get()), _UNAUTHENTICATED
         try:
@@ -248,6 +248,6 @@ def _action_of(path: str) -> str:
 
 
 def _host_of(address: str) -> str:
-    """Returns the host of a client address, without the port, which differs for each connection."""
+    """Returns the host of a client address. The port is dropped, as it varies by connection."""
     host, _, port = address.rpartition(":")
     return host if port.isdigit() else address

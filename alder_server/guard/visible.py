@@ -1,4 +1,7 @@
-"""Removes from responses what the caller may not see. Each function edits its message in place."""
+"""Filters responses so that they contain only what the caller may see.
+
+Each function edits the given message in place.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -10,7 +13,7 @@ from alder.v1 import catalog_pb2, cluster_pb2, query_pb2
 
 
 def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
-    """Removes from a catalog snapshot everything that the caller may not see.
+    """Filters a catalog snapshot so that it contains only what the caller may see.
 
     The SQL text of a view can reveal data that the view is meant to hide. The text is therefore
     removed for a caller who may query the view but not the collections behind it.
@@ -31,7 +34,7 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
 
 
 def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
-    """Removes from a status response the collections that the caller may not see.
+    """Filters a status response so that it contains only collections that the caller may see.
 
     All nodes remain visible. Problems that concern no particular collection are shown only to
     callers with the OPERATE privilege.
@@ -47,7 +50,7 @@ def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
 
 
 def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> None:
-    """Removes from a cluster description what the caller may not see.
+    """Filters a cluster description so that it contains only what the caller may see.
 
     The details of leaves and machines are shown only to callers with the OPERATE privilege.
     """
@@ -59,7 +62,7 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
 
 
 def collection(message: Any, caller: Identity) -> None:
-    """Hides the credentials in the source URLs of a response's ``collection`` from non-admins."""
+    """Removes credentials from the source URLs in a response, unless the caller is an admin."""
     _hide_logins(message.collection, caller)
 
 

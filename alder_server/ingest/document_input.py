@@ -53,7 +53,7 @@ class DamagedInputError(CommandError):
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """A batch of documents from a file, with the number of bytes of the file read so far."""
+    """A batch of documents from a file, and how far the file has been read, in bytes."""
 
     documents: list[Document]
     position_bytes: int
@@ -62,8 +62,8 @@ class Batch:
 class DocumentInput:
     """Reads the documents of one file, or of stdin if the name is ``-``.
 
-    ``size_bytes`` is the file's size, or 0 for stdin. ``refused`` says why the first invalid record
-    was rejected, and is empty if no record was rejected.
+    ``size_bytes`` is the file's size, or 0 for stdin. The attribute ``refused`` is the error
+    message for the first invalid record, or empty if all records were valid.
     """
 
     def __init__(self, name: str, options: ReadOptions = NO_OPTIONS) -> None:
@@ -80,15 +80,15 @@ class DocumentInput:
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """Messages for the user about input that was ambiguous, and how it was interpreted."""
+        """Messages that explain to the user how ambiguous input was interpreted."""
         return () if self._format is None else self._format.notes
 
     def fingerprint(self) -> str | None:
-        """Returns a hash of the file and its read options, to recognize the file in a later run.
+        """Returns a hash of the file and its parsing options, to recognize the file in a later run.
 
         Returns None for input that can't be read twice, such as stdin. A replaced file can keep its
-        size and modification time, so the hash also covers the content: the whole file up to 64
-        MiB, and evenly spaced samples of a larger file.
+        size and modification time, so the hash also covers the content. A file of up to 64 MiB is
+        hashed completely. For a larger file, evenly spaced samples are hashed.
         """
         path = Path(self._path).resolve()
         if self._path == STDIN or not path.is_file():
@@ -122,7 +122,7 @@ class DocumentInput:
             raise DamagedInputError(f"{named} ({taken})")
 
     def records(self) -> Iterator[tuple[RawBatch, int]]:
-        """Yields the file's records in undecoded batches, each with the bytes read so far."""
+        """Yields batches of undecoded records, each with the number of bytes read so far."""
         if self._path != STDIN:
             yield from self._read(_LocalFile(self._path, self._path))
             return
@@ -152,7 +152,7 @@ class DocumentInput:
             yield batch, file.position_bytes
 
     def _documents(self, batch: RawBatch, decoder: TableDecoder) -> list[Document]:
-        """Returns a batch's records in file order, including those the server will quarantine."""
+        """Returns a batch's records in file order, including invalid records for the quarantine."""
         records = batch.records
         documents: list[Document] = (
             _rows(records, decoder) if isinstance(records, pa.Table) else records.to_pylist()
@@ -221,8 +221,8 @@ class _LocalFile:
 class _Pipe:
     """Presents a pipe as a file that can be opened once. Implements StoredFile.
 
-    A read returns whatever data is available instead of waiting for the requested size, because
-    more data may take a long time to arrive.
+    :meth:`read` returns the data that is available, even if that is less than requested. More data
+    may take a long time to arrive.
     """
 
     def __init__(self, name: str, first: bytes, pipe: io.BufferedReader) -> None:

@@ -54,7 +54,8 @@ def _print(name: str, records: pa.Array | pa.Table, refused: list[str]) -> None:
 def _types(decoded: Decoded, columns: Sequence[str]) -> list[tuple[str, str]]:
     """Returns each field path with its SQL type.
 
-    If the file is a table, ``columns`` lists its columns, which come first and keep their order.
+    If the file is a table, ``columns`` contains its column names. These come first in the result,
+    in the same order.
     """
     names = sorted(map(split_column_name, decoded.batch.column_names), key=lambda name: name[1])
     found = {

@@ -1,7 +1,7 @@
 """Lets ``alder ingest`` resume an interrupted run.
 
 The log remembers how many documents each named producer has appended. Each file is sent by its own
-producer, whose name is derived from the file and its read options. A later run can therefore ask
+producer, whose name is derived from the file and its parsing options. A later run can therefore ask
 the log how much of the file is stored, and needs no local state. A completed run deletes its
 producers from the log, so the next run appends the files again.
 """
@@ -34,9 +34,9 @@ _FORGETTING_THREADS: Final = 16
 class Upload:
     """The progress of appending one file to the log.
 
-    ``stored`` is the number of the file's records that are known to be in the log. ``earlier`` is
-    the position token of the records that earlier runs stored. ``notice`` is a message to show to
-    the user before the file is sent.
+    The attribute ``stored`` is the number of the file's records that are known to be in the log.
+    The attribute ``earlier`` is a position token that covers the records from earlier runs.
+    ``notice`` is a message to show to the user before the file is sent.
     """
 
     name: str
@@ -135,7 +135,7 @@ class Uploads:
             unnamed.notice = "another run is sending this file too; both runs append all of it"
             return unnamed
         if progress.documents:
-            # Read it again: another run may have completed just before the lock was taken.
+            # Fetch the progress again: another run may have ended just before the lock was taken.
             progress = producer.progress()
         upload = Upload(source.name, producer, can_resume=True)
         if progress.documents:
@@ -148,10 +148,10 @@ class Uploads:
 
 
 def _forget(uploads: Sequence[Upload]) -> None:
-    """Deletes the log's record of how far each upload got, by deleting the uploads' producers.
+    """Deletes each upload's producer from the log, which discards the upload's saved progress.
 
-    The producers are deleted in parallel. This shortens the time in which an interruption would
-    leave only some of the files marked as completed.
+    The producers are deleted in parallel. That makes it less likely that an interruption leaves
+    only some of the producers deleted.
     """
     producers = [upload.producer for upload in uploads if upload.can_resume and upload.stored]
     with ThreadPoolExecutor(_FORGETTING_THREADS) as threads:
@@ -159,11 +159,11 @@ def _forget(uploads: Sequence[Upload]) -> None:
 
 
 class _FileLocks:
-    """Locks that show which input files an ``alder ingest`` on this machine is still sending.
+    """Locks for the input files that ``alder ingest`` is currently sending from this machine.
 
-    Without them, a second run could mistake a running upload for an interrupted one and resume it.
-    Each lock covers one byte of a shared, empty lock file, so all locks need only one file
-    descriptor. The locks are released when the process ends. If the lock file can't be opened,
+    Without the locks, a second run could mistake a running upload for an interrupted upload and
+    resume it. Each lock covers one byte of a shared, empty lock file, so all locks need only one
+    file descriptor. The locks are released when the process ends. If the lock file can't be opened,
     taking a lock always succeeds.
     """
 

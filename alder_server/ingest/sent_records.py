@@ -1,9 +1,8 @@
 """Counts the records that ``alder ingest`` sent from each file, and how many were rejected.
 
-The log accepts every record, and records that can't be decoded go to quarantine only later. The
-client therefore counts the records that are not JSON objects itself, so that it can report a file
-with the wrong format immediately. All other problems are detected by the server when it decodes the
-records.
+The log accepts every record, and records that can't be decoded go to quarantine only later. To
+report a file with the wrong format immediately, the client itself checks whether each record is a
+JSON object. All other problems are detected by the server when it decodes the records.
 """
 
 from bisect import bisect_right
@@ -27,12 +26,12 @@ _FORMATS: Final = (
 
 @dataclass(slots=True)
 class SentFile:
-    """Record counts for one sent file, and the log position after its last record.
+    """Statistics about one file that was sent, and the log position after its last record.
 
-    ``refused`` counts the records that are or will be in quarantine. ``no_objects`` counts the
-    records that are not JSON objects. ``earlier`` counts the records that an interrupted run
-    already sent; the other counts exclude them. ``reason`` says why the first rejected record was
-    rejected, if the file reader gave a reason.
+    ``refused`` is the number of records that are or will be in quarantine. ``no_objects`` is the
+    number of records that are not JSON objects. ``earlier`` is the number of records that an
+    interrupted run already sent; the other numbers exclude those records. ``reason`` says why the
+    first rejected record was rejected, if the file reader gave a reason.
     """
 
     name: str
@@ -78,14 +77,17 @@ class SentFile:
 
 @dataclass(frozen=True, slots=True)
 class Before:
-    """A collection's log end and quarantine size, recorded before ``alder ingest`` sends data."""
+    """The state of a collection before ``alder ingest`` sends data.
+
+    It consists of the end positions of the log and the number of quarantined records.
+    """
 
     end: PositionVector
     quarantined: int
 
     @classmethod
     def of(cls, connection: Connection, collection: str) -> "Before":
-        """Reads the collection's current log end and quarantine size."""
+        """Fetches the current end positions of the log and the number of quarantined records."""
         end = connection.log_end(collection).positions[collection]
         return cls(end, connection.status().quarantined(collection))
 
@@ -93,12 +95,12 @@ class Before:
 def count_refused(
     connection: Connection, collection: str, before: Before, files: Sequence[SentFile]
 ) -> None:
-    """Sets ``refused`` of each file to the number of the file's records in quarantine.
+    """Counts the quarantined records of each file, and stores the count in ``file.refused``.
 
     Call this after the server has processed all records. The client has already counted the records
-    that are not JSON objects, so the quarantine is listed only if it has grown by more than that
-    count. If other clients append at the same time, some of their records may be counted too. The
-    count for a file never exceeds the file's number of records.
+    that are not JSON objects. The quarantined records are fetched only if the quarantine has grown
+    by more than that count. If other clients append at the same time, some of their records may be
+    counted too. The count for a file never exceeds the file's number of records.
     """
     refused = connection.status().quarantined(collection) - before.quarantined
     if refused <= sum(file.no_objects for file in files):
@@ -133,7 +135,7 @@ def _count_listed(
 
 
 def _is_no_object(document: Document) -> bool:
-    """True if a document is truncated or is not enclosed in braces, so is not a JSON object.
+    """True if a document can't be a JSON object, because it is truncated or lacks outer braces.
 
     Rows of tables, such as CSV and Parquet files, are always objects.
     """

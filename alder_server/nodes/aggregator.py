@@ -34,9 +34,10 @@ SPILL: Final = "spill"
 
 
 async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts an aggregator node, and returns the message that announces it is ready.
+    """Starts an aggregator node, and returns the "ready" message for the process to print.
 
-    Besides running queries, the node forwards users' log and catalog requests to the controller.
+    Besides running queries, the node forwards client requests for the log and the catalog to the
+    controller.
     """
     ports = config.pg_port, config.http_port, config.metrics_port
     listeners = stack.enter_context(listening(config.listen, *ports))

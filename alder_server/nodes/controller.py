@@ -39,7 +39,7 @@ from controller.settings import ControllerSettings
 
 
 async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts a controller node, and returns the message that announces it is ready.
+    """Starts a controller node, and returns the "ready" message for the process to print.
 
     If the ``catalog`` setting is set, several controllers share that catalog and elect a leader.
     Otherwise this is the only controller.
@@ -139,7 +139,7 @@ async def _controller(
 async def control_checkpoints(
     stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog
 ) -> Checkpoints:
-    """Starts the service that takes checkpoints of the catalog and the log, which backups copy."""
+    """Starts the service that creates checkpoints of the catalog and the log for backups."""
 
     async def take(_: backup_pb2.HoldCheckpointRequest, target: Path) -> backup_pb2.Checkpoint:
         snapshot = await controller.checkpoint(target / manifest.CATALOG_FILE)

@@ -103,7 +103,7 @@ class ElectedController:
         return address
 
     def problems(self) -> list[common_pb2.Problem]:
-        """Returns the problems that the leader's services report; [] if this is not the leader."""
+        """Returns the problems reported by this controller's services, or [] if it is a standby."""
         keepers = self._now[1].keepers if self._now else ()
         return [problem for keeper in keepers for problem in keeper.problems()]
 

@@ -49,9 +49,9 @@ def listening(
 ) -> Iterator[Listeners]:
     """Opens the listening sockets of the PostgreSQL and HTTP gateways.
 
-    They use the host of the gRPC address ``listen``. Each port is a number, "off", or empty for the
-    default. By default HTTP is off, and PostgreSQL uses the port in ALDER_PG_PORT, or else
-    127.0.0.1:5433 if that is free.
+    The sockets bind to the same host as the gRPC address, ``listen``. Each port is a number, "off",
+    or empty for the default. By default HTTP is off, and PostgreSQL uses the port in ALDER_PG_PORT,
+    or else 127.0.0.1:5433 if that is free.
     """
     host, _, grpc_port = listen.rpartition(":")
     promised = {int(grpc_port), metrics_port} - {0}
@@ -88,7 +88,7 @@ async def serve_users(
     security: Security,
     shared_port: bool = False,
 ) -> str:
-    """Serves ``services`` over gRPC and the enabled gateways, with access control if it is on.
+    """Serves ``services`` over gRPC and the enabled gateways, with access control if configured.
 
     Returns the gRPC address.
     """
@@ -115,7 +115,8 @@ async def serve_users(
 class WithWarnings:
     """Wraps an aggregator so that its status responses include security warnings.
 
-    The warnings cover this node's own settings, and other nodes that have no authentication.
+    The warnings are about insecure settings of this node, and about other nodes that run without
+    authentication.
     """
 
     aggregator: Any

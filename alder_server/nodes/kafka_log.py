@@ -1,4 +1,4 @@
-"""Creates the log that a node's ``log`` setting selects: Kafka, or the controller's disk."""
+"""Creates the log, in Kafka or on the controller's disk, according to the ``log`` setting."""
 
 import time
 from collections.abc import Callable
@@ -22,7 +22,8 @@ def log_of(
 ) -> EmbeddedLog:
     """Creates a controller's log: in Kafka if ``url`` is set, and otherwise on disk in ``data``.
 
-    When a log in Kafka is started, Kafka fences all other controllers: it rejects their writes.
+    Starting a log in Kafka fences all other controllers, which means that Kafka rejects their
+    writes.
     """
     if not url:
         return EmbeddedLog(data / manifest.LOG, _now_us, settings)
@@ -35,8 +36,8 @@ def with_kafka(
 ) -> LogClient:
     """Returns the log client that a tailer or aggregator should use.
 
-    If ``url`` is set, the log is in Kafka and a Kafka log client is returned. Otherwise the result
-    is ``controller``, the client of the controller's log.
+    If ``url`` is set, the log is in Kafka and a Kafka log client is returned. Otherwise the log is
+    on the controller's disk, and the client passed as ``controller`` is returned.
     """
     if not url:
         return controller

@@ -29,7 +29,7 @@ from tailer.rows.patched_documents import merged_documents
 
 
 async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts a leaf node, and returns the message that announces it is ready."""
+    """Starts a leaf node, and returns the "ready" message for the process to print."""
     security = await secure_node(stack, config)
     catalog, log = controller_clients(controllers_of(stack, config, security))
     own, decode = without_table("decode", config)

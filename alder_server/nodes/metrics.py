@@ -82,9 +82,9 @@ async def serve_metrics(
 ) -> None:
     """Serves metrics and probes over HTTP until ``stack`` closes. Does nothing for port 0.
 
-    ``token_file`` is the file with the bearer token that requests for metrics must send. With None,
-    metrics need no authentication. With an empty string, all requests for metrics are refused.
-    Raises OSError and AlderError.
+    ``token_file`` is the path of a file that contains a bearer token. Every request for metrics
+    must include that token. If ``token_file`` is None, metrics need no authentication. If it is an
+    empty string, all requests for metrics are refused. Raises OSError and AlderError.
     """
     if not port:
         return
@@ -143,7 +143,7 @@ def _read_token(path: str) -> bytes:
 class _Routes:
     """The WSGI application for metrics and health probes.
 
-    Metric labels and the failure reasons of probes contain collection names. An unauthenticated
+    Collection names appear in metric labels and in the error messages of probes. An unauthenticated
     caller therefore gets no metrics, and learns only whether a probe passed.
     """
 
@@ -288,7 +288,7 @@ class TailerMetrics(Collector):
 
 
 def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]:
-    """Builds the tailer metrics from partition progress reports, omitting unknown values."""
+    """Builds the tailer metrics from the progress of each partition. Unknown values are omitted."""
     gauge = partial(GaugeMetricFamily, labels=_LABELS)
     counter = partial(CounterMetricFamily, labels=_LABELS)
     behind = gauge("alder_tailer_lag_records", "Records that at least one shard has not applied.")

@@ -99,7 +99,7 @@ async def join(
     security: Security,
     others_have: OthersHave | None = None,
 ) -> tuple[CatalogFollower, Directory]:
-    """Starts following the catalog, from which this node learns the users and the other nodes.
+    """Starts a catalog follower, which keeps this node's lists of users and nodes up to date.
 
     Returns the catalog follower, and a directory that provides clients for the other nodes.
     """
@@ -178,7 +178,7 @@ async def start(
     begin: Callable[[], Awaitable[None]],
     close: Callable[[], Awaitable[None]],
 ) -> None:
-    """Starts a component and registers it to be closed with ``stack``."""
+    """Starts a component, and arranges for it to be closed when ``stack`` closes."""
     await begin()
     stack.push_async_callback(close)
 

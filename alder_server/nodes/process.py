@@ -90,8 +90,7 @@ def run_parts(build: Build, ready: Callable[[str], None], signals: Sequence[int]
 def allow_open_files() -> None:
     """Increases this process's limit of open files to the hard limit.
 
-    The default is often 1024, which is too low because each shard keeps about a dozen files or more
-    open.
+    The default is often 1024, which is too low because each shard has a dozen or more open files.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:

@@ -1,9 +1,10 @@
 """Health probes that report whether a leaf has caught up, for use in rolling restarts.
 
-A replica counts as caught up if it is as current as the other replicas of its shard, because it
-must be able to take over while they restart. Its lag behind the sources does not matter. A leaf
-therefore stays ready when a source, the tailers or the controller are down, or when all replicas
-are equally slow. Alder itself ignores the probes: a leaf that is not ready still receives rows.
+A replica must be able to take over while the other replicas of its shard restart. It therefore
+counts as caught up once it is as current as those replicas. Its lag behind the sources does not
+matter. So a leaf stays ready when a source, the tailers or the controller are down, and also when
+all replicas are equally slow. Alder itself ignores the probes: a leaf that is not ready still
+receives rows.
 """
 
 import asyncio
@@ -26,13 +27,13 @@ Reports = Mapping[ShardKey, leaf_pb2.ReplicaReport]
 
 
 class PeerPositions:
-    """Remembers which positions the replicas of a shard on other leaves had at recent times."""
+    """A short history of the positions reached by a shard's replicas on other leaves."""
 
     def __init__(self) -> None:
         self._seen: deque[tuple[float, PositionVector]] = deque()
 
     def record(self, now_s: float, others: list[leaf_pb2.ReplicaReport]) -> None:
-        """Records the highest positions that any healthy replica in ``others`` has at ``now_s``."""
+        """Stores the highest positions among the healthy replicas, with the timestamp ``now_s``."""
         healthy = [PositionVector.from_proto(one.positions) for one in others if not _fault(one)]
         if healthy:
             self._seen.append((now_s, reduce(PositionVector.merged, healthy)))
@@ -74,8 +75,8 @@ class Readiness:
     async def started(self) -> list[str]:
         """The startup probe, which fails until the leaf has caught up for the first time.
 
-        Replicas that can't be opened are ignored. A failing startup probe gets the leaf restarted,
-        which would not fix those replicas and would interrupt the leaf's healthy ones.
+        Replicas that can't be opened are ignored. If they failed the probe, the leaf would be
+        restarted. A restart would not repair them, and it would interrupt the healthy replicas.
         """
         behind = [] if self._has_started else (await self._check())[0]
         self._has_started |= not behind

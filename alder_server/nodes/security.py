@@ -41,7 +41,7 @@ class Security:
     def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
         """Sets the catalog follower from which users and their access tokens are read.
 
-        Until this is called, no access token of a user is accepted.
+        Until this method is called, all access tokens are rejected.
         """
         if self.guard:
             self.guard.follow(follower, others_have)
@@ -99,7 +99,7 @@ def auth_of(config: NodeConfig) -> AuthSettings:
 
 
 def metrics_token_file(auth: AuthSettings) -> str | None:
-    """Returns the path of the access token for metrics, or None if authentication is off."""
+    """Returns the path of the token file for metrics, or None if authentication is off."""
     return auth.metrics_token_file if auth.required else None
 
 

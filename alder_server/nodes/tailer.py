@@ -22,7 +22,7 @@ from tailer.settings import TailerSettings
 
 
 async def tailer_node(stack: AsyncExitStack, config: NodeConfig, lease: Lease | None = None) -> str:
-    """Starts a tailer node, and returns the message that announces it is ready.
+    """Starts a tailer node, and returns the "ready" message for the process to print.
 
     Tests can pass a ``lease`` that uses a fake clock.
     """

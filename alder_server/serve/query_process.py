@@ -1,6 +1,6 @@
-"""Starts a query process, which runs an aggregator and read-only copies of the shards.
+"""Starts a query process, which has an aggregator and read-only copies of the shards.
 
-The copies are kept up to date from the writer process.
+The query process updates these copies with changes from the writer process.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ UPDATES: Final = "updates"
 class Siblings:
     """The Unix sockets and shared counters through which the processes of a server communicate.
 
-    ``names`` lists the names of the query processes.
+    ``names`` contains the name of each query process.
     """
 
     sockets: Path
@@ -64,7 +64,7 @@ class Siblings:
     def channel(
         self, stack: AsyncExitStack, name: str, security: ChannelSecurity = PLAIN
     ) -> grpc.aio.Channel:
-        """Opens a gRPC channel to the process or leaf ``name``, to be closed with ``stack``."""
+        """Opens a gRPC channel to the named process or leaf. It is closed when ``stack`` closes."""
         channel = security.open_channel(self.address(name))
         stack.push_async_callback(channel.close)
         return channel
@@ -73,7 +73,7 @@ class Siblings:
 async def query_process(
     server: Standalone, siblings: Siblings, number: int, stack: AsyncExitStack
 ) -> str:
-    """Starts query process ``number``, counted from 1.
+    """Starts one query process. ``number`` identifies the process and starts at 1.
 
     The process accepts client connections only after it has loaded the shards.
     """
@@ -136,7 +136,7 @@ async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place
 
 @contextmanager
 def _forwarding() -> Iterator[None]:
-    """Wraps a call to the writer process, and reports a lost connection as "restarting".
+    """Wraps a call to the writer process, and turns a lost connection into a "restarting" error.
 
     The original error would make the aggregator treat the leaf as unreachable and stop querying it.
     That would be wrong, because this query process can still read its own copies of the shards.
@@ -152,11 +152,11 @@ def _forwarding() -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True)
 class CaughtUp:
-    """Wraps the aggregator of a query process so that clients never see data go back in time.
+    """Wraps the aggregator of a query process to give clients monotonic reads.
 
-    Each call first waits until this process's copies of the shards reach the watermark, which is
-    the newest snapshot version that any client has seen. If the copies can't catch up, query
-    results are marked as stale.
+    A client must never see older data than it saw before. The watermark is the newest snapshot
+    version that any client has seen. Each call first waits until the shard copies in this process
+    reach the watermark. If the copies can't catch up, query results are marked as stale.
     """
 
     aggregator: Aggregator

@@ -36,7 +36,7 @@ from leaf.following.watermark import Watermark
 
 
 def run_separated(server: Standalone, processes: int) -> None:
-    """Runs a server with ``processes`` query processes until SIGTERM or SIGINT."""
+    """Runs a server with the given number of query processes until SIGTERM or SIGINT."""
     with (
         _reserved(server.listen) as listen,
         TemporaryDirectory(prefix="alder-") as sockets,
@@ -99,8 +99,8 @@ async def _writer_process(server: Standalone, siblings: Siblings, stack: AsyncEx
 def _reserved(listen: str) -> Iterator[str]:
     """Reserves a port for the query processes and yields its address. Port 0 picks a free port.
 
-    The query processes share the port with SO_REUSEPORT, so a second server could join them
-    unnoticed and receive half of the connections. To prevent that, the port is first bound
+    The query processes share the port with SO_REUSEPORT, so a second server could bind the same
+    port unnoticed and receive half of the connections. To prevent that, the port is first bound
     exclusively, which fails if another server uses it.
     """
     host, _, port = listen.rpartition(":")

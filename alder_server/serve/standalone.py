@@ -122,7 +122,7 @@ class IngestParts:
 
 
 async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
-    """Starts a whole server in this process, and returns the message that announces it is ready."""
+    """Starts a whole server in this process, and returns the "ready" message to print."""
     security = await server.security(stack)
     parts = await ingest_parts(stack, server)
     security.follow(parts.follower)

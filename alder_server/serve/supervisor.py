@@ -1,7 +1,8 @@
 """Forks the processes of a server, restarts those that exit, and stops them in order.
 
 The processes are forked after all modules are imported, so they share the modules' memory and start
-quickly. The supervisor itself never starts gRPC or a thread, because neither survives a fork.
+quickly. The supervisor itself never starts gRPC or a thread, because gRPC and threads don't work in
+a forked child.
 """
 
 import gc
@@ -60,7 +61,7 @@ class Child:
             raise reported
 
     def ending(self) -> str:
-        """Waits for the process to exit, and returns a message with the reason for the exit."""
+        """Waits for the process to exit, and returns a message that says why it exited."""
         self.process.join()
         with suppress(EOFError):
             while self._report.poll():

@@ -1,9 +1,9 @@
 """A temporary server that stops when its parent process exits, even if the parent is killed.
 
 A small helper process runs this module. The helper starts the server and waits for EOF on its own
-stdin, which arrives no matter how the parent exits. Then the helper stops the server and removes
-the data directory, unless that is to be kept. The helper has its own session, so Ctrl-C at the SQL
-prompt reaches neither the helper nor the server.
+stdin. EOF arrives no matter how the parent exits. Then the helper stops the server and removes the
+data directory, unless the user asked to keep the data. The helper runs in its own Unix session, so
+Ctrl-C at the SQL prompt reaches neither the helper nor the server.
 """
 
 import os
@@ -42,8 +42,8 @@ class TemporaryServer:
 def temporary_server(kept: Path | None) -> Iterator[TemporaryServer]:
     """Starts a temporary server, yields it once it is ready, and stops it afterwards.
 
-    The server stores its data in the directory ``kept``. If ``kept`` is None, it uses a temporary
-    directory that is removed afterwards.
+    The argument ``kept`` is a data directory that remains after the server stops. If the argument
+    is None, the server uses a temporary directory that is removed afterwards.
     """
     directory = kept or Path(tempfile.mkdtemp(prefix="alder-dev-"))
     directory.mkdir(parents=True, exist_ok=True)
@@ -72,7 +72,7 @@ def _keep(directory: str, afterwards: str) -> None:
         signal.signal(number, lambda *_: None)
     command = [*_PYTHON, *_SERVE.split(), f"--data={directory}"]
     server = subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)
-    # Only the server holds the pipe open, so that the parent notices if it fails to start.
+    # Only the server holds the pipe open, so the parent notices if the server fails to start.
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
     sys.stdin.read()
     server.terminate()

@@ -1,8 +1,8 @@
 """Finds the rows in which two copies of a shard differ, by comparing checksums of offset ranges.
 
 A range whose checksums differ is split repeatedly, until it is short enough to compare row by row.
-Each step examines a limited number of differing ranges, and only counts the rest. This module does
-no I/O: it decides which ranges its caller should fetch next.
+Each step examines a limited number of differing ranges; any further differing ranges are only
+counted. This module does no I/O: it decides which ranges its caller should fetch next.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,9 +22,10 @@ RANGES_FOLLOWED_MAX: Final = 32
 
 
 def cut_up(one: Range, parts: int, offsets_min: int = 1) -> list[Range]:
-    """Splits an offset range into at most ``parts`` subranges of about the same size.
+    """Splits an offset range into subranges of about the same size.
 
-    Fewer subranges are made if one would otherwise have less than ``offsets_min`` offsets.
+    ``parts`` is the maximum number of subranges. Fewer are made if a subrange would otherwise be
+    shorter than ``offsets_min``.
     """
     count = max(1, min(parts, one.offsets // offsets_min))
     bounds = [one.begin + one.offsets * part // count for part in range(count + 1)]
@@ -47,8 +48,8 @@ def same(a: proof_pb2.RangeDigest, b: proof_pb2.RangeDigest, deaths: bool) -> bo
 class Step:
     """The next step in the search for differing rows: what to fetch from both copies of a shard.
 
-    ``ranges`` are to be compared by checksum. The ranges in ``single`` are short enough to be
-    compared row by row.
+    The field ``ranges`` contains the offset ranges to compare by checksum. The field ``single``
+    contains the ranges that are short enough to compare row by row.
     """
 
     ranges: tuple[Range, ...] = ()
@@ -63,9 +64,10 @@ def next_step(
     serving: Sequence[proof_pb2.RangeDigest],
     deaths: bool,
 ) -> Step:
-    """Compares the checksums of the ranges in ``asked``, and decides what to fetch next.
+    """Compares the checksums of the requested offset ranges, and decides what to fetch next.
 
-    A long range that differs is split into subranges. A short one is to be compared row by row.
+    If a range differs and is long, it is split into subranges. If it differs and is short, its rows
+    are fetched and compared next.
     """
     pairs = zip(asked, log, serving, strict=True)
     differing = [one for one, a, b in pairs if not same(a, b, deaths)]
@@ -85,9 +87,9 @@ def findings_of(
     unreadable: Sequence[proof_pb2.DamagedRows],
     deaths: bool,
 ) -> list[Finding]:
-    """Returns the differences between the rows of the rebuilt and the serving copy of a shard.
+    """Compares the rows of a rebuilt shard and of the serving shard, and returns the differences.
 
-    They are sorted by source, partition and offset.
+    The differences are sorted by source, partition and offset.
     """
     expected, found = _by_place(log), _by_place(serving)
     pairs = ((expected.get(place), found.get(place)) for place in sorted({*expected, *found}))
@@ -158,7 +160,7 @@ _OTHER: Final = {
 
 
 def _is_unreadable(row: proof_pb2.StoredRow, unreadable: Sequence[proof_pb2.DamagedRows]) -> bool:
-    """True if a row may be missing from the serving shard only because it is in damaged data.
+    """True if damaged data could explain why a row is missing from the serving shard.
 
     Damaged rows are reported together in one finding, so such a row needs no finding of its own. If
     the offsets of some damaged rows are unknown, the result is true for every row.

@@ -1,9 +1,9 @@
 """Compares the shards rebuilt from the log with the serving shards, which users query.
 
-The serving shards continue to receive rows, so every request names the log positions to compare at.
-The serving shards may also delete old rows meanwhile. Each request therefore goes to the serving
-shard first. Its response says which old rows are gone, and the request to the rebuilt shard
-excludes the same rows.
+The serving shards continue to receive rows, so every request specifies the log positions at which
+to compare. The serving shards may also delete old rows meanwhile. Each request therefore goes to
+the serving shard first. The response says which old rows are gone, and the request to the rebuilt
+shard excludes the same rows.
 """
 
 import asyncio
@@ -121,11 +121,12 @@ class ShardComparison:
 
     @property
     def _answers_compare(self) -> bool:
-        """True if filter conditions must match the same rows on the rebuilt and serving shards.
+        """True if the rebuilt shard and the serving shard should return the same rows for a filter.
 
-        This is false if it is unknown which rows were replaced or deleted. It is also false if only
-        a sample of offsets was rebuilt and the collection has a retention period. The newest row
-        determines which rows have expired, and the sample may not include that row.
+        Returns false if the rebuild can't determine which rows were replaced or deleted. Also
+        returns false if only a sample of offsets was rebuilt and the collection has a retention
+        period. In that case, the newest row determines which rows have expired, and the sample may
+        not include that row.
         """
         sampled = bool(self.coverage.sampled) and not self.collection.keyed
         return self.coverage.deaths and not (sampled and self.collection.settings.retain_us)
@@ -150,7 +151,8 @@ class ShardComparison:
     def _built_to(self) -> PositionVector:
         """Returns the positions that the rebuilt shard has reached.
 
-        These are the positions of the comparison, without the partitions that were not read.
+        These are the positions at which the shards are compared. Partitions that were not read are
+        omitted.
         """
         keys = {one.key for one in self.coverage.ranges}
         offsets = self.coverage.at.offsets
@@ -159,11 +161,13 @@ class ShardComparison:
     def _compare_totals(
         self, serving: proof_pb2.DigestResponse, log: proof_pb2.DigestResponse
     ) -> bool:
-        """Compares the two shards' checksums of all rows ever received, including removed rows.
+        """Compares the total checksums of the rebuilt shard and the serving shard.
 
-        Returns false if these checksums are not comparable. That is the case if only some records
-        were rebuilt, if a shard has already read past the compared positions, or if a shard split
-        or merge could not account for rows that had been removed.
+        A total checksum covers every row that the shard ever received, including removed rows.
+
+        Returns false if the checksums are not comparable. That happens if only some records were
+        rebuilt, or if a shard has already read past the compared positions. It also happens after a
+        shard split or merge in a collection that removes old rows.
         """
         if not totals_compare(self.collection):
             return False

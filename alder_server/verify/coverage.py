@@ -1,8 +1,8 @@
 """Decides how much of a collection ``alder verify`` compares: everything, or only a sample.
 
 In a collection without a key, rows don't depend on each other, so a sample is a set of offset
-ranges. In a collection with a key, a row may replace any earlier row. There a sample is a set of
-shards, and each of these shards is rebuilt from the whole log.
+ranges. In a collection with a key, a row may replace any earlier row. For such a collection, a
+sample is a set of shards, and each of these shards is rebuilt from the whole log.
 
 If the log no longer has its oldest records, the rows from those records can't be checked. In a
 collection with a key, it is then also unknown which row should be the latest for each key.
@@ -28,8 +28,8 @@ OFFSETS_FULL_MAX: Final = 5_000_000
 class Wanted:
     """What the user asked to compare: a fraction of the data, specific shards, and a random seed.
 
-    If ``fraction`` is None, everything is compared up to :data:`OFFSETS_FULL_MAX` offsets, and a
-    larger collection is sampled.
+    If ``fraction`` is None, the size of the collection decides. A collection with up to
+    :data:`OFFSETS_FULL_MAX` offsets is compared in full, and a larger collection is sampled.
     """
 
     fraction: float | None = None
@@ -46,8 +46,8 @@ def coverage_of(
 ) -> Coverage:
     """Decides which shards and offset ranges to compare, as of the positions ``at``.
 
-    ``begins`` has the first offset that each partition still stores. ``unreadable`` maps each
-    partition that can't be read at all to the reason.
+    The dict ``begins`` maps each partition to its first available offset. The dict ``unreadable``
+    contains an error message for each partition that can't be read at all.
     """
     everything = [Range(key, 0, end) for key, end in sorted(at.offsets.items()) if end]
     left, refusals = _left(everything, begins, unreadable)

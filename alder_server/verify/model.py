@@ -46,9 +46,9 @@ class Range:
 class Finding:
     """One difference or piece of damage that verification found.
 
-    If the finding concerns one row, ``row`` identifies the row as source/partition/offset. ``log``
-    is then the row's document in the copy rebuilt from the log, and ``serving`` is its document in
-    the collection that users query. Each is None if that side lacks the row.
+    If the finding concerns one row, ``row`` identifies the row as source/partition/offset. The
+    field ``log`` is then the row's document in the copy rebuilt from the log. The field ``serving``
+    is its document in the collection that users query. A field is None if that copy lacks the row.
     """
 
     kind: Kind
@@ -95,9 +95,9 @@ class ShardResult:
 class Coverage:
     """The shards and offset ranges that a verification compares, as of the positions ``at``.
 
-    ``ranges`` are the records to read from the log and other sources. ``whole`` is true if the
-    ranges include all records before ``at``. ``deaths`` is true if it is also possible to compare
-    which rows were replaced or deleted.
+    ``ranges`` are the records to read from the log and other sources. The flag ``whole`` is true if
+    the ranges include all records up to those positions. The flag ``deaths`` is true if the
+    verification can also check which rows were replaced or deleted.
     """
 
     at: PositionVector
@@ -144,7 +144,7 @@ class Report:
 
     @property
     def exit_code(self) -> int:
-        """The exit code: 0 if all is equal, 3 if something differs, 4 if data was unverifiable."""
+        """The exit code: 0 for a match, 3 for a difference, 4 if some data was unverifiable."""
         if self.all_findings:
             return EXIT_DIFFERS
         return EXIT_NOT_PROVEN if self.coverage.refusals or self.absent else EXIT_EQUAL

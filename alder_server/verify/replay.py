@@ -1,8 +1,8 @@
 """Rebuilds shards from a collection's log, with a tailer and a leaf inside this process.
 
-The tailer and the leaf use a fixed catalog, in which this leaf has the shards that are being
-verified. All other shards are assigned to a stub leaf that discards its rows. The tailer's readers
-are wrapped so that the log and Kafka topics appear to end at the positions of the comparison.
+The tailer and the leaf use a static catalog, which assigns the shards under verification to this
+leaf. All other shards are assigned to a stub leaf that discards its rows. The log and Kafka topics
+are wrapped, so that the tailer can't read past the positions at which the shards are compared.
 """
 
 import asyncio
@@ -125,8 +125,8 @@ async def replayed(
 class LogRanges:
     """Wraps the log so that a reader sees only the offset ranges to verify. Implements LogReader.
 
-    A read skips the offsets between two ranges. A read after the last range waits and returns no
-    records, as at the end of a real log.
+    Offsets between the ranges are skipped. After the last range, :meth:`read` waits and returns no
+    records, as it would at the end of a real log.
     """
 
     def __init__(self, log: LogReader, coverage: Coverage) -> None:
@@ -169,7 +169,7 @@ class LogRanges:
 
 
 def _up_to(response: ReadFields, end: int) -> ReadFields:
-    """Truncates a read response to the records before the offset ``end``."""
+    """Removes the records at or after the offset ``end`` from a response of the log."""
     table: pa.Table = from_bytes(response.records)
     if response.offset + table.num_rows <= end:
         return response
@@ -190,7 +190,7 @@ class _TopicUpTo:
         self._end = end
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
-        """Reads records from ``offset``, but none at or after the end offset.
+        """Reads records starting at ``offset``, and stops before the end offset.
 
         If ``offset`` has reached the end offset, waits ``wait_ms`` and returns an empty batch.
         """
@@ -217,7 +217,8 @@ def _opened(
 ) -> PartitionSource:
     """Opens a source partition for the tailer that rebuilds the shards.
 
-    A Kafka partition is wrapped so that it appears to end at its offset in ``ends``.
+    ``ends`` maps each partition to an end offset. A Kafka partition is wrapped so that the tailer
+    can't read past that offset.
     """
     found = open_partition(log, topic, source, partition, *rest)
     if not source.is_topic:
@@ -334,7 +335,7 @@ def _without_discovery(source: Source) -> str:
 
 @dataclass(slots=True)
 class _Replay:
-    """Monitors the rebuild of the shards until the local leaf has stored all offset ranges."""
+    """Monitors the rebuild of the shards until the local leaf has all the rows to compare."""
 
     leaf: Leaf
     tailer: Tailer

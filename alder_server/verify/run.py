@@ -39,7 +39,8 @@ PROGRESS_S: Final = 2.0
 class VerifySettings:
     """The options of a verification.
 
-    ``at`` has the positions at which to compare, or is None for the newest positions.
+    The field ``at`` contains the log positions at which to compare. None means the newest
+    positions.
     """
 
     server: str
@@ -127,9 +128,10 @@ class _Verification:
         return coverage_of(collection, at, begins, unreadable, self._settings.wanted)
 
     async def _reached(self, collection: Collection) -> PositionVector:
-        """Returns the default positions to compare at: per partition, the highest of any shard.
+        """Returns, for each partition, the highest position that any shard has reached.
 
-        Shards that are behind these positions will reach them soon, so they can be compared too.
+        By default, the comparison uses these positions. A shard that is behind will reach them
+        soon, so it can be compared too.
         """
         reached = PositionVector()
         for shard in collection.shards:
@@ -147,8 +149,8 @@ class _Verification:
     ) -> tuple[dict[PartitionKey, int], dict[PartitionKey, str]]:
         """Finds out which records the collection's sources still have.
 
-        Returns the first available offset of each partition, and the reason for each partition that
-        can't be read.
+        Returns the first available offset of each partition, and an error message for each
+        partition that can't be read.
         """
         begins: dict[PartitionKey, int] = {}
         unreadable: dict[PartitionKey, str] = {}
@@ -173,7 +175,7 @@ class _Verification:
         return begins, unreadable
 
     def _reach(self, source: Source) -> list[Reach]:
-        """Returns which offsets a file or Kafka source still has, for each partition.
+        """Returns the offsets that are still available in each partition of a file or Kafka source.
 
         If the source can't be reached or is a compacted topic, all its partitions are reported as
         unreadable.
@@ -215,7 +217,7 @@ class _Verification:
             return results
 
     def _leaves_to_ask(self, shard: Shard) -> list[str]:
-        """Returns the live leaves whose replicas of the shard should be compared.
+        """Returns the leaves that are up and store a replica of the shard.
 
         Replicas on leaves that are down are recorded as not verified. For a shard with only one
         replica, the result is [""], which means any leaf. The comparison then waits for that
@@ -228,7 +230,7 @@ class _Verification:
         return sorted(set(shard.leaves) - self._down)
 
     async def _check_index(self, coverage: Coverage) -> tuple[int, list[Finding]]:
-        """Runs CHECK INDEX on the serving shards. Returns the number of checks and the failures."""
+        """Runs CHECK INDEX on the serving shards. Returns the check count and the findings."""
         if not self._settings.conditions:
             return 0, []
         self._tell("checking the indexes of the serving shards")

@@ -29,7 +29,7 @@ _KINDS: Final[Mapping[str, tuple[type, ...]]] = {
 
 
 class Body:
-    """A request body, read slightly ahead so that network reads overlap with log writes."""
+    """Buffers a few chunks of a request body, so that receiving overlaps with processing."""
 
     def __init__(self) -> None:
         self._pieces: asyncio.Queue[tuple[bytes, bool]] = asyncio.Queue(_PIECES_MAX)
@@ -77,9 +77,9 @@ class Call:
         return headers.get("content-type", "").partition(";")[0].strip().lower()
 
     def hold(self, size_bytes: int) -> None:
-        """Records how many bytes of the request body are in memory now.
+        """Counts ``size_bytes`` of this request's body against the memory limit for large bodies.
 
-        Raises AlderError(OVERLOADED) if all large bodies together would exceed their memory limit.
+        Raises AlderError(OVERLOADED) if the bodies of all requests together would exceed the limit.
         """
         connection: Connection = self.request.state.connection
         connection.owner.hold(connection.task, size_bytes)
@@ -113,7 +113,7 @@ class Call:
     async def stream(self, pieces: AsyncIterator[bytes], media_type: str) -> None:
         """Streams a response body to the client.
 
-        The HTTP status is sent only when the first chunk is ready, so that an error before that can
+        The HTTP status is not sent until the first chunk is ready. An earlier failure can therefore
         still be reported with an error status.
         """
         first = await anext(pieces, b"")

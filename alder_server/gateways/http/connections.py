@@ -77,7 +77,7 @@ class Connections:
         self._accepting = asyncio.create_task(self._accept(listener), name="http-accept")
 
     async def close(self) -> None:
-        """Gives running requests a moment to finish, then closes all connections."""
+        """Waits briefly for running requests to finish, then closes all connections."""
         self._accepting.cancel()
         if self._state.tasks:
             await asyncio.wait(self._state.tasks, timeout=GRACE_S)
@@ -107,9 +107,9 @@ class Connections:
                 self._begin_idle(task)
 
     def hold(self, task: asyncio.Task[None], size_bytes: int) -> None:
-        """Records how many bytes of its body a request holds in memory.
+        """Counts ``size_bytes`` of a request's body against the memory limit for large bodies.
 
-        Raises AlderError(OVERLOADED) if all large bodies together would exceed their memory limit.
+        Raises AlderError(OVERLOADED) if the bodies of all requests together would exceed the limit.
         """
         self._held.pop(task, None)
         if size_bytes > LARGE_BYTES:

@@ -49,7 +49,7 @@ class Lines:
         return len(self._open)
 
     def feed(self, piece: bytes) -> list[Document]:
-        """Adds a chunk and returns the non-blank lines that it completes."""
+        """Adds a chunk of bytes, and returns the non-blank lines that are now complete."""
         first, *others = piece.split(b"\n")
         self._open_bytes += len(first)
         self._open += first
@@ -66,7 +66,7 @@ class Lines:
 
 
 def json_documents(text: str) -> list[Document]:
-    """Splits text into its JSON values, each as text. A top-level array yields its elements."""
+    """Splits text into one string per JSON value. A top-level array is split into its elements."""
     decoder = json.JSONDecoder(parse_constant=_refuse_constant)
 
     def values(part: str, between: re.Pattern[str]) -> list[str]:
@@ -138,7 +138,7 @@ def _producer(call: Call) -> str:
 
 
 async def _messages(call: Call) -> AsyncIterator[_Messages]:
-    """Converts the body to append requests for the log, each with its number of documents."""
+    """Converts the body into ``append`` requests, and yields each with its number of documents."""
     partition = call.request.query_params.get("partition")
     if partition is not None and not re.fullmatch(r"[0-9]{1,9}", partition):
         raise invalid("the URL parameter partition must be a non-negative integer")

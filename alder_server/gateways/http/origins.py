@@ -13,7 +13,7 @@ _HOST: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9._-]+))(?::[0-9]{1,5})?
 def check_host(host: str) -> None:
     """Protects against DNS rebinding by refusing requests with an unknown Host header.
 
-    An attacker can point their own domain name at this machine, so the only accepted names are
+    An attacker can point any domain name at this machine. Therefore only two names are accepted:
     localhost and this machine's host name. IP addresses are accepted too, because they involve no
     DNS lookup.
     """

@@ -168,9 +168,10 @@ def _page(call: Call) -> quarantine_pb2.QuarantineRequest:
 
 
 def _fields(source: object, names: str, **more: object) -> dict[str, object]:
-    """Copies the attributes of ``source`` that ``names`` lists into a dict for a JSON response.
+    """Copies selected attributes of ``source`` into a dict for a JSON response.
 
-    Listing them explicitly ensures that an attribute added later is not exposed by accident.
+    ``names`` contains the attribute names, separated by spaces. Because the list is explicit, a new
+    attribute is never exposed by accident.
     """
     values = {name: getattr(source, name) for name in names.split()}
     words = {name: one.name.lower() for name, one in values.items() if isinstance(one, enum.Enum)}

@@ -106,7 +106,7 @@ def translated(error: AlderError | PgError) -> PgError:
 
 
 def warning(message: str) -> messages.NoticeResponse:
-    """Builds a warning, which clients show or log without failing the statement."""
+    """Builds a warning message for the client. A warning does not fail the statement."""
     return messages.NoticeResponse(_fields("WARNING", "01000", message))
 
 

@@ -143,8 +143,8 @@ class _Gateway:
     async def _cancel(self, session_id: str) -> None:
         """Handles a cancel request by cancelling the running statement of a session.
 
-        The session may belong to another query process. In that case, the session's newest query is
-        found by the prefix of its query id and cancelled through the query service.
+        The session may belong to another query process. In that case, this method finds the newest
+        query whose id starts with the session id, and asks the query service to cancel that query.
         """
         if session_id in self._sessions:
             self._sessions[session_id].cancel()

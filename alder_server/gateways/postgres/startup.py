@@ -48,9 +48,9 @@ async def opening(wire: Wire, backend: Backend) -> messages.StartupMessage | mes
 
 
 async def log_in(wire: Wire, login: Login, user: str) -> str:
-    """Authenticates the client, stores its credentials in ``CREDENTIALS``, and returns its user.
+    """Authenticates the client, sets ``CREDENTIALS``, and returns the user.
 
-    An unknown user and a wrong password give the same error.
+    An unknown user and a wrong password cause the same error.
     """
     has_certificate = user and user == common_name(wire.transport)
     if has_certificate and await _user_of(login, Credentials(certificate=user)):

@@ -119,7 +119,7 @@ def oid_of_field(field: pa.Field) -> int:
 
 
 def oid_of_sql_type(name: str) -> int:
-    """Maps the DuckDB type name of a parameter to a PostgreSQL type OID; unknown names to text."""
+    """Returns the PostgreSQL type OID for a DuckDB type name. Unknown types map to ``text``."""
     if name.endswith("[]"):
         return ARRAYS.get(oid_of_sql_type(name[:-2]), Oid.TEXT)
     return _BY_SQL_NAME.get(name.partition("(")[0], Oid.TEXT)

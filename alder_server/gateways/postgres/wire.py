@@ -22,10 +22,11 @@ Message = TypeVar("Message", bound=PGMessage)
 
 
 class Wire(asyncio.Protocol):
-    """One PostgreSQL client connection: reads and writes messages, and runs the task serving it.
+    """The connection to one PostgreSQL client, with methods to read and write messages.
 
-    The task is cancelled as soon as the client disconnects. This class is used instead of asyncio's
-    streams because, with streams, a task that is waiting for a query would not notice a disconnect.
+    Each connection runs a task that serves the client. The task is cancelled as soon as the client
+    disconnects. With asyncio's streams instead of this class, a task that is waiting for a query
+    would not notice a disconnect.
     """
 
     def __init__(self, serve: Callable[["Wire"], Coroutine[None, None, None]]) -> None:
@@ -95,8 +96,8 @@ class Wire(asyncio.Protocol):
     async def send_encoded(self, data: bytes | memoryview) -> None:
         """Buffers messages that are already encoded.
 
-        If they don't fit into the send buffer, waits until the client has read earlier data and
-        then sends everything.
+        If the messages don't fit into the send buffer, this method waits until the client has read
+        earlier data and then sends everything.
         """
         if len(self._unsent) + len(data) <= BUFFER_BYTES:
             self._unsent += data
@@ -125,7 +126,7 @@ class Wire(asyncio.Protocol):
         self.transport = secured
 
     def close(self) -> None:
-        """Closes the connection, giving the client a short time to read the buffered messages."""
+        """Closes the connection, after waiting briefly for the client to read buffered messages."""
         self._write(self._unsent)
         self._received.clear()
         self.transport.close()

@@ -90,7 +90,7 @@ class Engine:
         session: SessionInfo,
         relations: Sequence[Relation],
     ) -> pa.Table:
-        """Runs a system catalog query on the metadata that one caller may see.
+        """Runs a system catalog query, using only the metadata that the caller may see.
 
         The metadata is inserted in a transaction that is rolled back afterwards, so the next caller
         can't see it.
@@ -128,9 +128,9 @@ class Engine:
     ) -> str | None:
         """Checks whether a query's result depends on relations whose columns could not be read.
 
-        ``unknown`` names those relations. The query is run with and without placeholder columns in
-        them, and the results are compared. Returns the first relation that changes the result, or
-        None if no relation does.
+        ``unknown`` contains the names of those relations. The query runs first with no columns in
+        those relations, and then with placeholder columns. The results are compared. Returns the
+        first relation that changes the result, or None if no relation does.
         """
 
         def rows(count: int) -> list[str]:
@@ -187,7 +187,7 @@ class Engine:
 
 
 def _marked(column: pa.Field) -> pa.Field:
-    """Marks object id columns in the field metadata, so the gateway sends them as ``oid``."""
+    """Adds field metadata to OID columns, so that the gateway sends them with the type ``oid``."""
     for kind, name in ((pa.uint32(), "oid"), (pa.list_(pa.uint32()), "oid[]")):
         if column.type == kind:
             return column.with_metadata({OID_KEY: str(TYPE_OIDS[name])})

@@ -18,7 +18,7 @@ _HINT: Final = re.compile(
 
 
 def is_catalog_query(sql: str) -> bool:
-    """True for a SELECT that names a system table or one of PostgreSQL's own functions."""
+    """True for a SELECT that uses a PostgreSQL system table or system function."""
     lowered = sql.lower()
     if _HINT.search(lowered) is None:
         return False
@@ -33,8 +33,8 @@ def is_catalog_query(sql: str) -> bool:
 def _is_system_name(before: str, word: str, after: str) -> bool:
     """True if ``word`` refers to a PostgreSQL system table, type or function.
 
-    The words ``before`` and ``after`` it are checked too, because a field of a collection may also
-    be called ``version`` or ``pg_type``.
+    ``before`` and ``after`` are the neighboring SQL tokens. They are checked too, because a field
+    of a collection may also be called ``version`` or ``pg_type``.
     """
     if word in {"pg_catalog", "information_schema"}:
         return after == "."

@@ -54,9 +54,9 @@ class SystemCatalog:
         """Runs a system catalog query and returns its result.
 
         Sometimes the columns of a collection or view can't be read. If the result would include
-        those columns, the query fails, because a tool would conclude that the missing columns were
-        dropped. If the result is not affected, the query succeeds and ``warn`` is called with a
-        warning.
+        those columns, the query fails. Otherwise a client tool would conclude that the missing
+        columns were dropped. If the result is not affected, the query succeeds and ``warn`` is
+        called with a warning.
         """
         caller = await self._admit(sql)
         inputs = await self._engine.call("inputs", sql)
@@ -102,7 +102,8 @@ class SystemCatalog:
     ) -> tuple[list[Relation], dict[str, AlderError]]:
         """Looks up the columns of each relation.
 
-        Returns the relations with their columns, and the errors of failed lookups by relation name.
+        Returns the relations with their columns, and a dict that maps a relation's name to the
+        error if its lookup failed.
         """
         described, failures = [], {}
         for one in relations:
@@ -117,7 +118,7 @@ class SystemCatalog:
 
     async def _columns(self, relation: Relation) -> list[Column]:
         if not relation.readable:
-            return []  # Describing it would put a refusal into the audit log.
+            return []  # Looking up the columns would add a refusal to the audit log.
         items = "*, _id, _time" if relation.definition is None else "*"
         sql = f"SELECT {items} FROM {quote(relation.name)}"
         try:

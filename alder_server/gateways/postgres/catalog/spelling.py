@@ -1,4 +1,4 @@
-"""Rewrites the text of a system catalog query without the syntax that DuckDB can't parse."""
+"""Removes syntax that DuckDB can't parse from the text of a system catalog query."""
 
 import re
 from typing import Final

@@ -1,7 +1,7 @@
 """Loads the definitions of the emulated PostgreSQL system tables from `tables.sql`.
 
-It also finds which input tables each system table reads. Input tables hold the caller's metadata,
-such as relations and columns, and are filled for each query.
+This module also determines the input tables on which each system table depends. Input tables hold
+the caller's metadata, such as relations and columns, and are filled for each query.
 """
 
 import re

@@ -39,9 +39,9 @@ the collections therefore need not be looked up for it.
 class Translation:
     """A system catalog query, translated to DuckDB's dialect.
 
-    ``inputs`` names the metadata tables (in the schema `input`) that must be filled before the
-    query runs. ``parameters`` maps each parameter's number to its type OID, or to 0 if the type is
-    unknown.
+    ``inputs`` contains the names of the metadata tables (in the schema `input`) that must be filled
+    before the query runs. ``parameters`` maps each parameter's number to its type OID, or to 0 if
+    the type is unknown.
     """
 
     sql: str = ""
@@ -102,7 +102,7 @@ class Translator:
         return {**call, "arguments": [{"name": "", "expression": one} for one in arguments]}
 
     def _with_output_names(self, query: Node) -> Node:
-        """Makes result columns of types like regclass show the object's name instead of its OID.
+        """Converts OIDs to object names in result columns that have a type such as regclass.
 
         Everywhere else in the query, values of these types stay numeric OIDs.
         """

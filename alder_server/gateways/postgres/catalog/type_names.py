@@ -1,4 +1,7 @@
-"""The rows of `pg_type`: PostgreSQL's built-in types that the gateway sends or tools look for."""
+"""The rows of the emulated `pg_type` table.
+
+They describe the PostgreSQL types that the gateway sends, and other types that client tools expect.
+"""
 
 from typing import Final, NamedTuple
 

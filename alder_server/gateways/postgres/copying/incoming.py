@@ -1,7 +1,7 @@
 """Converts the rows of COPY FROM STDIN to documents.
 
-A value gets the type that its field has in the collection. COPY data has no types, so the type of a
-new field is inferred from its first values.
+COPY data has no types. If a field already exists in the collection, its values get the field's
+type. The type of a new field is inferred from its first values.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -39,7 +39,7 @@ class Reader:
     def __init__(
         self, options: Options, names: Sequence[str], columns: Iterable[query_pb2.Column]
     ) -> None:
-        """``names`` is the column list in the COPY statement, which may be empty.
+        """The argument ``names`` is the column list in the COPY statement, which may be empty.
 
         ``columns`` describes the columns that the collection already has.
         """
@@ -75,7 +75,7 @@ class Reader:
             rows = (one.as_py() for one in columns[0].drop_null())
         else:
             table = pa.table(list(map(self._typed, names, columns)), names=names)
-            # Each document repeats the names, so it may be far longer than its row.
+            # A document includes the column names, so it may be far longer than its row.
             rows = table.to_reader(_KEYS_BYTES_MAX // sum(len(name) + 8 for name in names) + 1)
         self._rows += len(columns[0])
         yield from documents.batches(rows)
@@ -119,7 +119,7 @@ class Reader:
 
 
 def _top_level(columns: Iterable[query_pb2.Column]) -> dict[str, pa.DataType | None]:
-    """Returns the top-level fields with their types, or None for a field that was always null."""
+    """Returns the type of each top-level field. The type is None if the field was always null."""
     types: dict[str, pa.DataType | None] = {}
     for column in columns:
         if column.path.partition(".")[0] in paths.RECORD_FIELDS:

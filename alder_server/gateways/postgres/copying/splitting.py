@@ -23,7 +23,8 @@ _END_MARK: Final = re.compile(rb"(?:\A|(?<=\n))\\\.\r?\n\Z")
 class Splitter:
     """Splits the data of COPY FROM STDIN, which arrives in arbitrary chunks, into columns.
 
-    ``names`` lists the column names. If the list is empty, the names are read from the header line.
+    ``names`` is the list of column names. If the list is empty, the names are read from the header
+    line.
     """
 
     def __init__(self, options: Options, names: list[str]) -> None:

@@ -116,7 +116,7 @@ class Executor:
     async def end_transaction(self) -> None:
         """Ends the current transaction: discards SET LOCAL values and closes cursors without HOLD.
 
-        It is also called for the implicit transaction of statements outside BEGIN.
+        Statements outside BEGIN run in an implicit transaction, which also ends with this method.
         """
         self.in_transaction, self._rows_stored, self._has_changed = False, 0, False
         self._settings.end_transaction()
@@ -255,7 +255,7 @@ class Executor:
         return stored
 
     async def _copy_block(self) -> tuple[bytes, bool]:
-        """Reads the next block of COPY data. Returns it, and whether it is the last block."""
+        """Returns the next block of COPY data, and a flag that is true for the last block."""
         data = bytearray()
         while len(data) < COPY_BLOCK_BYTES:
             kind, payload = await self._wire.message()
@@ -274,5 +274,8 @@ class Executor:
 
 
 def _is_slow(batch: pa.RecordBatch) -> bool:
-    """True if encoding the batch would block the event loop: it is large or has nested values."""
+    """True for a batch that is large or has nested values.
+
+    Encoding such a batch would block the event loop.
+    """
     return exceeds(batch, SMALL_BYTES) or any(kind.num_fields for kind in batch.schema.types)

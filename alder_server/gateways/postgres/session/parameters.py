@@ -54,7 +54,7 @@ def count_in(sql: str) -> int:
 
 
 def types_of(count: int, declared: Sequence[int]) -> list[int]:
-    """Returns an OID for each parameter, or :data:`UNTYPED` where the client declared none."""
+    """Returns each parameter's type OID, or :data:`UNTYPED` if the client declared no type."""
     if count > PARAMETERS_MAX:
         raise PgError(State.LIMIT, f"a statement may have at most {PARAMETERS_MAX} parameters")
     oids = [UNTYPED if oid == _UNKNOWN else oid for oid in declared]
@@ -91,8 +91,8 @@ def examples(oids: Sequence[int]) -> dict[str, Value]:
 def needs_types(bind: messages.Bind, oids: Sequence[int]) -> bool:
     """True if parameter types must be inferred before a Bind message can be decoded.
 
-    A parameter without a declared type is normally passed on as text. That is not possible if its
-    value is binary, or looks like an array or like a date or time with a time zone.
+    A parameter without a declared type is normally passed on as text. That is not possible for a
+    binary value, an array, or a date or time with a time zone.
     """
     formats = each_format(bind.param_formats, len(bind.param_values))
     return any(

@@ -29,7 +29,7 @@ _FIELDS_S_MAX: Final = 30.0
 
 
 class Queries:
-    """Runs queries and appends on behalf of one PostgreSQL session.
+    """Runs queries and appends documents on behalf of one PostgreSQL session.
 
     ``warnings`` collects the warnings that have not been sent to the client yet.
     """
@@ -71,7 +71,10 @@ class Queries:
         return Result(await anext(tables), tables)
 
     async def describe(self, query: Query, values: Parameters) -> tuple[dict[str, int], pa.Schema]:
-        """Returns the parameter OIDs by number and the result schema, without running the query."""
+        """Returns a query's parameter types and result schema, without running the query.
+
+        The parameter types are a dict that maps each parameter's number to its type OID.
+        """
         await self._await_own_fields()
         if query.of_catalog:
             oids, schema = await self._catalog.describe(query.sql)
@@ -98,8 +101,8 @@ class Queries:
     async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
         """Appends a batch of documents to a collection's log.
 
-        Returns the target for the next batch. That target names the partition that received this
-        batch, so that the batches stay in order.
+        Returns the target for the next batch. That target specifies the partition that received
+        this batch, so that all batches go to one partition and stay in order.
         """
         answer = await self._backend.log.append(as_stream(documents.message(target, batch)))
         name, token = target.collection, PositionVector.from_proto(answer.token)
@@ -109,7 +112,7 @@ class Queries:
     async def _own_writes(self) -> Token:
         """Returns a position token that makes the next query wait for this session's appends.
 
-        The token covers only appends that no query result has included yet. It omits collections
+        The token omits appends that an earlier query has already seen. It also omits collections
         that were dropped, because a query would wait forever for their positions.
         """
         for name in list(self._unread):
@@ -128,8 +131,8 @@ class Queries:
     async def _await_own_fields(self) -> None:
         """Waits, with a timeout, until this session's appends and any new fields are visible.
 
-        It is called before requests for metadata, which can't wait for a position token themselves.
-        It waits by running a ``LIMIT 0`` query with the token.
+        A request for metadata can't carry a position token. Before such a request, this method
+        therefore runs a ``LIMIT 0`` query that carries the token.
         """
         for written in (await self._own_writes()).to_proto():
             sql = f"SELECT 1 FROM {quote(written.collection)} LIMIT 0"

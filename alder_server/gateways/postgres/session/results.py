@@ -10,7 +10,7 @@ from alder_server.gateways.postgres.types import Oid, oid_of_field
 
 
 class Result:
-    """A streamed query result. ``schema`` has the columns that the client is told to expect."""
+    """A streamed query result. ``schema`` is the result schema that is reported to the client."""
 
     def __init__(self, first: pa.Table, rest: AsyncGenerator[pa.Table, None] | None = None) -> None:
         self.schema = first.schema
@@ -19,7 +19,7 @@ class Result:
         self._cast = False
 
     def conform(self, described: pa.Schema, may_cast: bool) -> None:
-        """Adapts the result to the columns that an earlier Describe response promised the client.
+        """Adapts the result so that its columns match an earlier Describe response.
 
         The column names and types must match, unless ``may_cast`` allows renaming and casting. That
         flag is set for statements with parameters, because the parameter values can affect the

@@ -55,12 +55,12 @@ def _is_setting(name: str) -> bool:
 class Settings:
     """The settings of one PostgreSQL session, which SET changes and SHOW reads.
 
-    ``values`` maps each setting's name to its value. ``request`` is a template for query requests
-    that carries the settings, and ``timeout_s`` is the timeout for each query.
+    ``values`` maps each setting's name to its value. ``request`` is a query request with these
+    settings filled in, which serves as a template. ``timeout_s`` is the timeout for each query.
     """
 
     def __init__(self, parameters: Mapping[str, str]) -> None:
-        """Takes initial values from the startup message's ``parameters``, ignoring unknown ones."""
+        """Initializes the settings from the startup message. Unknown parameters are ignored."""
         given = {name.lower(): value for name, value in parameters.items()}
         for name, value in _OPTION.findall(given.get("options", "")):
             given[name.lower().replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
@@ -110,7 +110,7 @@ class Settings:
         return [(name, value) for name, value in pairs if before.get(name.lower()) != value]
 
     def _apply(self, session: dict[str, str | None], local: dict[str, str | None]) -> None:
-        """Applies the values set by SET (``session``) and by SET LOCAL (``local``).
+        """Applies the values from SET (``session``) and from SET LOCAL (``local``).
 
         If any value is invalid, this raises an error and changes nothing.
         """

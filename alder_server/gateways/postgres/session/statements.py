@@ -39,7 +39,7 @@ class Control:
     """A transaction or session control statement, such as BEGIN, CLOSE or DEALLOCATE.
 
     ``tag`` is the command tag to send in the response. ``name`` is the savepoint, cursor or
-    prepared statement that the statement names. It is None if the statement names none, as in CLOSE
+    prepared statement that the statement refers to. ``name`` is None for a statement such as CLOSE
     ALL.
     """
 

@@ -1,6 +1,6 @@
 """Arrow and numpy helpers for encoding columns in PostgreSQL's text and binary formats.
 
-Helpers that return a column's raw data return arbitrary values where the column is null.
+Some helpers return a column's raw data. In that data, null rows have arbitrary values.
 """
 
 from typing import Any, Final
@@ -24,7 +24,7 @@ def numbers(column: pa.Array, kind: str | np.dtype[Any]) -> NDArray[Any]:
 
 
 def offsets(column: pa.Array) -> NDArray[np.int32]:
-    """Returns the start offset of each string in a column, followed by the end of the last one."""
+    """Returns the start offset of each string in a column, plus the last string's end offset."""
     return np.frombuffer(column.buffers()[1], np.int32, len(column) + 1, column.offset * 4)
 
 
@@ -41,7 +41,7 @@ def cut(data: bytes | NDArray[Any], bounds: NDArray[Any]) -> pa.Array:
 
 
 def packed(values: NDArray[Any]) -> pa.Array:
-    """Converts a numpy array to an Arrow binary array with one value per row: the row's bytes."""
+    """Returns an Arrow binary array in which each value is the raw bytes of one numpy row."""
     return cut(
         values, np.arange(0, values.nbytes + 1, values.nbytes // len(values), dtype=np.int32)
     )
@@ -67,7 +67,7 @@ def with_nulls(values: pa.Array, column: pa.Array) -> pa.Array:
 
 
 def regrouped(elements: pa.Array, lists: pa.Array) -> pa.Array:
-    """Groups the flat array ``elements`` into lists that have the same lengths as ``lists``.
+    """Splits the flat array ``elements`` into lists, using the lengths of the column ``lists``.
 
     Where ``lists`` has a null, the result has an empty list.
     """
@@ -87,8 +87,8 @@ def microseconds(column: pa.Array) -> NDArray[np.int64]:
 def decimal_digits(column: pa.Array) -> tuple[pa.Array, pa.Array, int]:
     """Splits a decimal column into its signs, its digits and its scale.
 
-    Returns a boolean array that is true for negative values, each value's digits as a string
-    without the decimal point, and the column's scale.
+    The signs are a boolean array that is true for negative values. The digits are one string per
+    value, without the decimal point.
     """
     scale = getattr(column.type, "scale", 0)
     texts = column.cast(pa.decimal128(38, scale)).view(pa.decimal128(38, 0)).cast(pa.string())

@@ -31,7 +31,7 @@ _NAMES: Final[Mapping[int, str]] = {oid: oid.name.lower() for oid in Oid}
 
 
 def read(data: bytes | None, oid: int, binary: bool) -> Value:
-    """Decodes one value of the type ``oid``. Raises PgError if the data is invalid for it."""
+    """Decodes one value of the type ``oid``. Raises PgError if the data is malformed."""
     if data is None:
         return None
     try:

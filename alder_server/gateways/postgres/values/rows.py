@@ -22,7 +22,7 @@ _GAP: Final = pa.scalar(bytes(4))
 
 
 def each_format(formats: Sequence[int], count: int) -> Sequence[int]:
-    """Expands the format codes (text or binary) that a client sent to one code per value.
+    """Returns one format code (text or binary) per value, given the codes that a client sent.
 
     An empty list means text for all values. A single code applies to all values.
     """
@@ -53,8 +53,8 @@ def data_rows(formats: Sequence[int], batch: pa.RecordBatch, kind: bytes = b"D")
         binaries(column, oid) if code else texts(column, oid).view(pa.binary())
         for column, oid, code in zip(batch.columns, oids, codes, strict=True)
     ]
-    # Each input of a join is expensive, so the lengths are not joined in. The join leaves gaps,
-    # which numpy then fills.
+    # Each extra input makes the concatenation slower. So it only leaves gaps for the lengths of
+    # the values, and numpy then fills the gaps.
     head = kind + bytes(4) + len(columns).to_bytes(2)
     rows = arrays.joined(pa.scalar(head, pa.binary()), *columns, separator=_GAP)
     data, begins = arrays.content(rows), arrays.offsets(rows)[:-1].astype(np.intp)

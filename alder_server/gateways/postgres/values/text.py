@@ -67,7 +67,7 @@ def _bytes(column: pa.Array) -> pa.Array:
 
 
 def _without_zeros(times: pa.Array) -> pa.Array:
-    """Formats microsecond times as text, without trailing zeros in the fraction."""
+    """Formats time values as text, without trailing zeros in the fractional seconds."""
     return pc.ascii_rtrim(pc.ascii_rtrim(times.cast(pa.string()), "0"), ".")
 
 
@@ -92,10 +92,10 @@ def _timestamps(column: pa.Array) -> pa.Array:
 def _with_outliers(
     written: pa.Array, values: NDArray[Any], far: NDArray[Any], zone: str
 ) -> pa.Array:
-    """Replaces the text of dates or timestamps that are outside the years 1 to 9999.
+    """Corrects the formatted text of dates or timestamps that are outside the years 1 to 9999.
 
-    Arrow formats these rare values differently from PostgreSQL, so each distinct one is formatted
-    in Python. ``far`` marks their positions.
+    Arrow formats these rare values differently from PostgreSQL, so each distinct value is formatted
+    in Python. ``far`` is a boolean mask that selects these values.
     """
     if not far.any():
         return written
