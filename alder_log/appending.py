@@ -1,4 +1,4 @@
-"""Splits the messages of an append call into payloads, and tracks them until they are durable.
+"""Splits an append call into payloads, and tracks each payload until it is durable.
 
 A payload is a batch of records for one partition.
 """
@@ -27,8 +27,8 @@ class Payload:
     """A batch of appended records for one partition. All of them are stored in the same block.
 
     ``table`` holds the records, in the form that ``alder.contract.log_records.decode`` returns.
-    ``size_bytes`` is how much the payload counts against the limits on unwritten bytes
-    (``ByteBudget``). The size is never 0, so a budget with no bytes in use has no waiting payload.
+    ``size_bytes`` is the number of bytes that the payload reserves in a ``ByteBudget`` until it is
+    written. This number is never 0. If a budget has no reserved bytes, then no payload is waiting.
     """
 
     table: pa.Table = field(repr=False)
@@ -58,7 +58,8 @@ class AppendCall:
     def committed(self, ends: Mapping[int, int], records: int) -> None:
         """Notes that a batch of records is durable.
 
-        ``ends`` has the next offset of each partition, for the position token of the response.
+        ``ends`` maps each partition to its next offset. The position token in the response is built
+        from these offsets.
         """
         self._records += records
         self._next_offsets.update(ends)
@@ -68,7 +69,7 @@ class AppendCall:
         self.error = self.error or error
 
     def check(self) -> None:
-        """Raises the first error with which a payload of this call failed, if there is one."""
+        """Raises the first write error of this append call, if there was one."""
         if self.error is not None:
             raise self.error.with_traceback(None)
 
@@ -78,7 +79,7 @@ class AppendCall:
 
 
 def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:
-    """Builds the position token for the given next offset of each partition."""
+    """Builds a position token from a mapping of partitions to their next offsets."""
     positions = [
         common_pb2.Position(source=LOG_SOURCE, partition=partition, next_offset=offset)
         for partition, offset in sorted(ends.items())

@@ -7,7 +7,7 @@ loop over records.
 
 The stream has the schema ``alder.contract.log_records.SCHEMA``. If a record declares value types
 that JSON can't express, the stream also has the column ``TYPES``, and the block uses the newest
-format version. All other blocks use the previous version, so older releases can read them.
+format version. All other blocks use the previous version, so older releases can read those blocks.
 
 The checksum covers key, header and records, so a block that is damaged or stored under the wrong
 key is never served.
@@ -87,7 +87,7 @@ def decode(topic: str, key: bytes, value: bytes) -> Block:
     """Decodes and verifies the block that is stored under ``key``.
 
     Raises AlderError: CORRUPT for a damaged block, UNSUPPORTED for an unknown format version. The
-    error names the topic, the partition and the offset.
+    error message includes the topic, the partition and the offset.
     """
     _, partition, first_offset = _KEY.unpack(key)
     if len(value) < PAYLOAD_BEGIN:

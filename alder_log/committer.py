@@ -60,7 +60,7 @@ class GroupCommitter:
     _closing: bool = False
 
     def submit(self, submission: Submission) -> None:
-        """Queues a batch of records, and notifies its append call of the outcome of the write."""
+        """Queues a batch of records for writing. The outcome is reported to its append call."""
         if self._closing:
             self._fail(submission, unavailable("the log is closing; try again later"))
             return

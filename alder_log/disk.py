@@ -1,4 +1,4 @@
-"""Runs the blocking calls of the log's store on worker threads, and reopens a failed store.
+"""Runs blocking calls to the log's store on worker threads. Reopens the store after a failure.
 
 After a failed write the state on disk is unknown, so no offset can be assigned safely. Writes are
 rejected until the store has been reopened and its state has been read.
@@ -46,7 +46,7 @@ class LogDisk:
         return recovered
 
     async def reopen(self) -> Recovered | None:
-        """Tries to reopen the store after a failure. Returns None if the cause persists."""
+        """Tries to reopen the store after a failure. Returns None if it still can't be opened."""
         try:
             await self._on_writer(lambda: self._place.check_reopening(self._storage))
             with suppress(AlderError):

@@ -15,8 +15,8 @@ _JOINED_BYTES_MAX: Final = 1 << 20
 class Group:
     """The payloads (batches of records) that one group commit writes, in arrival order.
 
-    The group changes no shared state, such as the end offsets of partitions, before
-    :meth:`publish`.
+    Shared state, such as the end offsets of partitions, does not change until :meth:`publish` is
+    called.
     """
 
     def __init__(self, producers: Producers, generation: int, now_us: int) -> None:
@@ -30,11 +30,11 @@ class Group:
         self.ends: dict[Partition, int] = {}
 
     def add(self, entry: Submission) -> Mapping[int, int]:
-        """Adds a payload's records to the group, except duplicates that the log already has.
+        """Adds a payload's records to the group. Skips records that are already in the log.
 
-        Returns end offsets by partition for the position token: every record of the payload, new or
-        duplicate, is before these offsets. Raises AlderError(CONFLICT) if the log lacks earlier
-        records of the same producer.
+        Returns an end offset for each partition, from which the position token is built. All
+        records of the payload are before these offsets, including the duplicates. Raises
+        AlderError(CONFLICT) if the log lacks earlier records of the same producer.
         """
         partition, payload, key = entry.partition, entry.payload, entry.producer
         if not key:

@@ -1,13 +1,13 @@
 """Detects whether the log was rolled back, by comparing it with the positions of the shards.
 
-The log can be replaced by an older copy only while it is closed, so one comparison per collection
-after each start is enough. If a rollback is found, the comparison is repeated for that collection,
-because its shards may be replaced later. :meth:`LogGuard.new_generation` makes a rolled-back log
-accept appends again.
+The log can be replaced by an older copy only while it is closed, so it is enough to compare each
+collection once after each start. A collection whose log was rolled back is compared again
+periodically, because its shards may be replaced later. :meth:`LogGuard.new_generation` makes a
+rolled-back log accept appends again.
 
 If the log's files are a copy, such as a restored backup, a topic rejects appends until all its
-shards have responded. If they are the original files, topics accept appends at once, because a leaf
-that is down must not stop producers.
+shards have responded. If the log has its original files, topics accept appends at once, because a
+leaf that is down must not stop producers.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ class LogGuard:
         await asyncio.gather(self._task, return_exceptions=True)
 
     async def new_generation(self, collection: Collection) -> None:
-        """Makes the rolled-back log of a collection accept appends again.
+        """Starts a new log generation after a rollback, so that a collection accepts appends.
 
         Each partition resumes after the last record that any shard has. The offsets between the
         log's old end and that point are marked as lost.
@@ -92,9 +92,10 @@ class LogGuard:
     def _new_ends(self, collection: Collection, positions: list[_Position]) -> dict[int, int]:
         """Returns the offset at which each rolled-back partition resumes.
 
-        That offset is the furthest position of any replica, plus one if another replica is behind.
-        A replica that is behind misses records, and a quarantine entry reports that loss. Any shard
-        may receive the entry, so the entry needs an offset that no shard has passed yet.
+        Normally this is the highest position that any replica has reached. If some replica is
+        behind that position, the result is one higher, for this reason: the lagging replica will
+        never get the lost records, and a quarantine entry must report that loss. The entry can be
+        stored in any shard, so it needs an offset that no shard has passed yet.
         """
         topic = self._topic(collection)
         ends = {one.number: one.bounds.end for one in topic.partitions} if topic else {}
@@ -150,8 +151,8 @@ class LogGuard:
     ) -> list[_Position]:
         """Fetches how far each replica of the collection has read the log.
 
-        Leaves that don't respond are added to ``silent`` and not called again, so that each causes
-        only one timeout.
+        A leaf that does not respond is added to the set ``silent`` and is not called again, so it
+        causes only one timeout.
         """
         found: list[_Position] = []
         for shard in _replicas(collection):

@@ -1,4 +1,4 @@
-"""The history of a partition: which generation wrote which offsets, and which offsets are lost.
+"""The history of a partition: the log generation of each offset, and the offsets that are lost.
 
 Each start of the log begins a new generation. A reader remembers the generation of the last record
 that it read. If the log is rolled back to an older copy and written again, the record at that
@@ -41,20 +41,20 @@ class Bounds(NamedTuple):
 
 
 def next_generation(last: int, now_us: int) -> int:
-    """Returns a log generation number that is greater than ``last``.
+    """Returns a new log generation number, greater than the previous number ``last``.
 
     The number is derived from the clock. A plain counter would not do: after a rollback to an older
-    copy of the log, it would issue the same numbers again.
+    copy of the log, a counter would issue the same numbers again.
     """
     return max(last + 1, min(now_us // 1_000_000 - _YEAR_2020_S, _CLOCK_MAX), 1)
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """Records which log generation wrote which offsets of a partition, and which offsets are lost.
+    """The history of a partition: the log generation of each offset, and the lost offsets.
 
-    Each entry of ``generations`` is the first offset of a generation and the generation's number.
-    ``generations`` and ``lost`` are both in ascending order.
+    Each entry of ``generations`` is a pair: (first offset, generation number). ``generations`` and
+    ``lost`` are both in ascending order.
     """
 
     generations: tuple[tuple[int, int], ...] = ()
@@ -92,10 +92,10 @@ class History:
         return [*found, Bounds(begin, bounds.end)]
 
     def contradicts(self, position: int, generation: int) -> bool:
-        """True if a reader's last record is not the record that the log now has at that offset.
+        """True if the log no longer contains the last record that a reader received.
 
-        The reader's last record has the offset ``position - 1``, and was written in the log
-        generation ``generation``.
+        That record is identified by its offset, ``position - 1``, and by its log generation,
+        ``generation``. A record with the same offset but another generation is a different record.
         """
         own, _ = self.generation_at(position - 1, position)
         if UNKNOWN in (own, generation) or own == generation:
@@ -136,7 +136,7 @@ class History:
 
 
 def check_format(data: bytes) -> None:
-    """Raises AlderError(UNSUPPORTED) if a stored history or producer has an unknown format."""
+    """Raises AlderError(UNSUPPORTED) if a history or producer entry has an unknown format."""
     if data[0] != META_FORMAT:
         raise unsupported(
             f"the log has entries in format {data[0]}, but this version reads format "

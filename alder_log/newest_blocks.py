@@ -1,8 +1,7 @@
 """An in-memory cache of the most recently written small blocks.
 
-A reader that has caught up requests records just after they were written. Without the cache, a
-worker thread would have to find, verify and decompress those records, which costs more than writing
-them did.
+An up-to-date reader fetches records right after they are written. Without the cache, a worker
+thread would have to find, verify and decompress those records, which costs more than writing them.
 """
 
 from typing import Final, NamedTuple
@@ -42,7 +41,7 @@ class NewestBlocks:
     def add(self, block: PlacedBlock) -> None:
         """Caches a block that was just written, unless it is large."""
         size_bytes = block.table.get_total_buffer_size() + FIXED_BYTES * block.records
-        # A table may keep the whole message that it arrived in alive.
+        # A table may share memory with its whole append message, which then stays allocated.
         size_bytes = max(size_bytes, sum(one.size_bytes for one in block.payloads)) + _BLOCK_BYTES
         if size_bytes > RESPONSE_BYTES_MAX:
             return
@@ -50,11 +49,11 @@ class NewestBlocks:
         self._blocks.put(key, _Kept(block.table, block.first_timestamp_us, size_bytes), size_bytes)
 
     def read(self, wanted: ReadRange) -> memoryview | None:
-        """Serves a read from the cache, in the format of ``LogStorage.read``; None on a cache miss.
+        """Returns cached records in the format of ``LogStorage.read``, or None on a cache miss.
 
-        A read is a hit if it starts at a block boundary, and all blocks up to its end are cached
-        and together fit its size limit. A read of only the first record of a cached block is also a
-        hit; such reads fetch the timestamp from which lag is computed.
+        A request is a hit if it starts at a block boundary, all requested blocks are cached, and
+        their total size is within the request's limit. A request for only the first record of a
+        cached block is also a hit. Such a request is used to get a timestamp for computing the lag.
         """
         topic, partition, offset, end, size_bytes_max, types = wanted
         first = self._blocks.peek((topic.key, partition, offset))

@@ -68,8 +68,8 @@ class Recovered:
     """The state of a log that was just opened.
 
     ``next_timestamp_us`` is the lowest unused timestamp. ``is_copy`` is True if the log's files may
-    be a copy, such as a restored backup: they are not the files that :meth:`Storage.confirm` last
-    marked as validated.
+    be a copy, such as a restored backup. The files count as a copy if they are not the files that
+    :meth:`Storage.confirm` last marked as validated.
     """
 
     topics: Sequence[StoredTopic]
@@ -134,7 +134,7 @@ class Place(Protocol):
         ...
 
     def shortage(self, free_bytes_min: int) -> str:
-        """Describes a shortage of disk space; empty if there is enough. Raises OSError."""
+        """Returns an error message if disk space is low, or else "". Raises OSError."""
         ...
 
     def damage_advice(self) -> str:

@@ -31,9 +31,9 @@ class Producer:
     """The progress of one producer in one topic.
 
     ``ends`` maps each partition to the offset after the producer's last record there. The other
-    fields describe the producer's last batch of records: it began with the sequence number
-    ``last_sequence``, ended before ``next_sequence``, and was written to ``last_partition`` at the
-    time ``used_us``.
+    fields describe the producer's newest batch of records. That batch has the sequence numbers
+    ``[last_sequence, next_sequence)``. It was written to ``last_partition`` at the time
+    ``used_us``.
     """
 
     used_us: int = 0
@@ -43,10 +43,11 @@ class Producer:
     ends: Mapping[int, int] = field(default_factory=dict)
 
     def stored(self, sequence: int, records: int) -> int:
-        """Returns how many records at the start of a batch are duplicates that the log already has.
+        """Returns how many records at the start of a batch are already in the log.
 
-        The batch has ``records`` records, numbered from ``sequence``. Raises AlderError(CONFLICT)
-        if the log lacks records of this producer before ``sequence``.
+        ``records`` is the number of records in the batch, and ``sequence`` is the sequence number
+        of its first record. Raises AlderError(CONFLICT) if earlier records of this producer are
+        missing from the log.
         """
         if sequence > self.next_sequence:
             raise AlderError(
@@ -59,18 +60,20 @@ class Producer:
         return min(self.next_sequence - sequence, records)
 
     def ends_since(self, sequence: int) -> Mapping[int, int]:
-        """Returns end offsets that cover all of the producer's records from ``sequence`` on.
+        """Returns the end offsets for the position token of a new or retried batch.
 
-        The result maps each partition to an offset; those records are all before that offset.
+        The result maps partitions to offsets. Every record of the producer with a sequence number
+        of at least ``sequence`` is before these offsets.
         """
         if sequence < self.last_sequence:
             return self.ends
         return {self.last_partition: self.ends[self.last_partition]}
 
     def advanced(self, records: int, partition: int, end: int, now_us: int) -> "Producer":
-        """Returns the producer's progress after it has appended ``records`` more records.
+        """Returns the producer's progress after it has appended one more batch.
 
-        The new records end at the offset ``end`` of ``partition``.
+        ``records`` is the number of records in the batch. The batch ends at the offset ``end`` of
+        ``partition``.
         """
         ends = {**self.ends, partition: end}
         return Producer(now_us, self.next_sequence + records, self.next_sequence, partition, ends)
@@ -110,7 +113,7 @@ class Producers:
         self._entries: OrderedDict[bytes, bytes] = OrderedDict()
 
     def load(self, entries: Mapping[bytes, bytes]) -> None:
-        """Replaces all producer entries with those that were read from the store."""
+        """Replaces the producer entries in memory with the entries from the store."""
         self._entries = OrderedDict(sorted(entries.items(), key=lambda entry: entry[1]))
 
     def get(self, key: bytes) -> Producer:
@@ -119,7 +122,7 @@ class Producers:
         return Producer() if entry is None else Producer.decode(entry)
 
     def update(self, entries: Mapping[bytes, bytes | None]) -> None:
-        """Applies producer entries that were written to the store.
+        """Updates producer entries in memory, after they were written to the store.
 
         A value of None removes the entry.
         """
@@ -131,8 +134,8 @@ class Producers:
     def expired(self, now_us: int) -> list[bytes]:
         """Returns the keys of the producers to forget.
 
-        These are the producers that were idle for too long, and the least recently used producers
-        beyond ``PRODUCERS_MAX``.
+        A producer is forgotten if it was idle for too long. If there are more than
+        ``PRODUCERS_MAX`` producers, the least recently used producers are also forgotten.
         """
         found: list[bytes] = []
         for key in self._entries:

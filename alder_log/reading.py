@@ -1,4 +1,4 @@
-"""Serves reads of the log: validates the reader's position, waits for records, fetches them."""
+"""Handles read requests: validates the reader's position, waits for records, and fetches them."""
 
 import asyncio
 import time
@@ -37,7 +37,7 @@ class Reads:
         """
 
     async def read(self, request: log_pb2.ReadRequest, timeout_s: float | None = None) -> Read:
-        """Reads consecutive records from an offset; waits if there are none yet.
+        """Returns consecutive records, starting at an offset. Waits if there are no records yet.
 
         Raises AlderError: UNKNOWN_COLLECTION, IDENTITY_CHANGED (a new topic has the same name, or
         the log was rolled back), OUT_OF_RANGE (the offset was truncated or is lost;

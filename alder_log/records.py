@@ -1,4 +1,4 @@
-"""Turns stored blocks into the response to a read."""
+"""Converts stored blocks into the response to a read request."""
 
 from collections.abc import Iterable, Sequence
 
@@ -19,14 +19,14 @@ def read_blocks(
     size_bytes_max: int,
     types: bool,
 ) -> memoryview:
-    """Decodes stored blocks, and returns their records from ``offset`` on for a ``ReadResponse``.
+    """Decodes stored blocks for a ``ReadResponse``. Returns the records starting at ``offset``.
 
     The result is an Arrow stream. If ``types`` is set and any block has the optional column of
     value types, the stream includes that column.
 
-    The records take at most ``size_bytes_max`` bytes, but at least one record is returned. The read
-    stops before a damaged or missing block. Raises AlderError(CORRUPT) if the first block is
-    damaged or missing.
+    The total size of the records is at most ``size_bytes_max``, but at least one record is
+    returned. The result ends before a damaged or missing block. Raises AlderError(CORRUPT) if the
+    first block is damaged or missing.
     """
     found: list[pa.Table] = []
     next_offset = offset
@@ -58,7 +58,7 @@ def read_blocks(
 def _records(
     topic: str, partition: int, key: bytes, value: bytes, offset: int, types: bool
 ) -> pa.Table:
-    """Decodes a stored block, and returns its records from ``offset`` on, with their timestamps.
+    """Decodes a stored block. Returns its records and their timestamps, starting at ``offset``.
 
     If ``types`` is set, the block's column of value types is kept.
     """

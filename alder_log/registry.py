@@ -1,9 +1,11 @@
-"""Tracks the topics of a log by name, and which topics reject appends. Use it on one event loop.
+"""Keeps the log's topics by name, and tracks which of them reject appends.
 
-A log that was rolled back to an older copy would give new records offsets that the shards have
-already passed, so the new records would never be read. A topic therefore rejects appends once a
-reader is known to be ahead of the topic's end. This state is not stored: :mod:`alder_log.guard`
-detects it again after each start.
+Use it on one event loop.
+
+After a rollback to an older copy, the log would reuse offsets that the shards have already passed.
+New records at those offsets would never be read. A topic therefore rejects appends once a reader is
+known to be ahead of the topic's end. This state is not stored: :mod:`alder_log.guard` detects it
+again after each start.
 """
 
 import logging
@@ -73,7 +75,7 @@ class Topics:
         return topic
 
     def refusal(self, name: str) -> AlderError | None:
-        """The error with which a topic rejects appends, if any."""
+        """Returns the error for appends to this topic, or None if the topic accepts appends."""
         return self.rolled_back.get(name) or self.held.get(name)
 
     def hold(self, name: str, why: str = "waiting for its leaves to respond") -> None:
@@ -96,12 +98,12 @@ class Topics:
             raise self.rolled_back[name].with_traceback(None)
 
     def compare(self, partition: Partition, position: int, generation: int) -> None:
-        """Checks that a partition still has the records that a reader has read from it.
+        """Checks that a partition still contains the records that a reader has received.
 
-        The reader has read up to ``position``, and ``generation`` is the log generation of its last
-        record. If the partition lacks that record, marks the topic as rolled back and raises
-        AlderError(IDENTITY_CHANGED). Raises AlderError(UNAVAILABLE) if the record belongs to a
-        write that is still in progress.
+        ``position`` is the reader's next offset. ``generation`` is the log generation of the last
+        record that the reader received. If the partition lacks that record, marks the topic as
+        rolled back and raises AlderError(IDENTITY_CHANGED). Raises AlderError(UNAVAILABLE) if the
+        record belongs to a write that is still in progress.
         """
         name, number, end = partition.topic.spec.name, partition.number, partition.bounds.end
         if end < position <= partition.sent_end:
@@ -120,7 +122,7 @@ class Topics:
             raise self.mark_rolled_back(name, how, can_resume=False)
 
     def mark_rolled_back(self, name: str, how: str, can_resume: bool = True) -> AlderError:
-        """Marks a topic as rolled back. Returns the error with which it now rejects appends."""
+        """Marks a topic as rolled back. Returns the error to raise for later appends."""
         keep = f"keep the rows of the shards with `alder log new-generation {name}`, "
         error = AlderError(
             Reason.IDENTITY_CHANGED,

@@ -108,11 +108,11 @@ class EmbeddedLog:
 
     @property
     def has_topics(self) -> bool:
-        """True if the log has a topic."""
+        """True if the log has at least one topic."""
         return bool(self.topics.by_name)
 
     def problems(self) -> list[common_pb2.Problem]:
-        """Returns the current problem (such as a full disk) of each topic that has a problem."""
+        """Returns each topic's current problem, such as a full disk. Omits healthy topics."""
         names = sorted({*self.topics.by_name, *self.topics.rolled_back})
         return [problem for name in names if (problem := self._problem(name))]
 
@@ -165,7 +165,7 @@ class EmbeddedLog:
     async def append(
         self, requests: AsyncIterator[log_pb2.AppendRequest], timeout_s: float | None = None
     ) -> log_pb2.AppendResponse:
-        """Appends a stream of messages, and responds when all of their records are durable.
+        """Appends the records from a stream of messages. Responds when all records are durable.
 
         If a call fails or is cancelled, some of its records may be in the log, and stay there.
         Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT, LIMIT, UNAVAILABLE, DEADLINE,
@@ -190,7 +190,7 @@ class EmbeddedLog:
     async def read(
         self, request: log_pb2.ReadRequest, timeout_s: float | None = None
     ) -> log_pb2.ReadResponse:
-        """Reads consecutive records from an offset, and returns them as a protobuf message."""
+        """Returns consecutive records, starting at an offset, as a protobuf message."""
         return message_of(await self.reads.read(request, timeout_s))
 
     async def offsets(
@@ -250,11 +250,14 @@ class EmbeddedLog:
         return await self._change(self._writes.checkpoint, target)
 
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
-        """Moves the ends of partitions forward to these offsets; the skipped offsets are lost."""
+        """Advances partitions to the offsets in ``ends``, and marks the skipped offsets as lost."""
         await self._change(self._writes.skip_to, spec, ends)
 
     async def confirm(self) -> None:
-        """Marks the log's files as validated. Call it once no shard was found ahead of the log."""
+        """Marks the log's files as validated, so that they no longer count as a restored copy.
+
+        Call it after checking that no shard is ahead of the log.
+        """
         if self.is_copy:
             await self._change(lambda: self._disk.write(lambda store: store.confirm()))
             self.is_copy = False
@@ -319,7 +322,7 @@ class EmbeddedLog:
     ) -> _Result:
         """Runs ``work`` under the write lock.
 
-        ``work`` runs to completion even if the caller is cancelled, so that the state in memory
+        ``work`` runs to completion even if the caller is cancelled, so that the in-memory state
         always matches the store.
         """
 

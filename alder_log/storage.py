@@ -1,4 +1,4 @@
-"""The log's store on a local disk. Its calls block, so run them on worker threads.
+"""The log's store on a local disk. Its methods are blocking, so call them on worker threads.
 
 Only one thread writes; any thread may read. A write returns once it is durable. Blocks and the
 metadata that belongs to them are written in one batch.
@@ -145,7 +145,7 @@ class LogStorage:
     def expired_until(
         self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int
     ) -> int:
-        """The block boundary before which every record is older than ``horizon_us``."""
+        """Returns a block boundary such that all earlier records are older than ``horizon_us``."""
         until = bounds.begin
         with closing(self._blocks(topic, partition, bounds.begin, bounds.end)) as following:
             for key, value in following:
@@ -158,7 +158,7 @@ class LogStorage:
     def truncate(
         self, topic: TopicSpec, partition: int, begin: int, next_timestamp_us: int
     ) -> None:
-        """Removes the records before ``begin``, which must be a block boundary."""
+        """Removes the records before the offset ``begin``, which must be a block boundary."""
         batch = self._store.batch()
         prefix = partition_prefix(topic.key, partition)
         batch.put(_META, _BEGIN + prefix, _INT64.pack(begin))
@@ -167,7 +167,7 @@ class LogStorage:
         self._store.write(batch, sync=True)
 
     def cut(self, topic: TopicSpec, partition: int, end: int) -> None:
-        """Removes the records from ``end`` on."""
+        """Removes all records at or after the offset ``end``."""
         batch = self._store.batch()
         first = block_key(topic.key, partition, end)
         batch.delete_range(BLOCKS, first, partition_prefix(topic.key, partition + 1))
@@ -273,12 +273,12 @@ class LogDirectory:
 
 
 def topics_in(store: Store) -> list[TopicSpec]:
-    """The topics in the store of a log."""
+    """Loads the topics from a log's store."""
     return list(map(TopicSpec.from_json, _entries(store, _TOPIC).values()))
 
 
 def producers_in(store: Store) -> dict[bytes, bytes]:
-    """The entries of the producers in the store of a log."""
+    """Loads the progress of all producers from a log's store."""
     return _entries(store, _PRODUCER)
 
 

@@ -1,4 +1,4 @@
-"""The state of topics in memory: which records can be read, and which readers wait for more.
+"""The in-memory state of topics: their readable offsets, and the readers waiting for records.
 
 The begin and end offsets of a partition change only on the event loop. The end offset advances only
 after the new records are on disk.
@@ -107,9 +107,9 @@ class Topic:
     def partition_for(self, size_bytes: int) -> Partition:
         """Chooses the partition for an append message that does not specify one.
 
-        Partitions take turns, but consecutive small messages go to the same partition. Tailers
-        read, decode and push each partition separately, so spreading a few records over many
-        partitions would be expensive.
+        Partitions are chosen round-robin, but consecutive small messages go to the same partition.
+        Tailers read, decode and push each partition separately, so spreading a few records over
+        many partitions would be expensive.
         """
         if self._turn_bytes >= TURN_BYTES:
             self._turn = (self._turn + 1) % len(self.partitions)

@@ -178,7 +178,7 @@ class Writes:
             await self.forget(expired)
 
     async def expired_until(self, partition: Partition) -> int:
-        """Returns the offset before which all records are past the topic's retention.
+        """Returns an offset such that all earlier records are older than the topic's retention.
 
         This method only reads, so it may run concurrently with writes.
         """
@@ -197,7 +197,8 @@ class Writes:
     async def _set_aside(self, topic: Topic) -> None:
         """Renames a topic to ``aside_<id>``, which frees its name and keeps its records.
 
-        This is needed when the topic belongs to another collection that had the same name.
+        This is needed when a collection needs the name, but the existing topic belongs to a
+        different collection that had the same name.
         """
         spec = replace(topic.spec, name=f"aside_{topic.spec.topic_id.hex}")
         await self._disk.write(lambda store: store.put_topic(spec))

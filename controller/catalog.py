@@ -1,8 +1,8 @@
 """The catalog in memory. Its state is immutable, and each commit replaces it with a new state.
 
 Changes use optimistic concurrency control. The caller passes a function that computes the changes
-from the newest state. The changes are committed only if the store still has the revision of that
-state; otherwise the function is called again with the newer state. So no change is lost, and no
+from the newest state. The changes are committed only if the stored catalog has not changed
+meanwhile. Otherwise the function is called again with the newer state. So no change is lost, and no
 change is based on an outdated state.
 """
 
@@ -39,8 +39,8 @@ class Store(Protocol):
     async def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
         """Commits the changes durably and returns the new state.
 
-        Raises AlderError(CONFLICT) if the stored state is no longer ``expected``; the caller must
-        then load the state again and retry.
+        Raises AlderError(CONFLICT) if the stored state differs from the argument ``expected``; the
+        caller must then load the state again and retry.
         """
         ...
 
@@ -109,12 +109,14 @@ class Catalog:
         return await self._store.load()
 
     async def begin(self, loaded: CatalogState) -> None:
-        """Starts serving the loaded state, after committing a new revision and a new origin.
+        """Starts serving the loaded catalog. First commits a new revision with a new origin marker.
 
-        The new revision makes other nodes fetch the catalog again; their copies may be wrong about
-        which nodes are live. The origin is a random number that marks the collection ids assigned
-        from now on (see :mod:`alder.catalog.origins`). It is needed because a catalog that was
-        restored from an older copy reuses ids.
+        The new revision makes other nodes fetch the catalog again, because their lists of live
+        nodes may be outdated.
+
+        The origin marker is a random number that is associated with all collection ids assigned
+        from now on (see :mod:`alder.catalog.origins`). A catalog that was restored from an older
+        copy reuses ids, and the marker distinguishes a reused id from the original.
         """
         state = loaded.with_liveness(self._live)
         begun = (NewOrigin(1 + secrets.randbits(62)),)
@@ -149,10 +151,10 @@ class Catalog:
     async def watch(
         self, revision: int, timeout_s: float | None
     ) -> AsyncIterator[catalog_pb2.CatalogSnapshot]:
-        """Yields the newest catalog snapshot whenever there is one newer than ``revision``.
+        """Yields catalog snapshots that are newer than ``revision``, as they are committed.
 
-        A slow watcher may skip intermediate snapshots, but always gets the newest. All watchers
-        share the yielded messages, so don't modify them. The stream ends when :meth:`drain` is
+        A slow watcher may skip intermediate snapshots, but always gets the newest. Don't modify the
+        yielded messages, because all watchers share them. The stream ends when :meth:`drain` is
         called. Raises AlderError(DEADLINE) after ``timeout_s``.
         """
         deadline_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
@@ -186,7 +188,8 @@ class Catalog:
     async def uninterrupted(self, work: Coroutine[None, None, _Result]) -> _Result:
         """Runs ``work`` to completion, even if the caller is cancelled.
 
-        A cancelled commit could leave the catalog in memory different from the stored catalog.
+        If a commit were cancelled midway, the in-memory catalog could differ from the stored
+        catalog.
         """
         task = asyncio.create_task(work)
         self._changes.add(task)

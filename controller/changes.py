@@ -1,4 +1,4 @@
-"""The kinds of change in a catalog commit, and how they produce the next state. Does no I/O."""
+"""Defines the changes that a catalog commit can contain, and applies them. Does no I/O."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -75,7 +75,7 @@ class RemoveDefinition:
 
 @dataclass(frozen=True, slots=True)
 class NewOrigin:
-    """Sets the origin: the random number that marks which catalog assigned new collection ids.
+    """Sets the origin, a random number that identifies the catalog that assigns collection ids.
 
     See :mod:`alder.catalog.origins`.
     """
@@ -162,11 +162,11 @@ class CatalogState:
         return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
 
     def with_liveness(self, live: Callable[[str], bool]) -> "CatalogState":
-        """Returns a copy of a freshly loaded state in which ``live`` decides which nodes are live.
+        """Returns a copy of a newly loaded state, with each node's liveness set by ``live(id)``.
 
-        Also sets ``assignment``, the version number of the assignment of partitions to tailers,
-        which is not stored. No earlier version number was higher than the stored revision, so the
-        revision plus one is newer than all of them.
+        Also sets the field ``assignment``, which is not stored. This field is the version of the
+        mapping from partitions to tailers. It is set to the stored revision plus one. That value is
+        higher than every earlier version, because a version never exceeds the catalog's revision.
         """
         nodes = {
             node_id: replace(node, live=live(node_id))

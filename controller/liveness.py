@@ -1,4 +1,4 @@
-"""Keeps the leases of nodes, and notes in the catalog which nodes are live.
+"""Tracks the leases of nodes, and marks nodes as live or down in the catalog.
 
 A node renews its lease with each heartbeat. When its lease runs out, the node is no longer live.
 """
@@ -29,7 +29,7 @@ class Liveness:
         """When the lease of each node ends."""
 
     def holds(self, node_id: str) -> bool:
-        """True if the node has a lease that :meth:`expire` has not removed."""
+        """True if the node has a lease. An expired lease counts until :meth:`expire` removes it."""
         return node_id in self._ends_s
 
     def renew(self, node_ids: Iterable[str]) -> None:
@@ -46,7 +46,7 @@ class Liveness:
         self._ends_s = {name: end_s + by_s for name, end_s in self._ends_s.items()}
 
     async def expire(self, catalog: Catalog) -> None:
-        """Removes leases that have run out, and notes in the catalog which nodes are live."""
+        """Removes expired leases, and marks nodes as live or down in the catalog."""
         now_s = self._monotonic_s()
         for node_id in sorted(name for name, end_s in self._ends_s.items() if end_s <= now_s):
             del self._ends_s[node_id]

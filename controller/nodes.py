@@ -11,7 +11,7 @@ from controller.collections.requests import TEXT_CHARACTERS_MAX
 
 
 def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change]:
-    """Returns the catalog change that registers or updates the node that sent a heartbeat, if any.
+    """Returns the catalog change for a node's heartbeat, if the node is new or has changed.
 
     Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED).
     """

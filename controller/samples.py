@@ -10,8 +10,8 @@ from controller.changes import CatalogState
 def catalog_samples(state: CatalogState) -> Iterator[metrics.Sample]:
     """Yields the catalog's metrics.
 
-    Drained leaves without replicas get no liveness metric, because an operator may have stopped
-    them on purpose.
+    The liveness metric is omitted for a drained leaf that has no replicas, because an operator may
+    have stopped that leaf on purpose.
     """
     snapshot = state.snapshot
     yield metrics.REVISION.of(snapshot.revision)

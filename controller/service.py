@@ -94,7 +94,7 @@ class Controller:
         return Cluster(self._catalog, survey, self._settings.placement)
 
     def aggregators_have(self, revision: int) -> bool:
-        """True if all live aggregators have reported that they use this revision or a later one."""
+        """True if all live aggregators use at least this catalog revision (as last reported)."""
         live = self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_AGGREGATOR)
         return all(self._revisions_in_use.get(one.node_id, 0) >= revision for one in live)
 
@@ -106,8 +106,8 @@ class Controller:
     async def start(self) -> None:
         """Opens the catalog. Raises AlderError(UNAVAILABLE, CORRUPT).
 
-        Each known node that runs in another process gets a lease at once, so that a restart of only
-        the controller does not mark those nodes as down.
+        All known nodes in other processes get a lease at once. Otherwise a restart of the
+        controller would mark those nodes as down.
         """
         loaded = await self._catalog.load()
         nodes = loaded.snapshot.nodes.values()
@@ -124,10 +124,10 @@ class Controller:
         self._liveness.renew(node.node_id for node in self.snapshot.nodes.values() if node.live)
 
     async def drain(self) -> None:
-        """Begins the shutdown: ends all catalog watches, and rejects requests except heartbeats.
+        """Begins the shutdown: ends all watch streams, and rejects all requests except heartbeats.
 
-        Call it before the gRPC server stops. Watches never end by themselves, so the server would
-        otherwise wait for them until its grace period is over.
+        Call it before the gRPC server stops. Watch streams never end by themselves, so the server
+        would otherwise wait for them until its shutdown timeout.
         """
         self._catalog.drain()
 
@@ -145,7 +145,9 @@ class Controller:
     async def create_collection(
         self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None = None
     ) -> catalog_pb2.CreateCollectionResponse:
-        """Creates a collection and its log topic, and places its shards. Waits if no leaf is live.
+        """Creates a collection and its log topic, and assigns the shards to leaves.
+
+        Waits if no leaf is live.
 
         If the topic exists but the collection does not, an earlier attempt failed halfway. The
         existing topic is then reused, because records may have been appended to it.
@@ -209,7 +211,10 @@ class Controller:
     async def accelerate(
         self, request: catalog_pb2.AccelerateRequest, timeout_s: float | None = None
     ) -> catalog_pb2.AccelerateResponse:
-        """Sets whether leaves keep the results of a view. Raises AlderError(UNKNOWN_COLLECTION)."""
+        """Turns a view's acceleration on or off. Leaves keep the results of an accelerated view.
+
+        Raises AlderError(UNKNOWN_COLLECTION).
+        """
         self._catalog.check_open()
         state = await self._redefine(lambda state: definitions.accelerated(state.snapshot, request))
         return catalog_pb2.AccelerateResponse(revision=state.snapshot.revision)
@@ -250,7 +255,7 @@ class Controller:
     async def new_generation(
         self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
     ) -> catalog_pb2.NewGenerationResponse:
-        """Makes a log that was rolled back accept appends again.
+        """Starts a new log generation after a rollback, so that the log accepts appends again.
 
         Raises the errors of :meth:`LogValidator.new_generation`.
         """
@@ -388,7 +393,7 @@ class Controller:
             rebuild.check_sources(request.name, missing_in_log(serving, offsets))
         for one in offsets.partitions:
             if one.begin_offset:
-                # Tailers skip what retention removed only if the catalog lists it as skipped.
+                # Tailers pass over expired offsets only if the catalog marks them as skipped.
                 one.lost.add(begin=0, end=one.begin_offset)
         if self._reach is not None and any(one.url != LOG_SOURCE for one in serving.sources):
             missing = await self._reach.missing(serving, timeout_s)

@@ -1,8 +1,8 @@
 """The catalog on disk: a SQLite file with one row per collection, view, saved query, node and job.
 
-A commit is one transaction. It succeeds only if the store still has the revision on which the
-changes are based. If two writers start from the same revision, the second writer has to retry. The
-revision never decreases, even across restarts. Liveness is not stored: after a start, the
+A commit is one transaction. It succeeds only if the catalog's revision has not changed since the
+changes were computed. If two writers start from the same revision, the second writer has to retry.
+The revision never decreases, even across restarts. Liveness is not stored: after a start, the
 controller waits for each node's heartbeat.
 
 SQLite has no checksums, so each commit stores a checksum of all rows. The file uses a rollback
@@ -129,7 +129,7 @@ class CatalogStore:
             self._inode = path.stat().st_ino
 
     def load(self) -> CatalogState:
-        """Reads the stored catalog. All nodes are marked as not live: liveness is not stored."""
+        """Loads the catalog. Marks all nodes as down, because the file does not store liveness."""
         with self._translated(), self._transaction("DEFERRED"):
             self._check_intact()
             revision, next_collection_id = self._numbers()
@@ -150,9 +150,10 @@ class CatalogStore:
         return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
 
     def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
-        """Applies changes to the state ``expected``, and returns the new state once it is on disk.
+        """Commits changes, and returns the new state once it is on disk.
 
-        Raises AlderError(CONFLICT) if the catalog does not have the revision of ``expected``.
+        The argument ``expected`` is the state on which the changes are based. Raises
+        AlderError(CONFLICT) if the stored catalog has a different revision.
         """
         following = expected.applied(changes)
         with self._translated():
@@ -192,7 +193,7 @@ class CatalogStore:
         self._connection.close()
 
     def _load(self, table: str, kind: type[M], from_proto: Callable[[M], T]) -> dict[Any, T]:
-        """Decodes the messages of a table, in the order of their keys."""
+        """Decodes the protobuf messages stored in a SQLite table, in key order."""
         rows = self._connection.execute(f"SELECT {_KEYS[table]}, message FROM {table} ORDER BY 1")
         return {key: from_proto(kind.FromString(message)) for key, message in rows}
 
@@ -312,7 +313,7 @@ def _check_header(path: Path) -> None:
 
 
 def _rows(change: Change, following: CatalogState) -> list[tuple[str, str | int, _Values | None]]:
-    """Returns the rows that a change writes, as (table, key, other column values).
+    """Converts a catalog change to SQLite rows, each as (table, key, other column values).
 
     The values are None for a row to delete.
     """

@@ -4,7 +4,7 @@ One Kafka message holds a whole block of records. The log's offsets therefore di
 offsets: the log's offsets count records and have no gaps.
 
 The leading controller writes each group of blocks in one Kafka transaction. The same transaction
-updates the state topic, a compacted topic with the end offsets of partitions and the progress of
-producers. All controllers share one transactional id, so Kafka fences every controller except the
-one that opened the log last.
+updates the state topic, a compacted topic that holds the end offsets of partitions and the progress
+of producers. All controllers share one transactional id, so Kafka fences every controller except
+the one that opened the log last.
 """

@@ -1,11 +1,11 @@
 """The client with which tailers and aggregators access a log that is stored in Kafka.
 
-The client reads records directly from Kafka, so reads work while no controller is the leader. It
-sends a read to the controller only if the records in Kafka do not follow the reader's last record,
-because the controller knows which offsets are lost.
+The client fetches records directly from Kafka, so reading works even while no controller is the
+leader. If the records in Kafka do not continue from the reader's last record, the client forwards
+the request to the controller, because the controller knows which offsets are lost.
 
 For end offsets and recent timestamps, the client prefers the controller, which has them in memory.
-It looks them up in Kafka only while the controller does not respond.
+The client looks these values up in Kafka only while the controller does not respond.
 """
 
 import asyncio
@@ -63,14 +63,14 @@ class KafkaLogClient:
         """The error of the last failed call to the controller."""
 
     async def close(self) -> None:
-        """Waits for the reads that are under way, and closes the connections."""
+        """Waits for running read requests to finish, and closes the connections."""
         await asyncio.to_thread(self._threads.shutdown)
         await asyncio.to_thread(self._cursors.close)
 
     async def read(
         self, request: log_pb2.ReadRequest, timeout_s: float | None = None
     ) -> ReadFields:
-        """Reads consecutive records from an offset; waits if there are none yet."""
+        """Returns consecutive records, starting at an offset. Waits if there are no records yet."""
         partitions = self._partitions(request.topic, request.topic_id)
         if not 0 <= request.partition < len(partitions):
             return await self._controller.read(request, timeout_s)
@@ -103,7 +103,11 @@ class KafkaLogClient:
         return bounds
 
     def _partitions(self, name: str, topic_id: str = "") -> list[KafkaPartition]:
-        """The topic's partitions; empty if this node's catalog has no such topic in Kafka."""
+        """Returns the Kafka partitions of a log topic.
+
+        Returns an empty list if the topic is not in this node's copy of the catalog, or is not
+        stored in Kafka.
+        """
         if (collection := self._snapshot().collections.get(name)) is None:
             return []
         topic = topic_of(collection)
@@ -149,8 +153,8 @@ class KafkaLogClient:
     def _read(self, partition: KafkaPartition, request: log_pb2.ReadRequest) -> Read | None:
         """Reads records directly from Kafka.
 
-        Returns None if the log does not have the last record that the reader read. The reader must
-        then get no records, because the log may have been rolled back (invariant I12).
+        Returns None if the last record that the reader received is not in the log. The log may then
+        have been rolled back, so it is not safe to return any records (invariant I12).
         """
         offset = request.offset
         with self._cursors.at(partition, offset) as cursor:
@@ -181,8 +185,8 @@ class KafkaLogClient:
     ) -> log_pb2.OffsetsResponse | None:
         """Returns each partition's begin and end offset, and its offset at the time ``moment_us``.
 
-        Returns None if ``moment_us`` is so recent that records up to that time may still be
-        written. Only the controller, which writes the log, can answer such a request.
+        Returns None if ``moment_us`` is too recent: records with an earlier timestamp may still be
+        on their way to Kafka. Only the controller, which writes the log, can answer such a request.
         """
         response, next_us = self._bounds(partitions)
         if moment_us >= max(next_us, time.time_ns() // 1_000 - SETTLED_US):

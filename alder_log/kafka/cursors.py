@@ -1,7 +1,7 @@
 """Cursors that read a partition of the log from Kafka, block by block.
 
-Cursors are pooled, so a read that continues an earlier read does not have to search for its Kafka
-offset.
+Cursors are pooled. A request that continues where an earlier request stopped can reuse that cursor,
+and does not have to search for the Kafka offset.
 """
 
 import threading
@@ -27,8 +27,9 @@ _IDLE_PER_PARTITION_MAX: Final = 4
 class Cursor:
     """A read position in one partition: a Kafka consumer and the blocks that it has fetched.
 
-    The cursor also keeps the record before ``offset``, so that a reader's last record can be
-    checked. Methods are blocking, and raise AlderError(UNAVAILABLE, CORRUPT).
+    The cursor also keeps the record before ``offset``, so that the caller can check that the log
+    still has the last record that a reader received. Methods are blocking, and raise
+    AlderError(UNAVAILABLE, CORRUPT).
     """
 
     def __init__(
@@ -89,7 +90,7 @@ class Cursor:
         raise self._brokers.failure(self._partition.url, KafkaError(KafkaError._TIMED_OUT))
 
     def records(self, end: int, size_bytes_max: int, types: bool) -> memoryview:
-        """Returns the records from the cursor's offset up to ``end``, encoded by ``read_blocks``.
+        """Returns the records from the cursor's offset up to ``end``, as an Arrow stream.
 
         Stops early where the log generation changes, or where the next block has not arrived yet.
         """
@@ -139,7 +140,7 @@ class Cursor:
 
 
 class Cursors:
-    """A pool that keeps cursors between reads and closes idle ones. Thread-safe."""
+    """A pool of cursors for reuse by later requests. Idle cursors are closed. Thread-safe."""
 
     def __init__(self, brokers: Brokers) -> None:
         self.search = Search(brokers)

@@ -1,7 +1,7 @@
 """Encodes the log's blocks as Kafka messages, and decodes them.
 
-A message has the same key and value as the block would have on disk, except that the log generation
-is appended to the key.
+A message uses the same key and value format as a block on disk. The only difference is that the log
+generation is appended to the key.
 """
 
 import struct
@@ -28,7 +28,7 @@ class Outgoing(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Fetched:
-    """A block that was read from Kafka. ``stored`` has its key and value in the on-disk format."""
+    """A block that was read from Kafka. The field ``stored`` is its on-disk key and value."""
 
     kafka_offset: int
     generation: int
@@ -38,7 +38,7 @@ class Fetched:
 
 @dataclass(frozen=True, slots=True)
 class KafkaPartition:
-    """A partition of the log, stored in the Kafka topic ``url`` under the same partition number."""
+    """A log partition, stored as the Kafka partition with the same number in the topic ``url``."""
 
     url: TopicUrl
     topic: TopicSpec

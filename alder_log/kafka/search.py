@@ -1,4 +1,4 @@
-"""Finds blocks in a Kafka partition by the log's own offsets or timestamps."""
+"""Finds blocks in a Kafka partition by log offset (not Kafka offset) or by timestamp."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -64,7 +64,7 @@ class Search:
         return best
 
     def begin_offset(self, partition: KafkaPartition, end: int) -> int:
-        """The first log offset that retention has not removed, capped at ``end``."""
+        """Returns the oldest log offset that Kafka still retains, but at most ``end``."""
         if not (begin := self._begin(partition)):
             return 0
         settle(self._brokers, partition.url, partition.number)
@@ -72,7 +72,7 @@ class Search:
         return end if first is None else min(first.block.first_offset, end)
 
     def newest(self, partition: KafkaPartition) -> Block:
-        """Returns the last block of the partition, or an empty block if nothing was ever written.
+        """Returns the newest block of the partition, or an empty block if nothing was written.
 
         Raises AlderError(OUT_OF_RANGE) if Kafka's retention has removed all blocks.
         """

@@ -1,7 +1,7 @@
 """The contents of the state topic, which holds the metadata of a log in Kafka. Does no I/O.
 
-The topic has everything that a newly elected controller needs to resume writing. It is compacted,
-so it keeps the newest value of each key.
+The state topic contains everything that a newly elected controller needs to resume writing. It is
+compacted, so it keeps the newest value of each key.
 """
 
 import struct
@@ -51,7 +51,7 @@ class State:
         return list(map(TopicSpec.from_json, self._under(TOPIC).values()))
 
     def without(self, topic: TopicSpec) -> Changes:
-        """Returns the changes that remove all state entries about one topic of the log."""
+        """Returns the changes that remove one log topic's entries from the state topic."""
         prefixes = tuple(kind + topic.key for kind in (TOPIC, BEGIN, END, HISTORY, PRODUCER))
         return {key: None for key in self._entries if key.startswith(prefixes)}
 

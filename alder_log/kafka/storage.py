@@ -59,7 +59,7 @@ class KafkaPlace:
             raise unavailable("this controller does not lead any more, so it can't write the log")
 
     def shortage(self, free_bytes_min: int) -> str:
-        """Never reports a shortage: brokers without disk space reject the write themselves."""
+        """Never reports a lack of disk space, because a full Kafka broker rejects writes itself."""
         return ""
 
     def damage_advice(self) -> str:
@@ -78,7 +78,7 @@ class KafkaStorage:
         self._state = State()
 
     def recover(self) -> Recovered:
-        """Fences earlier writers of the log, then reads the state that they committed."""
+        """Fences earlier writers of the log, then loads the committed state."""
         names, url = self._writer.take_over(), self._url.state
         settle(self._brokers, url, 0)
         with closing(self._brokers.consumer(url, _STATE_QUEUE_BYTES, FETCH_WAIT_MS)) as consumer:
@@ -92,7 +92,7 @@ class KafkaStorage:
         return recovered
 
     def confirm(self) -> None:
-        """Does nothing: a log in Kafka has no local files that could be a copy."""
+        """Does nothing. Only a log on disk has files to mark as validated."""
 
     def checkpoint(self, target: Path) -> None:
         """Copies nothing: the records stay in Kafka."""
@@ -120,7 +120,7 @@ class KafkaStorage:
         self._commit(changes, [one.encode(block, generation) for one, block, generation in blocks])
 
     def read(self, wanted: ReadRange) -> memoryview:
-        """The records of the range. Raises AlderError(OUT_OF_RANGE, CORRUPT, UNAVAILABLE)."""
+        """Returns a range of records. Raises AlderError(OUT_OF_RANGE, CORRUPT, UNAVAILABLE)."""
         topic, partition, offset, end, size_bytes_max, types = wanted
         place = self._partition(topic, partition)
         settle(self._brokers, place.url, partition)
@@ -141,7 +141,7 @@ class KafkaStorage:
     def expired_until(
         self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int
     ) -> int:
-        """Returns the first offset that Kafka's retention has not removed.
+        """Returns the oldest log offset that Kafka still retains.
 
         ``horizon_us`` is ignored, because the brokers expire records by their own clocks.
         """
@@ -199,9 +199,9 @@ class KafkaStorage:
     def _ends_of_losses(
         self, histories: Mapping[bytes, History]
     ) -> Iterator[tuple[KafkaPartition, Block, int]]:
-        """Yields an empty block to write after each new range of lost offsets.
+        """Yields an empty marker block for the end of each new range of lost offsets.
 
-        Readers that read directly from Kafka detect the gap from that block's offset.
+        Clients that read directly from Kafka use the marker's offset to detect the gap.
         """
         for topic in self._state.topics() if histories else ():
             for number in range(topic.partitions):

@@ -1,4 +1,4 @@
-"""Parses the log's URL, ``kafka://host:port[,host:port...]/prefix``, and names its topics."""
+"""Parses the log's URL, ``kafka://host:port[,host:port...]/prefix``, and derives topic names."""
 
 import re
 import uuid
@@ -35,7 +35,8 @@ class LogUrl:
     def parse(cls, url: str) -> "LogUrl":
         """Parses the URL of a log in Kafka.
 
-        Raises AlderError(INVALID_ARGUMENT); the message names the mistake and shows a valid URL.
+        Raises AlderError(INVALID_ARGUMENT); the message describes the mistake and shows a valid
+        URL.
         """
         place, _, query = url.partition("?")
         try:
@@ -71,14 +72,15 @@ class LogUrl:
     def topic(self, spec: TopicSpec) -> TopicUrl:
         """Returns the Kafka topic that stores a collection's log.
 
-        The Kafka topic's name includes part of the topic id. If a collection is dropped and created
-        again, a delayed request for the old topic therefore can't affect the new topic.
+        The name of the Kafka topic includes part of the topic id. A collection that is dropped and
+        created again therefore gets a different Kafka topic, which delayed requests for the old
+        topic can't affect.
         """
         return TopicUrl(self.brokers, f"{self.prefix}.{spec.name}.{spec.topic_id.hex[:12]}")
 
 
 def new_topic_id() -> uuid.UUID:
-    """Generates a topic id whose UUID version marks the topic as stored in Kafka."""
+    """Generates a topic id. The id is a UUID, and its version field means "stored in Kafka"."""
     digits = uuid.uuid4().hex
     return uuid.UUID(f"{digits[:12]}{_ID_VERSION}{digits[13:]}")
 

@@ -1,4 +1,4 @@
-"""The log's writes to Kafka: creating and deleting topics, and committing transactions."""
+"""Writes the log to Kafka: creates and deletes topics, and commits transactions."""
 
 import time
 from collections.abc import Iterable, Iterator, Mapping

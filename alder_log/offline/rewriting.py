@@ -36,9 +36,10 @@ def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
 
 
 def _rewrite(path: Path) -> None:
-    """Replaces the store with a fresh copy that has only the live entries.
+    """Replaces the store with a new copy that contains no deleted entries.
 
-    Deleted blocks stay in RocksDB's blob files, where a later repair would find and restore them.
+    Without this step, deleted blocks would stay in RocksDB's blob files, and a later repair would
+    restore them.
     """
     new = path.with_name(f"{path.name}.new")
     with closing(Store(path, FAMILIES)) as source, closing(Store(new, FAMILIES)) as target:
@@ -52,7 +53,7 @@ def _rewrite(path: Path) -> None:
 
 
 def forget_producers_ahead(storage: LogStorage) -> None:
-    """Deletes the entries of producers whose last records are no longer in the log.
+    """Deletes the stored progress of each producer whose newest records were removed.
 
     Otherwise, if such a producer sent those records again, the log would drop them as duplicates.
     """

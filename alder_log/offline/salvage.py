@@ -1,4 +1,4 @@
-"""Builds a new, intact log from the readable blocks of a damaged log, which is not modified.
+"""Builds a new log from the readable blocks of a damaged log. The damaged log is not modified.
 
 Each block has a checksum over its topic, partition, offset and records. So every block that RocksDB
 returns can be verified on its own, and large blocks can be found in blob files even without
@@ -55,9 +55,10 @@ class _Blob(NamedTuple):
 def salvage(
     damaged: Path, target: Path, topics: Sequence[TopicSpec], tell: Callable[[Salvaged], None]
 ) -> None:
-    """Copies the readable blocks of the log in ``damaged`` to a new log in ``target``.
+    """Copies all readable blocks from the directory ``damaged`` to a new log in ``target``.
 
-    Calls ``tell`` with the result for each partition. Raises AlderError(UNAVAILABLE) and OSError.
+    Passes the result for each partition to the callback ``tell``. Raises AlderError(UNAVAILABLE)
+    and OSError.
     """
     blobs = _blobs(damaged)
     with readable_copies(damaged, FAMILIES) as stores, closing(LogStorage(target)) as log:
@@ -78,7 +79,7 @@ def salvage(
 
 
 class _Remains(NamedTuple):
-    """The RocksDB stores and blob entries to search for the blocks of one partition."""
+    """The places where blocks of one partition may be found: RocksDB stores and blob entries."""
 
     spec: TopicSpec
     number: int
@@ -115,7 +116,8 @@ class _Remains(NamedTuple):
     def _in_store(self, store: Store, offset: int, before: int) -> Block | None:
         """Finds the first intact block in the offset range ``[offset, before)`` of one store.
 
-        When the scan hits damaged data, it restarts at a later offset, and skips further each time.
+        When the scan hits damaged data, it restarts at a later offset. Each restart skips more
+        offsets than the previous restart.
         """
         begin = offset
         while begin < before:
@@ -130,7 +132,7 @@ class _Remains(NamedTuple):
 
 
 def _blobs(directory: Path) -> Mapping[bytes, list[_Blob]]:
-    """Scans the blob files for entries that look like blocks, and groups them by partition."""
+    """Scans the blob files for entries that look like blocks. Groups the entries by partition."""
     found = defaultdict(list)
     sign = _KEY_BYTES.to_bytes(8, "little")
     for path in (one for one in directory.glob("*.blob") if one.stat().st_size):

@@ -59,8 +59,8 @@ def revoke_token(access: AccessList, request: access_pb2.RevokeTokenRequest) -> 
 def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> None:
     """Creates, changes or drops a role.
 
-    Revoking a grant that the role does not have is an error. Silent success would be misleading,
-    because a grant with a wider pattern may still allow the access.
+    Revoking a grant that the role does not have is an error. Otherwise the user would think that
+    the access was revoked, although a grant with a wider pattern may still allow it.
     """
     name = _checked_name(request.role, "role")
     if name == ADMIN:

@@ -31,7 +31,7 @@ class Access:
     async def create_token(
         self, request: access_pb2.CreateTokenRequest, timeout_s: float | None = None
     ) -> access_pb2.CreateTokenResponse:
-        """Creates an access token. The response is the only place where its secret appears."""
+        """Creates an access token. The token's secret appears only in this response."""
         token, now_us = tokens.new_token(), time.time_ns() // 1_000
         after = await self._change(lambda one: edits.create_token(one, request, token, now_us))
         token_id = tokens.id_of(token)

@@ -32,10 +32,10 @@ def with_urls(sources: Sources, urls: Sequence[str]) -> Sources:
 def with_topics(sources: Sources, listed: Source, topics: Sequence[str]) -> Sources:
     """Adds a source for each new Kafka topic that matches a topic pattern.
 
-    ``listed`` is the source with the pattern, and ``topics`` is the brokers' list of topics.
-    ``listed`` is marked as having been matched against that list. Topics that another source
-    already reads from the same brokers are skipped. Raises AlderError(INVALID_ARGUMENT) if
-    ``listed`` is not a Kafka source.
+    The argument ``listed`` is the source that contains the pattern. ``topics`` are all topics on
+    its brokers. A topic is skipped if another source already reads it from the same brokers. In the
+    result, the pattern's source has a flag which shows that its topics have been listed. Raises
+    AlderError(INVALID_ARGUMENT) if ``listed`` is not a Kafka source.
     """
     url = TopicUrl.parse(listed.url)
     read = (TopicUrl.parse(one.url) for one in sources if one.is_topic)

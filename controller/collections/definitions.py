@@ -87,7 +87,9 @@ def undefined(snapshot: Snapshot, request: catalog_pb2.UndefineRequest) -> Seque
 
 
 def accelerated(snapshot: Snapshot, request: catalog_pb2.AccelerateRequest) -> Sequence[Change]:
-    """Returns the catalog change that sets whether leaves keep the results of a view.
+    """Returns the catalog change that turns a view's acceleration on or off.
+
+    Leaves keep the results of an accelerated view.
 
     Raises AlderError(UNKNOWN_COLLECTION).
     """
@@ -130,11 +132,10 @@ def check_unread(snapshot: Snapshot, name: str) -> None:
 
 
 def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[Change]:
-    """Returns the catalog change that stores a binding in an existing version of a definition.
+    """Returns the catalog change that adds a binding to a version of a view or saved query.
 
-    A binding records which fields the names in the SQL refer to, for each table that the view or
-    saved query reads. Returns no change unless the request binds more tables than the stored
-    version does.
+    A binding maps the names in the SQL text to fields, separately for each table. Returns no change
+    unless the request's binding covers more tables than the stored binding.
     """
     sent = Version.from_proto(request.definition)
     # Authorization sets the publisher in every request from a user, so only nodes can omit it.
@@ -196,8 +197,8 @@ def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSett
 def _depth(snapshot: Snapshot, name: str, above: tuple[str, ...], depths: dict[str, int]) -> int:
     """Returns the nesting depth of a view: 1 if it reads only collections; 0 for a collection.
 
-    ``above`` is the chain of view versions that led to this view, and is used to detect cycles.
-    ``depths`` caches the results.
+    The argument ``above`` is the chain of view versions that led to this view. It is used to detect
+    cycles. ``depths`` caches the results.
     """
     base, number = unpinned(name)
     known = snapshot.definitions.get(base)

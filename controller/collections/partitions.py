@@ -19,9 +19,9 @@ def registered(
     request: catalog_pb2.RegisterPartitionsRequest,
     settings: ControllerSettings,
 ) -> Source:
-    """Returns the source with the partitions that a tailer found added to it.
+    """Adds the partitions that a tailer has discovered to a source, and returns the new source.
 
-    Returns the source unchanged if it already has all of them.
+    Returns the source unchanged if no partition is new.
 
     Raises AlderError(INVALID_ARGUMENT, IDENTITY_CHANGED, LIMIT).
     """
@@ -39,14 +39,14 @@ def registered(
 def registered_files(
     source: Source, found: Iterable[SourcePartition], *, reread: bool = False
 ) -> Source:
-    """Returns the source with the newly found files added as partitions; unchanged if none is new.
+    """Adds newly discovered files to a source as partitions, and returns the resulting source.
 
     New files get the next partition numbers, in the order in which they were found.
 
-    A file's identity changes when the file is rewritten. With ``reread``, a rewritten file is added
-    again under a new partition number, unless that identity was registered before, which means that
-    a slow tailer is reporting an old version. Without ``reread``, a rewritten file raises
-    AlderError(IDENTITY_CHANGED).
+    A file's identity changes when the file is rewritten. If ``reread`` is set, a rewritten file is
+    added again under a new partition number. An identity that was registered before is ignored,
+    because it comes from a slow tailer that reports an old version of the file. If ``reread`` is
+    not set, a rewritten file raises AlderError(IDENTITY_CHANGED).
     """
     known = {entry.name: entry for entry in source.partitions}
     generations = {(entry.name, entry.identity) for entry in source.partitions}
@@ -75,11 +75,12 @@ def registered_files(
 def registered_topic(
     source: Source, topic_id: str, found: Iterable[SourcePartition], partitions_max: int
 ) -> Source:
-    """Returns the source with the newly found Kafka partitions added; unchanged if none is new.
+    """Adds newly discovered Kafka partitions to a source, and returns the resulting source.
 
     The first registration sets the start offsets. A partition that is found later is read from its
     first record, so that records written before its discovery are not lost. Partitions are never
-    removed: a topic can't shrink, so a shorter list from the brokers is only incomplete.
+    removed. A Kafka topic can't shrink, so if the brokers list fewer partitions than before, their
+    list is incomplete.
 
     Raises AlderError: IDENTITY_CHANGED if the topic was deleted and created again, INVALID_ARGUMENT
     if the partitions are not numbered from 0 without a gap, LIMIT if there are too many partitions.

@@ -20,7 +20,7 @@ from controller.placement.new_shards import place_shards
 
 
 def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Collection:
-    """Returns the collection with the offsets that the log has lost marked as skipped.
+    """Returns a copy of the collection in which the log's lost offsets are marked as skipped.
 
     All replicas then skip the same offsets, so the collection's content stays deterministic
     (invariant I1).
@@ -45,9 +45,10 @@ def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Co
 
 
 def check_sources(name: str, missing: str) -> None:
-    """Rejects a rebuild if the sources no longer have all records that the collection has read.
+    """Rejects a rebuild if records that the collection has ingested are gone from its sources.
 
-    ``missing`` describes the missing records. Raises AlderError(OUT_OF_RANGE) unless it is empty.
+    The argument ``missing`` describes those records. If it is not empty, this function raises
+    AlderError(OUT_OF_RANGE).
     """
     if missing:
         raise AlderError(

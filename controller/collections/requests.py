@@ -1,4 +1,4 @@
-"""Validates requests to create a collection, and derives its sources. Does no I/O."""
+"""Validates a request to create a collection, and builds the list of sources. Does no I/O."""
 
 import difflib
 import re
@@ -190,7 +190,7 @@ def log_partitions(
 
 
 def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[Source, ...]:
-    """Builds the sources of a new collection, and names them.
+    """Builds the sources of a new collection, and assigns a name to each source.
 
     The log comes first, then the file sources (``file1``, ``file2``, ...), then the Kafka sources
     (``kafka1``, ...). Each kind is numbered in the order of ``urls``.
@@ -210,7 +210,8 @@ def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[So
 def new_source(url: str, others: Sequence[Source]) -> Source:
     """Creates a source for a URL, with the next free name such as ``file2`` or ``kafka1``.
 
-    A Kafka source also stores when it was added, which determines where ``start=latest`` begins.
+    A Kafka source also stores the time at which it was added. With the option ``start=latest``,
+    reading begins at that time.
     """
     kind = "kafka" if url.startswith(KAFKA_SCHEME) else "file"
     number = 1 + sum(one.name.startswith(kind) and not one.found_by for one in others)

@@ -1,8 +1,8 @@
 """Computes the catalog changes that add, pause, resume and seek sources. Does no I/O.
 
-Pause, resume and seek start a new epoch of the collection. A leaf that knows the new epoch rejects
-rows from tailers that still use an older epoch. Once a leaf knows the epoch of a pause, its
-positions in the paused source therefore no longer change.
+Pause, resume and seek start a new epoch of the collection. Once a leaf has received the new epoch,
+it rejects rows from tailers that still use an older epoch. After a pause, the leaf's positions in
+the paused source therefore stop changing as soon as the leaf receives the new epoch.
 
 A seek marks a range of offsets as skipped. No shard has read any record of that range, so all
 shards skip the same records. The collection's content is therefore still determined by the log and
@@ -81,7 +81,10 @@ def _extended(
 
 
 def check_none_paused(collection: Collection) -> None:
-    """Raises AlderError(CONFLICT) if a source is paused, as a rebuild would read past the pause."""
+    """Checks before a rebuild that no source is paused. Raises AlderError(CONFLICT).
+
+    A rebuild would read beyond the position at which the source was paused.
+    """
     for source in collection.sources:
         if source.paused:
             raise conflict(

@@ -38,7 +38,7 @@ class Candidate:
         self._own_token = ""
 
     async def run_forever(self, lead: Lead) -> None:
-        """Runs for leader whenever there is no leader, and serves while elected.
+        """Tries to become the leader whenever there is none, and serves requests while it leads.
 
         When the task is cancelled, this controller resigns.
         """

@@ -1,4 +1,4 @@
-"""Opens the shared store that the controller's ``catalog`` setting names."""
+"""Opens the shared store (S3 or etcd) at the URL in the controller's ``catalog`` setting."""
 
 import re
 from typing import Final
@@ -13,7 +13,7 @@ _URL: Final = re.compile(r"(s3|etcd)://([\w.,:\[\]-]+)((?:/[\w.=-]+)*)/?", re.AS
 
 
 def store_at(url: str, timeout_s: float) -> SharedStore:
-    """Opens an S3 or etcd store. ``timeout_s`` limits each call to it. Raises AlderError."""
+    """Opens an S3 or etcd store. ``timeout_s`` is the timeout of each call. Raises AlderError."""
     if found := _URL.fullmatch(url):
         scheme, place, prefix = found[1], found[2], found[3].removeprefix("/")
         if scheme == "s3" and not set(place) & set(",:[]"):

@@ -1,9 +1,9 @@
 """Stores the catalog in S3 or etcd, where all controllers can read it.
 
 A commit writes the whole catalog under new keys. It takes effect when the leader record is updated
-to point to those keys. Keys sort in commit order, so a leader deletes only the keys that sort
-before its own newest commit. This is safe even for a leader that has been replaced without
-noticing, because the keys of its successor sort later.
+to point to those keys. Keys sort in commit order. To clean up, a leader deletes only the keys that
+sort before its own newest commit. This is safe even if the leader has been replaced and has not
+noticed yet, because the new leader's keys sort later.
 """
 
 import asyncio
@@ -82,14 +82,14 @@ class SharedCatalog:
     async def checkpoint(self, target: Path) -> CatalogState:
         """Writes the catalog to a SQLite file, and returns the state that was written.
 
-        The file has the format that a controller without a shared store uses.
+        The file has the same format as the local catalog file of a single controller.
         """
         state = self._state
         await asyncio.to_thread(_write_file, target, state)
         return state
 
     async def close(self) -> None:
-        """Stops the cleanup of old catalog versions. The next leader deletes those that remain."""
+        """Stops the cleanup of old catalog versions. The next leader finishes the cleanup."""
         if self._sweeping is not None:
             self._sweeping.cancel()
             await asyncio.wait([self._sweeping])
@@ -109,8 +109,8 @@ class SharedCatalog:
 async def import_file(path: Path, store: SharedStore, check: Callable[[Snapshot], None]) -> None:
     """Imports a SQLite catalog into an empty shared store, and renames the file to ``*.imported``.
 
-    ``check`` is called with the catalog first, and may raise to reject it. Raises
-    AlderError(CONFLICT) if the shared store already has a catalog.
+    Before the import, the callback ``check`` receives the catalog, and can reject it by raising an
+    error. Raises AlderError(CONFLICT) if the shared store already has a catalog.
     """
     state = await asyncio.to_thread(_read_file, path)
     check(state.snapshot)

@@ -1,6 +1,6 @@
 """The interface of the key-value store that controllers share (S3 or etcd).
 
-Also has a check that a store really enforces conditional writes.
+This module also checks that a store really enforces conditional writes.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ _Result = TypeVar("_Result")
 
 @dataclass(frozen=True, slots=True)
 class Versioned:
-    """A stored value, and the version that distinguishes it from earlier values of its key."""
+    """A stored value and its version, which distinguishes it from earlier values of the key."""
 
     value: bytes
     version: str
@@ -44,8 +44,8 @@ class SharedStore(Protocol):
     async def swap(self, key: str, version: str | None, value: bytes) -> str | None:
         """Compare-and-swap: writes the value only if the key's current version is ``version``.
 
-        A ``version`` of None requires that the key does not exist. Returns the new version, or None
-        if the condition is not met.
+        If ``version`` is None, the value is written only if the key does not exist. Returns the new
+        version, or None if the condition is not met.
         """
         ...
 
@@ -63,7 +63,7 @@ class SharedStore(Protocol):
 
 
 async def check_conditions(store: SharedStore) -> None:
-    """Raises AlderError(UNSUPPORTED) if the store accepts writes whose condition is not met."""
+    """Raises AlderError(UNSUPPORTED) if the store ignores the conditions of writes."""
     key = f"probes/{secrets.token_hex(8)}"
     first = await store.swap(key, None, b"first")
     racers = [store.swap(key, first, b"racer %d" % number) for number in range(_RACERS)]

@@ -1,8 +1,8 @@
-"""A term: one controller's time as leader, which lasts while the controller renews its lease.
+"""A term: the period in which one controller is the leader. It lasts while the lease is renewed.
 
-The leader renews the lease by rewriting the leader record in the shared store. The leader measures
-the lease from just before it sends that write. The other controllers measure it from when they read
-the new record, which is later. So the lease always expires first for the leader, and the clocks of
+The leader renews the lease by rewriting the leader record in the shared store. For the leader, the
+lease starts just before it sends that write. For the other controllers, the lease starts later,
+when they read the new record. So the lease always expires first for the leader, and the clocks of
 the controllers need not be synchronized.
 """
 
@@ -29,7 +29,9 @@ The rest of the lease is a safety margin for clock drift.
 
 
 async def read_record(store: SharedStore) -> tuple[LeaderRecord, str | None]:
-    """Reads the leader record, which names the leader and the current catalog, and its version.
+    """Returns the leader record and its version in the store.
+
+    The leader record identifies the leader and the current catalog.
 
     Returns an empty record and None if the store has no leader record yet. Raises
     AlderError(UNAVAILABLE, CORRUPT, UNSUPPORTED).
@@ -41,7 +43,7 @@ async def read_record(store: SharedStore) -> tuple[LeaderRecord, str | None]:
 
 
 def succeeding(before: LeaderRecord, holder: str, lease_s: float) -> LeaderRecord:
-    """Builds the leader record for the next term. It points to the same catalog as ``before``."""
+    """Builds the leader record for the next term. The record keeps pointing to the same catalog."""
     return LeaderRecord(
         holder=holder,
         term=before.term + 1,
@@ -102,7 +104,9 @@ class Term:
                 await self.renew()
 
     async def publish(self, parts: Sequence[str]) -> None:
-        """Commits a catalog version, by pointing the leader record to its keys, ``parts``.
+        """Commits a catalog version by updating the leader record to point to that version.
+
+        ``parts`` are the keys under which the version is stored.
 
         Raises AlderError(UNAVAILABLE) if the term has ended.
         """

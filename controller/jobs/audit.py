@@ -30,7 +30,7 @@ Such a comparison is expensive, because it scans both replicas in full.
 
 
 class Audit:
-    """Finds under-replicated shards, and replicas of one shard that have different rows.
+    """Finds shards that have too few replicas, or whose replicas contain different rows.
 
     It reports diverged replicas but never repairs them, because digests don't show which replica is
     correct (invariant I9).
@@ -60,7 +60,7 @@ class Audit:
                         await self._compare(one, shard, reports)
 
     def problems(self) -> list[common_pb2.Problem]:
-        """The problems that no single leaf can detect: missing and diverged replicas."""
+        """Reports missing replicas and diverged replicas. No single leaf can detect them."""
         return [
             common_pb2.Problem(
                 collection=name, part=f"shard {shard.shard}", state=state, message=message

@@ -115,9 +115,10 @@ class StepDriver:
         return target.merged(await self._ends_of(read))
 
     async def _ends_of(self, collection: Collection) -> PositionVector:
-        """Returns the end offsets of the sources, as the target that new replicas must reach.
+        """Returns the end offsets of the sources. New replicas must catch up to these offsets.
 
-        The offsets are fetched once and cached, so that the target does not keep moving.
+        The offsets are fetched once and cached, so that the replicas don't have to chase a moving
+        target.
         """
         if self._ends is None or self._ends[0] != collection.sources:
             self._ends = collection.sources, await self._survey.ends(collection)
@@ -136,10 +137,10 @@ class StepDriver:
         return await self._survey.reports(running.snapshot, request, (one.leaf for one in asked))
 
     def _is_orphaned(self, running: Running, reports: Reports) -> bool:
-        """True if the operation should stop waiting for its shard's serving replicas to respond.
+        """True if the shard's serving replicas count as lost, so the operation stops waiting.
 
-        That is the case once no serving replica has responded for the grace period. There is no
-        wait if the leaves of all serving replicas were already down when the job was submitted.
+        The replicas count as lost when none of them has responded during the grace period. They
+        count as lost at once if all their leaves were already down when the job was submitted.
         """
         now_s, operation = self._survey.monotonic_s(), running.operation
         if running.served_cut(reports) is not None:

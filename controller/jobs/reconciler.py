@@ -30,7 +30,7 @@ _OPERATIONS_MAX: Final = 1_000
 
 
 class Reconciler:
-    """Starts jobs that bring the placement of replicas to the desired state.
+    """Starts jobs that restore the desired number and placement of replicas.
 
     While the placement already matches the desired state, the reconciler makes no calls to leaves.
     """
@@ -55,8 +55,8 @@ class Reconciler:
     def _without_departed(self, state: CatalogState) -> Sequence[Change]:
         """Returns the catalog changes that remove tailers and aggregators that stay down.
 
-        They are removed after the grace period, because they store no data, and under Kubernetes
-        they restart with new names.
+        Such a node is removed after the grace period. It stores no data, and under Kubernetes it
+        restarts with a new name, so its old entry would never be used again.
         """
         return [
             RemoveNode(name)
@@ -114,7 +114,7 @@ class Reconciler:
         }
 
     async def _forget_deleted(self, state: CatalogState) -> None:
-        """Removes dropped replicas from the catalog once their leaves report them as deleted.
+        """Removes each dropped replica from the catalog once its leaf has deleted the data.
 
         Such replicas remain in the catalog if their leaf was down when the job ended.
         """
@@ -145,7 +145,7 @@ class Reconciler:
 def _with_wrong_count(snapshot: Snapshot) -> dict[str, int]:
     """Finds the collections in which a shard has too few or too many replicas.
 
-    Returns the desired number of replicas by collection name.
+    Returns a mapping from the name of each such collection to its desired number of replicas.
     """
     return {
         name: one.replicas

@@ -21,7 +21,7 @@ TICK_S: Final = 1.0
 
 
 async def after_each_change(catalog: Catalog, work: Callable[[], Awaitable[None]]) -> None:
-    """Runs ``work`` after each change of the catalog, and at least every ``TICK_S``, forever."""
+    """Calls ``work`` after each catalog change, and at least every ``TICK_S`` seconds, forever."""
     while True:
         before = catalog.state
         try:
@@ -52,7 +52,7 @@ class JobRunner:
             await after_each_change(self._catalog, lambda: self._follow(tasks))
 
     def described(self, job: Job) -> Job:
-        """Returns the job with each operation's reason for waiting filled in.
+        """Returns a copy of the job in which each waiting operation shows why it is waiting.
 
         These reasons are kept only in memory, not in the catalog.
         """

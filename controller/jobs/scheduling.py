@@ -20,9 +20,9 @@ and so put no load on another replica.
 
 
 def scheduled(state: CatalogState, lost: Container[str], now_us: int) -> Sequence[Change]:
-    """Returns the catalog changes that advance the first job that can advance, if there is one.
+    """Finds the first job that can make progress, and returns its catalog changes, if any.
 
-    ``lost`` has the leaves that have been down for longer than the grace period.
+    The argument ``lost`` contains the leaves that have been down for longer than the grace period.
     """
     for job in state.jobs.values():
         if job.has_ended:
@@ -74,11 +74,14 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
 
 
 def _free_capacity(job: Job) -> dict[bool, int]:
-    """Returns how many more operations of a job may start, keyed by ``Operation.orphaned``.
+    """Returns how many more operations of a job may start.
 
-    Two kinds of operation may wait forever, and must not block the others. Orphaned operations,
-    whose shard has no serving replica, are therefore counted separately. Operations that only wait
-    for a leaf to delete a replica, which a failing disk can prevent, are not counted at all.
+    The result has two counts: the key True is for orphaned operations, and the key False is for all
+    other operations. An operation is orphaned if its shard has no serving replica. It may wait
+    forever, so it must not use up the capacity for other operations.
+
+    An operation that only waits for a leaf to delete a replica is not counted at all, because a
+    failing disk can block the deletion forever.
     """
     free = {False: job.max_concurrent, True: _ORPHANS_MAX if job.automatic else job.max_concurrent}
     for one in job.operations:

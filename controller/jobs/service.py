@@ -61,7 +61,7 @@ class Cluster:
     async def describe_cluster(
         self, request: cluster_pb2.DescribeClusterRequest, timeout_s: float | None = None
     ) -> cluster_pb2.DescribeClusterResponse:
-        """Describes the cluster. Queries all leaves, unless only the problems are requested."""
+        """Describes the cluster. Contacts all leaves, unless the request is only for problems."""
         self._catalog.check_open()
         machine = await machine_if(request.with_machine)
         if request.only_problems:

@@ -25,7 +25,7 @@ def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None
 
 
 def at_step(collection: Collection, operation: Operation, step: Step) -> Collection:
-    """Returns the collection with its shard map updated for an operation that enters ``step``."""
+    """Returns a copy of the collection, with the shard map for the operation's next ``step``."""
     match step:
         case Step.COPYING:
             return _marked(collection, operation.added, ReplicaState.JOINING)
@@ -44,7 +44,7 @@ def at_step(collection: Collection, operation: Operation, step: Step) -> Collect
 
 
 def switched(collection: Collection, operation: Operation) -> Collection:
-    """Returns the collection with the operation's new replicas serving in place of the old ones."""
+    """Returns a copy of the collection in which the new replicas replace the old replicas."""
     numbers = {one.shard for one in operation.replicas}
     shards = [one for one in collection.shards if one.shard not in numbers]
     staying = [one for one in serving(collection, operation) if one not in operation.removed]
@@ -60,15 +60,15 @@ def switched(collection: Collection, operation: Operation) -> Collection:
 
 
 def serving(collection: Collection, operation: Operation) -> list[Replica]:
-    """Returns all replicas that currently serve the shards that an operation works on."""
+    """Returns the serving replicas of all shards involved in an operation."""
     numbers = {one.shard for one in operation.replicas}
     return [one for shard in collection.shards if shard.shard in numbers for one in shard.replicas]
 
 
 def without(collection: Collection, replicas: Iterable[Replica]) -> Collection:
-    """Returns the collection with these replicas removed from ``in_transit``.
+    """Returns a copy of the collection whose ``in_transit`` list omits the given replicas.
 
-    ``in_transit`` lists the replicas that are not serving yet, or no longer.
+    That list contains the replicas that are being built or removed, and so don't serve queries.
     """
     gone = {(one.shard, one.leaf) for one in replicas}
     others = (one for one in collection.in_transit if (one.shard, one.leaf) not in gone)

@@ -61,11 +61,12 @@ class Running:
         return self.job.operations[self.index]
 
     def compares_rows(self, reports: Reports) -> bool:
-        """True if verifying the new replicas needs a scan of their stored rows.
+        """True if the stored rows must be scanned to verify the new replicas.
 
-        Usually it is enough to compare the running digests, which replicas update as they ingest. A
-        scan is needed for a split or merge, and if the running digests differ in a collection where
-        they are not comparable (see ``totals_compare``).
+        Usually it is enough to compare the running digests: checksums that each replica updates
+        during ingestion. A split or merge always needs a scan. A scan is also needed if the running
+        digests differ, but the collection is one where healthy replicas can have different running
+        digests (see ``totals_compare``).
         """
         if self.operation.reshards:
             return True
@@ -84,7 +85,7 @@ class Running:
         return reports.positions(self.collection.collection_id, replica)
 
     def served_cut(self, reports: Reports) -> PositionVector | None:
-        """Returns the newest cut that queries can read from the shards that the operation works on.
+        """Returns the newest cut that is readable on all shards involved in the operation.
 
         Returns None if one of these shards has no replica that can answer queries.
         """
@@ -192,8 +193,9 @@ class Running:
     def _verdicts(self, new: Replica, reports: Reports) -> dict[str, bool | None]:
         """Compares the digest of a new replica with the digests of other replicas of its shard.
 
-        Returns, for the leaf of each other replica, whether the digests match, or None if the two
-        replicas have no positions in common yet.
+        Returns one result for each other replica, keyed by its leaf. The result is True if the
+        digests match, False if they differ, and None if the two replicas have no positions in
+        common yet.
         """
         if self.operation.reshards:
             others = [one for one in self.operation.added if one.shard == new.shard][:1]

@@ -36,9 +36,10 @@ async def difference(
 ) -> str:
     """Compares the rows, tombstones and quarantined records of two sets of replicas.
 
-    Returns a description of the first difference at the cut ``at``, or "" if there is none. ``old``
-    and ``new`` must cover the same slots, with one replica per shard, and all replicas must have
-    reached ``at``. Raises AlderError if the replicas can't be compared now.
+    The argument ``at`` is the cut at which the replicas are compared. Returns a description of the
+    first difference, or "" if there is no difference. The sets ``old`` and ``new`` must cover the
+    same slots, with one replica per shard. All replicas must have reached that cut. Raises
+    AlderError if the replicas can't be compared now.
     """
     replicas = [*old, *new]
     request = DigestRequest(collection=collection.name, collection_id=collection.collection_id)
@@ -87,10 +88,10 @@ async def _ask(
 
 
 def _latest_floor(answers: Sequence[DigestResponse]) -> tuple[PositionVector, int | None]:
-    """Returns the point from which all replicas still have their complete history.
+    """Returns the oldest point in history at which all replicas can still be compared.
 
-    The result is a position for each partition, and the event time below which rows had expired at
-    those positions (None if rows don't expire).
+    The result is a pair. The first value has a position for each partition. The second value is an
+    event time: at those positions, older rows had already expired. It is None if rows don't expire.
     """
     floor = PositionVector()
     for answer in answers:

@@ -2,7 +2,7 @@
 
 A plan comes from a client, and may be outdated or edited. It is either accepted unchanged or
 rejected. Only one operation at a time may work on a replica, or on a shard that is being split or
-merged. No other operation can therefore invalidate these checks before an accepted operation
+merged. So once an operation has been validated, no other operation can make it invalid before it
 starts.
 """
 
@@ -112,7 +112,10 @@ def _is_possible(collection: Collection, operation: Operation) -> bool:
 
 
 def _bounds(replicas: Sequence[Replica]) -> list[int]:
-    """The slot boundaries of the replicas' shards; empty if they have gaps or overlap."""
+    """Returns the boundaries of the replicas' slot ranges.
+
+    The result is empty if the ranges overlap or have gaps.
+    """
     ranges = sorted({(one.slot_begin, one.slot_end, one.shard) for one in replicas})
     bounds = sorted({slot for begin, end, _ in ranges for slot in (begin, end)})
     return bounds if [one[:2] for one in ranges] == list(pairwise(bounds)) else []

@@ -1,4 +1,4 @@
-"""Observes the cluster: the replicas on leaves, the nodes that are down, the ends of sources."""
+"""Collects cluster state: replica reports, nodes that are down, and the end offsets of sources."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
@@ -22,8 +22,8 @@ ASK_TIMEOUT_S: Final = 5.0
 class Survey:
     """Collects the state of the cluster that jobs and plans depend on.
 
-    ``revisions_in_use`` has the catalog revision that each aggregator reported as in use in its
-    last heartbeat.
+    ``revisions_in_use`` maps each aggregator to the catalog revision that it uses, according to its
+    latest heartbeat.
     """
 
     directory: NodeDirectory
@@ -40,7 +40,7 @@ class Survey:
     ) -> Reports:
         """Fetches the replica reports of ``leaves`` (default: all), skipping leaves that are down.
 
-        Each leaf responds once it has received the catalog revision of ``snapshot``.
+        A leaf delays its response until its own catalog is at least as new as ``snapshot``.
         """
         asked = request or leaf_pb2.ReplicasRequest()
         asked.revision = snapshot.revision
@@ -58,8 +58,8 @@ class Survey:
     def down_s(self, snapshot: Snapshot) -> dict[str, float]:
         """Returns how many seconds each node has been down, as seen by this controller.
 
-        ``snapshot`` must be the newest snapshot, because each call also updates the record of when
-        nodes went down.
+        ``snapshot`` must be the newest snapshot, because each call also uses it to note the time at
+        which nodes went down.
         """
         now_s = self.monotonic_s()
         self._down_since_s = {

@@ -1,7 +1,7 @@
 """Plans the controller's automatic jobs: re-replication, rebalancing and splits.
 
-The argument ``resting`` of these functions names the shards to skip because an automatic job
-recently failed on them. Each shard is given as (collection id, shard number).
+These functions skip the shards in the argument ``resting``, because an automatic job recently
+failed on those shards. Each shard is given as (collection id, shard number).
 """
 
 from collections.abc import Container, Mapping
@@ -30,10 +30,10 @@ or idle cluster that fraction is so small that noise would trigger moves.
 
 
 def lost_leaves(snapshot: Snapshot, down_s: Mapping[str, float], grace_s: float) -> set[str]:
-    """Returns the leaves that have been down for so long that their replicas must be recreated.
+    """Returns the leaves that count as lost after a long outage. Their replicas must be recreated.
 
-    Returns an empty set while most leaves are down. A network failure is then the more likely
-    cause, and the remaining leaves could not hold all replicas.
+    Returns an empty set while most leaves are down. In that case a network failure is more likely
+    than a loss of the leaves, and the remaining leaves could not hold all replicas.
     """
     if not down_s:
         return set()

@@ -19,7 +19,7 @@ _CONCURRENT_MIN: Final = 2
 
 
 def forecast(layout: Layout, kind: JobKind, min_serving: int = 0, max_concurrent: int = 0) -> Job:
-    """Turns the operations planned in ``layout`` into a job, with estimates of their duration.
+    """Builds a job from the operations in ``layout``, and estimates how long they will take.
 
     A value of 0 for ``min_serving`` or ``max_concurrent`` selects the default.
 
@@ -50,7 +50,10 @@ def _estimated_s(layout: Layout, operation: Operation) -> float:
 
 
 def _serving(layout: Layout, min_serving: int) -> Iterator[int]:
-    """Yields, for each operation, the fewest serving replicas that any shard has during it."""
+    """Yields one number per operation: the lowest count of serving replicas among all shards.
+
+    The minimum is taken over the time in which the operation runs.
+    """
     answers = layout.reports.answers
     serving = {
         key: sum(answers(key[0], one) for one in placed.shard.replicas)

@@ -1,4 +1,4 @@
-"""The model on which plans are made: the placement of replicas once all jobs have ended.
+"""The planner's model of the cluster: where replicas will be after all jobs have ended.
 
 A planner adds its operations to the model, which updates the expected placement.
 """
@@ -21,8 +21,9 @@ class Placed:
     """A shard and its expected placement, as the planner sees it.
 
     ``size_bytes``, ``load`` and ``weight`` (the quantity being balanced) refer to a single replica.
-    ``leaves`` are the leaves that will serve the shard once all operations have ended. ``busy`` are
-    the leaves on which a running job or the current plan adds or removes a replica of the shard.
+    ``leaves`` are the leaves that will serve the shard once all operations have ended. The field
+    ``busy`` contains the leaves on which a replica of the shard is being added or removed, by a
+    running job or by the current plan.
     """
 
     collection: Collection
@@ -104,11 +105,11 @@ class Layout:
         return self.snapshot.nodes[leaf].zone
 
     def in_zone(self, placed: Placed, zone: str, without: str) -> int:
-        """Counts a shard's replicas in a zone, except the one on the leaf ``without``."""
+        """Counts a shard's replicas in a zone. The argument ``without`` is a leaf to exclude."""
         return sum(self.zone(leaf) == zone for leaf in placed.leaves if leaf != without)
 
     def of_collection(self, placed: Placed, leaf: str) -> int:
-        """How many replicas of the shard's collection a leaf has."""
+        """Counts the replicas on a leaf that belong to the same collection as the given shard."""
         return self._of_collection[placed.collection.collection_id, leaf]
 
     def fits(self, placed: Placed, leaf: str) -> bool:

@@ -1,8 +1,9 @@
 """Balances the leaves with few moves: a replica moves only if that reduces an imbalance.
 
-First, replicas of one shard that share a zone are spread over the zones where possible. Then
-replicas move from the fullest leaf to the emptiest leaf, until the two differ by at most one
-replica or by at most the tolerated imbalance (``dead_band``). No replica moves twice.
+First, if two replicas of a shard are in the same zone, one moves to another zone where possible.
+Then replicas move from the fullest leaf to the emptiest leaf, until the difference between these
+two leaves is at most one replica, or is within the tolerance (the setting ``dead_band``). No
+replica moves twice.
 """
 
 from functools import cache
@@ -12,7 +13,7 @@ from controller.placement.layout import Layout, Placed
 
 
 def rebalance(layout: Layout, gap_min: float = 0.0) -> None:
-    """Adds the moves that balance the leaves to ``layout``.
+    """Plans moves that balance the leaves, and adds the moves to ``layout``.
 
     Two leaves whose weights differ by at most ``gap_min`` always count as balanced.
     """
@@ -47,7 +48,7 @@ def _spread_over_zones(layout: Layout) -> None:
 
 
 def _move_one(layout: Layout, source: str, emptiest_first: list[str], band: float) -> bool:
-    """Plans the best move away from the leaf ``source``; False if no move improves balance."""
+    """Plans to move one replica off the leaf ``source``. Returns False if no move would help."""
 
     @cache
     def free_to_go(zone: str) -> list[Placed]:
