@@ -18,7 +18,7 @@ FRAGMENTS_MAX: Final = 16
 class Activity:
     """The recent load and fragments of a leaf's shards.
 
-    Work may be timed on any thread. Fragments must be recorded and read on the event loop.
+    Work can be measured on any thread. Fragments must be recorded and read on the event loop.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
@@ -32,7 +32,7 @@ class Activity:
 
     @contextmanager
     def working_on(self, keys: Collection[ShardKey]) -> Iterator[None]:
-        """Times the ``with`` block and divides the time evenly among the given shards."""
+        """Adds the duration of the ``with`` block to the load of the shards, in equal parts."""
         begun_s = self._clock()
         try:
             yield

@@ -35,7 +35,7 @@ class CheckpointCalls:
 
     @contextmanager
     def redriving(self) -> Iterator[None]:
-        """Records that a redrive runs during the ``with`` block.
+        """Marks a redrive as running for the duration of the ``with`` block.
 
         A redrive changes several shards, so checkpoints that are taken meanwhile may be
         inconsistent with each other.

@@ -1,6 +1,6 @@
-"""Handles the two requests that a query sends to a leaf: read positions, and run a fragment.
+"""Handles the requests that queries send to a leaf: position requests and fragment requests.
 
-A fragment reads exactly the shards and the cut that its request names (invariants I4, I6). The
+A fragment reads exactly the shards and the cut that its request specifies (invariants I4, I6). The
 request may come from any epoch, because the slots of a shard never change. The shards stay open
 until the response is built.
 
@@ -59,7 +59,7 @@ class _CollectionRead:
 
 @dataclass(eq=False, repr=False)
 class FragmentCalls:
-    """Serves aggregators' position and fragment requests on the shards of a leaf.
+    """Serves the position requests and fragment requests that aggregators send to a leaf.
 
     If a fragment fails, ``on_error`` is called with the error and the keys of the fragment's
     shards. It returns the error to raise.
@@ -100,7 +100,7 @@ class FragmentCalls:
     ) -> FragmentAnswer:
         """Runs a fragment for a caller in this process, and returns the result.
 
-        ``take`` is called with the size of the result in bytes.
+        The callback ``take`` is called with the size of the result in bytes.
         """
         answer = await self.run(request, timeout_s, unfinished, fragment_answer)
         take(answer.size_bytes)
@@ -113,11 +113,11 @@ class FragmentCalls:
         unfinished: bool,
         respond: Callable[[FragmentResult, float], T],
     ) -> T:
-        """Runs a fragment, and returns the response that ``respond`` builds from the result.
+        """Runs a fragment, and converts the result to a response with the callback ``respond``.
 
-        ``respond`` runs on the fragment's thread. Its second argument is the request's arrival time
-        in seconds. If ``unfinished`` is set, the leaf may return the fragment's input rows instead
-        of its result; the caller must then run the fragment over those rows itself.
+        The callback runs on the fragment's thread. Its second argument is the request's arrival
+        time in seconds. If the flag ``unfinished`` is set, the leaf may return the fragment's input
+        rows instead of its result; the caller must then run the fragment over those rows itself.
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of :func:`run_fragment`.
         """

@@ -17,7 +17,7 @@ async def keep_partials(
 ) -> leaf_pb2.KeepPartialsResponse:
     """Registers an accelerated view's fragments with each shard of the collection.
 
-    The partials of these fragments are built in the background. The response says how many of them
+    The partials of these fragments are built in the background. The response says how many partials
     are ready.
     """
     readiness.check_open()

@@ -105,7 +105,7 @@ class VerifyCalls:
     async def probe(
         self, request: proof_pb2.ProbeRequest, timeout_s: float | None = None
     ) -> proof_pb2.ProbeResponse:
-        """For each condition, the count and the digest of the rows that meet it.
+        """Computes, for each condition, the number of matching rows and their digest.
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, LIMIT for too many conditions.
         """
@@ -157,7 +157,7 @@ class VerifyCalls:
     async def conditions(
         self, collection: str, key: ShardKey, seed: int, count: int
     ) -> list[Condition]:
-        """Builds up to ``count`` test predicates from values that are sampled from a shard.
+        """Builds at most ``count`` test predicates from values that are sampled from a shard.
 
         Raises AlderError: NOT_OWNER or CORRUPT.
         """
@@ -176,7 +176,7 @@ class VerifyCalls:
         timeout_s: float | None,
         background: bool = False,
     ) -> T:
-        """Waits until a shard has reached the positions ``at``, and then runs ``call`` on it.
+        """Waits until a shard has reached the given positions, and then runs ``call`` on it.
 
         The shard stays open during the call. Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE,
         and the errors of ``call``.

@@ -1,8 +1,9 @@
 """Handles pushes, the requests in which tailers send rows to the shards of a leaf.
 
-A push waits until the leaf has the push's epoch and has opened the target shards. It also waits
-while the live tails are too large. One push can carry rows for several shards. Each shard accepts
-or rejects its own rows independently, so one push may have several outcomes.
+A push waits until the leaf has received the shard map of the push's epoch, and has opened the
+target shards. It also waits while the live tails are too large. One push can carry rows for several
+shards. Each shard accepts or rejects its own rows independently, so one push may have several
+outcomes.
 """
 
 from collections import defaultdict
@@ -29,7 +30,7 @@ from leaf.shard.shard import Shard
 
 @dataclass(eq=False, repr=False)
 class PushCalls:
-    """Applies tailers' pushes to the shards of a leaf.
+    """Applies the pushes from tailers to the shards of a leaf.
 
     ``threads`` is the pool on which pushes are applied.
     """
@@ -68,14 +69,14 @@ class PushCalls:
         return response
 
     def oldest_epoch_in_use(self, collection_id: int, epoch: int) -> int:
-        """The oldest epoch of a push that is still being applied; ``epoch`` if none is older."""
+        """Returns the minimum of ``epoch`` and the epochs of all pushes that are being applied."""
         return min([epoch, *self._epochs_in_use[collection_id]])
 
     def _is_opening(self, key: ShardKey) -> bool:
         """True if the shard is about to open, so that a push should wait for it.
 
-        False while the shard is being built, repaired or dropped, because that wait would delay the
-        rows that the push has for other shards.
+        False while the shard is being built, repaired or dropped, because waiting for that would
+        also delay the push's rows for other shards.
         """
         shards = self.shards
         was_followed = shards.revision == shards.placement.snapshot.revision
@@ -103,7 +104,7 @@ class PushCalls:
                 epochs.remove(epoch)
 
     async def _wait_for_tail_space(self, keys: Sequence[ShardKey]) -> None:
-        """Applies backpressure: delays a push while live tails grow faster than sealing."""
+        """Applies backpressure: delays a push while live tails grow faster than they are sealed."""
         if not await self.readiness.wait_for(
             lambda: self.maintenance.has_tail_space(keys), self.settings.room_wait_s
         ):
@@ -117,8 +118,8 @@ def apply_all(
 ) -> leaf_pb2.ApplyResponse:
     """Applies a push to each of its shards. A shard that is not open here returns NOT_OWNER.
 
-    ``epoch`` is the newest epoch that this leaf has. ``assignment`` identifies its newest
-    assignment of partitions to tailers.
+    ``epoch`` is the newest epoch that this leaf has received. ``assignment`` identifies the newest
+    assignment of partitions to tailers that this leaf has received.
 
     Raises the errors of :meth:`Shard.apply`. Shards that have applied the push before the error are
     not rolled back.

@@ -1,4 +1,4 @@
-"""Quarantine requests on a leaf's shards: list, redrive and drop records."""
+"""Handles the requests to list, redrive and drop the quarantined records of a leaf's shards."""
 
 from collections.abc import AsyncIterator
 from concurrent.futures import Executor
@@ -78,7 +78,7 @@ class QuarantineCalls:
     ) -> quarantine_pb2.LeafDropResponse:
         """Drops the given quarantined records from the collection's shards on this leaf.
 
-        Raises AlderError: LIMIT if the request names too many records, UNAVAILABLE or NOT_OWNER.
+        Raises AlderError: LIMIT if the request contains too many records, UNAVAILABLE or NOT_OWNER.
         """
         limit = QUARANTINE_RECORDS_MAX
         if len(request.records) > limit:

@@ -2,8 +2,8 @@
 
 The leaf can lag behind a request for two reasons. The caller may receive a catalog change before
 the leaf does. And after a restart, the leaf may be behind a cut that it reported earlier. So a
-request waits briefly, and fails if the wait times out. A request never runs on other shards or at
-another cut than those that it names (invariants I4, I6).
+request waits briefly, and fails if the wait times out. A request runs only on the shards and at the
+cut that it specifies (invariants I4, I6).
 
 Nothing is polled: every event that may end a wait calls :meth:`Readiness.changed`. Everything here
 runs on the event loop.
@@ -52,7 +52,7 @@ class Readiness:
             raise unavailable(f"{self._node_id} is stopping; try again")
 
     def collection(self, name: str, collection_id: int) -> Collection | None:
-        """The collection with this name, or None if it is missing or has another id."""
+        """Returns the collection that has both this name and this id, or None."""
         found = self._follower.snapshot.collections.get(name)
         return found if found is not None and found.collection_id == collection_id else None
 
@@ -67,7 +67,7 @@ class Readiness:
         return collection is not None and collection.epoch >= request.epoch
 
     def have_reached(self, keys: Sequence[ShardKey], wanted: PositionVector) -> bool:
-        """True if each of these shards that is open has reached the ``wanted`` positions."""
+        """True if the shards have reached the given positions. Ignores shards that are not open."""
         shards = [self._shards.get(key) for key in keys]
         return all(shard is None or shard.view.positions.reaches(wanted) for shard in shards)
 
@@ -80,14 +80,15 @@ class Readiness:
         )
 
     def refusal(self, collection: str, keys: Sequence[ShardKey]) -> AlderError:
-        """The error to raise for a request that needs the shards ``keys`` if one is not open."""
+        """Returns the error for a request that failed because one of its shards is not open."""
         return self._shards.refusal(keys) or self.not_owner(collection)
 
     async def wait_for_shards(self, collection_id: int, numbers: Sequence[int]) -> list[ShardKey]:
         """Waits briefly for the given shards of a collection to open, and returns their keys.
 
-        If ``numbers`` is empty, the keys of all the collection's serving shards on this leaf are
-        returned. The wait may time out, so the caller must still check that the shards are open.
+        If ``numbers`` is empty, the call returns the keys of all shards that this leaf serves for
+        the collection. The wait may time out, so the caller must still check that the shards are
+        open.
         """
         keys = [(collection_id, number) for number in numbers]
         await self.wait_for(

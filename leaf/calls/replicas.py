@@ -38,7 +38,7 @@ class ReplicaCalls:
         """Reports the state and size of the requested replicas.
 
         Raises AlderError(UNAVAILABLE) if the leaf is stopping, or has not applied the catalog
-        revision that the request names.
+        revision that the request specifies.
         """
         self.readiness.check_open()
         shards, wait_for = self.shards, self.readiness.wait_for

@@ -58,7 +58,10 @@ def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrail
 def positions_response(
     shards: Mapping[ShardKey, ServedShard], request: leaf_pb2.PositionsRequest, reached: bool
 ) -> leaf_pb2.PositionsResponse:
-    """The positions of one collection's shards, with the schema if the caller needs it."""
+    """Builds a response with the positions of a collection's shards.
+
+    The collection's schema is included if the caller needs it.
+    """
     # Read `missing` before the views, or a shard that catches up in between would be reported as
     # complete with its old positions.
     missing = {key: shard.missing for key, shard in shards.items()}
@@ -94,7 +97,7 @@ def describe_shard(
 ) -> leaf_pb2.ShardDescription:
     """Builds the protobuf description of a replica: its row counts, size and positions.
 
-    ``epoch`` is included in the description. It states that no push from an earlier epoch can
+    ``epoch`` is included in the description. It guarantees that no push from an earlier epoch can
     change the replica any more.
     """
     view = shard.view

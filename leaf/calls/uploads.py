@@ -1,8 +1,8 @@
 """Periodically uploads checkpoints of this leaf's shards to the checkpoint store, one at a time.
 
-Of the leaves that have a replica of a shard, the first live one uploads the checkpoint. Always
-using the same leaf keeps uploads small, because most of that leaf's files are already in the store.
-If the stored checkpoint stays outdated, the next leaf in the shard's list takes over.
+A shard's checkpoint is uploaded by the first live leaf in the shard's list of leaves. Always using
+the same leaf keeps uploads small, because most of that leaf's files are already in the store. If
+the stored checkpoint stays outdated, the next leaf in the shard's list takes over.
 
 One leaf of the cluster prunes the store. If two leaves upload or prune at the same time, work is
 wasted, but nothing breaks.
@@ -41,8 +41,8 @@ It waits this many checkpoint intervals for each of those leaves.
 class _Turn:
     """The state of one periodic task: uploading a shard's checkpoint, or pruning the store.
 
-    ``at_s`` is when the task last ran. ``missed`` counts the runs which found that the stored
-    checkpoint ``stored_id`` was outdated.
+    ``at_s`` is when the task last ran. ``stored_id`` identifies the stored checkpoint. The counter
+    ``missed`` says how many runs have found that checkpoint outdated.
     """
 
     at_s: float = -math.inf

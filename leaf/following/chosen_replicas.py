@@ -1,4 +1,4 @@
-"""Chooses the replica that query processes read when a server has several replicas of a shard."""
+"""If a server has several replicas of a shard, chooses one of them for the query processes."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,7 +13,8 @@ def chosen(
 ) -> dict[ShardKey, Published]:
     """Chooses one replica of each shard to publish, among the replicas that can serve queries.
 
-    ``before`` has the replicas that were chosen for the previous snapshot version.
+    The argument ``before`` contains the replicas that were chosen for the previous snapshot
+    version.
     """
     complete = defaultdict(list)
     for key, shard in replicas:

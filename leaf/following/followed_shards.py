@@ -1,8 +1,9 @@
-"""The shards of a query process: read-only copies of the writer process's shard snapshots.
+"""The shards of a query process: read-only copies of the shards in the writer process.
 
-Updates from the writer process keep the copies current. An update that is late, duplicated or
-follows a gap is ignored. The next update request names the snapshot version that this process has,
-and the writer process continues from that version or sends everything again.
+Updates from the writer process keep the copies current. An update is ignored if it is late or a
+duplicate, or if the previous update is missing. Each request for an update includes the current
+snapshot version of this process. The writer process then continues from that version, or sends
+everything again.
 """
 
 import logging
@@ -87,7 +88,7 @@ class FollowedShards:
 
     @contextmanager
     def using(self, keys: list[ShardKey]) -> Iterator[dict[ShardKey, FollowedShard]]:
-        """Yields those of the requested shards that this process has.
+        """Yields the requested shards, omitting any shard that this process does not have.
 
         No locking is needed: a shard's files stay open as long as the shard is referenced.
         """

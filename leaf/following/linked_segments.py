@@ -36,7 +36,7 @@ class LinkedSegments:
     """Opens segments for one query process. Calls block, and raise AlderError or OSError."""
 
     def __init__(self, process: str, cache: PageCache, memory: StoreMemory | None = None) -> None:
-        """``process`` names the folder in which this query process keeps its hard links."""
+        """``process`` is the name of the folder for this query process's hard links."""
         self._process = process
         self._cache = cache
         self._memory = memory
@@ -61,10 +61,10 @@ class LinkedSegments:
     def open(
         self, store: Store, facts: StoreFacts, names: list[SegmentName], known: OpenSegments
     ) -> OpenSegments:
-        """Opens the segments ``names`` in ``store``.
+        """Opens the given segments in ``store``.
 
-        Segments that are already open (``known``) are reused: they read from ``store`` from now on,
-        and keep their cached pages.
+        The argument ``known`` contains the segments that are already open. These segments are
+        reused: they read from ``store`` from now on, and keep their cached pages.
         """
         shard = f"{facts.path.parent.name}/{facts.path.name}"
         found: OpenSegments = {}

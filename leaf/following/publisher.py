@@ -1,8 +1,8 @@
 """Publishes snapshot versions of the writer process's shards to the query processes.
 
 The version that was last sent to a query process stays referenced until the next version is sent.
-This keeps its segments on disk until the query process has made hard links to their files.
-Everything here runs on the event loop.
+This keeps the segments of that version on disk until the query process has made hard links to their
+files. Everything here runs on the event loop.
 """
 
 import asyncio
@@ -29,7 +29,8 @@ HEARTBEAT_S: Final = 1.0
 class Publisher:
     """Sends updates of the writer process's shards to query processes over a Unix socket.
 
-    ``shards`` returns the open shards; ``revision`` returns the catalog's revision.
+    The function ``shards`` returns the open shards. The function ``revision`` returns the catalog's
+    revision.
     """
 
     address: Path
@@ -39,7 +40,7 @@ class Publisher:
     _published: Signal = field(default_factory=Signal)
 
     async def start(self) -> None:
-        """Listens on the Unix socket, replacing a socket file that a killed process left."""
+        """Listens on the Unix socket, replacing any stale socket file."""
         self.publish()
         self.address.unlink(missing_ok=True)
         listener = socket.create_server(str(self.address), family=socket.AF_UNIX)

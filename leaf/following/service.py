@@ -1,9 +1,9 @@
-"""The leaf service that the aggregator in a query process calls.
+"""The leaf service of a query process. It is called by the aggregator in the same process.
 
 Position and fragment requests are served in the query process. All other requests are forwarded to
 the leaf in the writer process. A position or fragment request is also forwarded if one of its
-shards is missing in the query process or seems damaged, because only the writer process can report
-the cause and repair the shard.
+shards is missing in the query process or seems damaged. Only the writer process can report the
+cause and repair the shard.
 """
 
 import asyncio
@@ -91,7 +91,7 @@ class FollowingLeaves:
         return all(self.shards.get((collection_id, number)) for number in numbers)
 
     def load_stored_partials(self, collection_id: int, numbers: Sequence[int]) -> None:
-        """Caches in memory the partials that a query has just read from disk, in the background."""
+        """Loads stored partials into memory in the background, after a query has used them."""
         for number in numbers:
             shard = self.shards.get((collection_id, number))
             if shard and shard.partial_store and (cold := shard.partial_store.take_cold()):

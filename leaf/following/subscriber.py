@@ -31,7 +31,7 @@ class Subscriber:
     def __init__(
         self, address: Path, shards: FollowedShards, changed: Callable[[], None], retry_s: float
     ) -> None:
-        """``changed`` is called after each update.
+        """The callback ``changed`` runs after each update.
 
         ``retry_s`` is the interval between attempts to open shards whose files could not be opened.
         """
@@ -46,7 +46,10 @@ class Subscriber:
 
     @property
     def stale_s(self) -> float:
-        """Seconds since the last update if the writer process is down or hangs; otherwise 0."""
+        """How stale the shards are, in seconds since the last update.
+
+        The value is 0 unless the writer process is down or hangs.
+        """
         lives = self._connected and self._silent_s < SILENT_S
         return 0.0 if lives else time.monotonic() - self._last_update_s
 

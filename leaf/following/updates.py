@@ -19,8 +19,8 @@ from leaf.snapshot.view import ShardView
 class StoreFacts(NamedTuple):
     """What a query process needs to open a replica's files.
 
-    ``files`` is a counter. When it changes, the query process must make new hard links to the
-    files.
+    The field ``files`` is a counter of changes to the files. When the counter changes, the query
+    process must make new hard links to the files.
     """
 
     path: Path
@@ -65,8 +65,8 @@ class SnapshotVersion:
 class UpdateRequest:
     """A query process's request for the next update.
 
-    ``version`` is the snapshot version that the process has. ``lacking`` lists the shards that it
-    could not open, which must be sent again in full.
+    ``version`` is the snapshot version that the process has. The field ``lacking`` contains the
+    shards that the process could not open. These shards must be sent again in full.
     """
 
     version: int
@@ -75,7 +75,7 @@ class UpdateRequest:
 
 @dataclass(frozen=True, slots=True)
 class ShardUpdate:
-    """The change to one shard. If ``whole`` is set, ``change`` is the shard's complete state."""
+    """The change to one shard. If the flag ``whole`` is set, it describes the complete shard."""
 
     store: StoreFacts
     change: ViewChange
@@ -96,10 +96,11 @@ class Update:
 
 
 def update_for(request: UpdateRequest, sent: SnapshotVersion, newest: SnapshotVersion) -> Update:
-    """Builds the update that brings a query process to the snapshot version ``newest``.
+    """Builds the update that brings a query process to the newest snapshot version.
 
-    If the process has the version that was last ``sent`` to it, the update contains only the
-    differences. Otherwise it contains every shard in full.
+    The argument ``sent`` is the version that was last sent to the process. If the process has that
+    version, the update contains only the differences. Otherwise the update contains every shard in
+    full.
     """
     base = sent if request.version == sent.version else SnapshotVersion()
     shards: dict[ShardKey, ShardUpdate | None] = dict.fromkeys(base.shards - newest.shards.keys())

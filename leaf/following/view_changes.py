@@ -1,7 +1,7 @@
 """Computes the difference between two snapshots (views) of a replica, and applies it to a copy.
 
-The difference is found by comparing the two snapshots, not by recording operations. So every kind
-of change reaches the copies: pushes, seals, merges, expiry and redrives.
+The difference is found by comparing the two snapshots, not by logging operations. So every kind of
+change reaches the copies: pushes, seals, merges, expiry and redrives.
 
 Unchanged segments and live tail chunks remain the same objects in the copy, so the partials that
 were cached for them stay valid. This module does no I/O.
@@ -60,7 +60,10 @@ class ViewChange:
 
 
 def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
-    """The difference between two snapshots of a replica. If ``before`` is None, all is new."""
+    """The difference between two snapshots of a replica.
+
+    If there is no earlier snapshot (``before`` is None), the result describes the whole replica.
+    """
     small = {
         name: value
         for name in _SMALL
@@ -84,7 +87,7 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
 def changed(
     before: ShardView | None, change: ViewChange, segment_of: Callable[[SegmentName], Segment]
 ) -> ShardView:
-    """Returns the shard snapshot that results from applying ``change`` to ``before``.
+    """Returns the shard snapshot that results from applying a change to an earlier snapshot.
 
     Raises the errors of ``segment_of``.
     """
@@ -106,10 +109,10 @@ def changed(
 def _joined_into(
     first_blocks: Sequence[int], before: ShardView | None
 ) -> list[list[MemtableChunk]]:
-    """For each chunk of a newer live tail, lists the chunks of ``before`` that it contains.
+    """For each chunk of a newer live tail, finds the older chunks that it contains.
 
-    ``first_blocks`` has the first block number of each newer chunk. Chunks may be concatenated, but
-    are never split.
+    The older chunks come from the snapshot ``before``. ``first_blocks`` contains the first block
+    number of each newer chunk. Chunks may be concatenated, but are never split.
     """
     chunks = () if before is None else before.tail
     return [

@@ -1,16 +1,16 @@
-"""The watermark: the newest snapshot version that any client may have seen, in shared memory.
+"""Keeps the watermark in shared memory: the newest snapshot version that a client may have seen.
 
 A query starts only when its process has reached the watermark. So results never go back in time
-from one connection to another (invariant I8), and whatever a request has changed or reported is
-visible to the next query. Pushes do not raise the watermark, so no query waits for rows that no
-client has seen yet.
+from one connection to another (invariant I8). And the next query sees everything that an earlier
+request has changed or reported. Pushes do not raise the watermark, so no query waits for rows that
+no client has seen yet.
 """
 
 import mmap
 
 
 class Watermark:
-    """The newest snapshot version that each process has exposed to clients, in shared memory.
+    """A table in shared memory with the newest snapshot version that each process has exposed.
 
     Each process writes only its own entry, so no lock is needed. The watermark must be created
     before the processes are forked.
@@ -20,7 +20,7 @@ class Watermark:
         self._versions = memoryview(mmap.mmap(-1, 8 * processes)).cast("q")
 
     def raise_to(self, process: int, version: int) -> None:
-        """Records that a process is about to expose this snapshot version to a client."""
+        """Raises a process's entry to this snapshot version, before a client sees that version."""
         self._versions[process] = max(self._versions[process], version)
 
     def all_have(self, version: int) -> bool:

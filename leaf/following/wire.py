@@ -56,7 +56,7 @@ async def send(connection: socket.socket, message: object) -> None:
 
 
 async def receive(connection: socket.socket) -> Any:
-    """Receives the next message. Raises OSError, also if the other end has closed."""
+    """Receives the next message. Raises OSError on failure or if the connection is closed."""
     pieces, following = [], 1
     while following:
         size_bytes, following = _HEAD.unpack(await _receive(connection, _HEAD.size))

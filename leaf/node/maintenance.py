@@ -45,10 +45,10 @@ class Maintenance:
         suspect: Callable[[ShardKey], None],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``changed`` is called after each seal and each merge.
+        """The callback ``changed`` runs after each seal and each merge.
 
-        ``suspect`` is called with the key of a shard that seems damaged. ``clock`` returns the time
-        in seconds.
+        The callback ``suspect`` is called with the key of a shard that seems damaged. ``clock``
+        returns the time in seconds.
         """
         self._shards = shards
         self._workers = workers
@@ -73,7 +73,7 @@ class Maintenance:
         self._gave_back_s = clock()
 
     async def run_forever(self) -> None:
-        """Syncs shards, and begins seals and merges that are due, until cancelled."""
+        """Syncs shards, and starts seals and merges when they are due. Runs until cancelled."""
         loop = asyncio.get_running_loop()
         self._count_tails()
         while True:
@@ -119,8 +119,9 @@ class Maintenance:
 
         All live tails of a leaf share one size limit. Once the limit is reached, a shard accepts
         pushes only if its live tail is smaller than the limit divided by the number of shards. This
-        keeps a bulk load from delaying other collections. These small tails can together add at
-        most the limit again, so the total never exceeds twice the limit plus the pushes in flight.
+        keeps a bulk load from delaying other collections. The combined size of these small tails is
+        at most the limit. So all live tails together never exceed twice the limit, plus the pushes
+        in flight.
         """
         bytes_max = self._settings.tail_bytes_max
         if self._tail_bytes >= bytes_max:
@@ -130,9 +131,10 @@ class Maintenance:
     def seal_if_due(self, key: ShardKey) -> None:
         """Starts sealing a shard's live tail if it is large enough.
 
-        All live tails of a leaf share one size limit. Once they total half of that limit, every
-        live tail with at least an even share of that half is also sealed. Otherwise many small
-        tails could reach the limit without any of them being sealed.
+        All live tails of a leaf share one size limit. When their total size reaches half of that
+        limit, smaller live tails are sealed too. The threshold is then half of the limit, divided
+        by the number of shards. Without this rule, many small tails could reach the limit without
+        any of them being sealed.
         """
         if shard := self._shards.get(key):
             self._active.add(key)
@@ -169,9 +171,9 @@ class Maintenance:
     def _next_round(self) -> list[ShardKey]:
         """Chooses the shards that the next maintenance round visits.
 
-        These are the recently changed shards, plus the next few shards in rotation. If the live
-        tails total half of their size limit, the round includes all shards that are left in the
-        rotation.
+        These are the recently changed shards, plus the next few shards in rotation. If the total
+        size of the live tails has reached half of its limit, the round includes all shards that are
+        left in the rotation.
         """
         if not self._turns:
             self._count_tails()
@@ -183,9 +185,9 @@ class Maintenance:
         return sorted(keys)
 
     def _is_crowded(self, key: ShardKey, size_bytes: int) -> bool:
-        """True if the live tails total at least ``size_bytes`` and this shard's tail is large.
+        """True if all live tails together reach ``size_bytes``, and this shard's tail is large.
 
-        A tail is large if it has at least ``size_bytes`` divided by the number of shards.
+        A tail is large if its size is at least ``size_bytes`` divided by the number of shards.
         """
         return (
             self._tail_bytes >= size_bytes

@@ -1,7 +1,8 @@
-"""The open shards of a leaf: opens those that the catalog places here, and closes the others.
+"""Opens the shards that the catalog places on this leaf, and closes all other shards.
 
-Replicas that the catalog dropped are deleted. Replicas that the catalog never placed here are kept,
-but not used. A replica that is newly placed here (a joining replica) is opened once it is built.
+A replica is deleted when the catalog drops it. Replicas that the catalog never placed here are
+kept, but not used. A replica that is newly placed here (a joining replica) is opened once it is
+built.
 
 Code that uses a shard holds it through :meth:`Shards.using`, and a shard is closed only when
 nothing holds it. A damaged shard is wiped and then refilled by the tailers, if its sources still
@@ -120,7 +121,10 @@ class Shards:
 
     @contextmanager
     def using(self, keys: list[ShardKey]) -> Iterator[dict[ShardKey, Shard]]:
-        """Yields those of the requested shards that are open, and keeps them open in the block."""
+        """Yields the requested shards, and keeps them open during the ``with`` block.
+
+        Shards that are not open are omitted.
+        """
         held = {key: self._open[key] for key in keys if key in self._open}
         for entry in held.values():
             entry.users += 1
@@ -149,7 +153,7 @@ class Shards:
         return self.placement.dropped.keys() - self._deleted
 
     def refusal(self, keys: Iterable[ShardKey]) -> AlderError | None:
-        """The error with which one of the given shards failed to open; None if none failed."""
+        """If one of the given shards failed to open, returns its error; otherwise None."""
         found = next((self._refusals[key] for key in keys if key in self._refusals), None)
         # Clear the traceback, or an error that is raised many times would accumulate all their
         # frames.
@@ -194,7 +198,7 @@ class Shards:
             self.revision = snapshot.revision
 
     async def open_missing(self) -> None:
-        """Retries opening the shards that belong here, and deleting the dropped ones."""
+        """Tries again to open this leaf's unopened shards, and to delete its dropped replicas."""
         async with self._changing:
             self._drop_undeleted()
             await self._add_missing()
@@ -246,7 +250,8 @@ class Shards:
     async def _find_built(self, key: ShardKey, collection: Collection) -> bool:
         """True if the directory of a newly placed (joining) replica exists on disk.
 
-        Otherwise the replica is marked as not built, or the error from the disk is recorded.
+        If the directory does not exist, the replica is marked as not built. If the disk can't be
+        read, the error is saved as the reason why the replica is not open.
         """
         path = self._stores.path(collection, key[1])
         try:

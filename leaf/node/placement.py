@@ -1,4 +1,4 @@
-"""Which replicas the catalog places on a leaf, and where their other copies are. No I/O."""
+"""Describes which replicas the catalog assigns to a leaf, and where their peers are. No I/O."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,7 +12,7 @@ ShardKey = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """The replicas of one leaf: those that it must keep open, and those that it must delete."""
+    """Describes which replicas one leaf must keep open, and which replicas it must delete."""
 
     snapshot: Snapshot = field(default_factory=Snapshot)
     replicas: Mapping[ShardKey, Replica] = field(default_factory=dict)
@@ -49,7 +49,7 @@ class Placement:
         return key in self.replicas and self.replicas[key].state is ReplicaState.JOINING
 
     def peers(self, key: ShardKey) -> Sequence[str]:
-        """The other leaves from which a replica can be copied, live or not."""
+        """The other leaves from which a replica can be copied, including leaves that are down."""
         return self._peers.get(key, ())
 
     def misses_a_peer(self, key: ShardKey) -> bool:
@@ -64,8 +64,8 @@ class Placement:
 def _sources(collection: Collection) -> dict[int, tuple[str, ...]]:
     """Maps each shard of a collection to the leaves from which it can be copied.
 
-    The new shard of a split or merge is built by only one leaf. The other leaves copy it from that
-    leaf, so that all its replicas are equal.
+    The new shard of a split or merge is built by only one leaf. The other leaves copy the shard
+    from that leaf, so that all replicas are equal.
     """
     sources = {one.shard: one.leaves for one in collection.shards}
     for one in collection.in_transit:

@@ -2,8 +2,8 @@
 
 The replica is refilled from its sources, and must reach the positions that it last served
 (invariant I8). But those positions were lost together with the rows. So the replica's target is the
-end offsets of its sources, read at some time after the replica was opened. That is far enough,
-because no earlier query can have seen rows beyond these offsets.
+end offsets of its sources, as fetched at some time after the replica was opened. That is far
+enough, because no earlier query can have seen rows beyond these offsets.
 
 The end offset of a file is known only after the file has been read.
 """
@@ -36,7 +36,7 @@ class Refills:
         self._woken.set()
 
     async def run_forever(self) -> None:
-        """Finds target positions for the refilling shards that have none, until cancelled."""
+        """Finds catch-up targets for shards that are being refilled. Runs until cancelled."""
         while True:
             self._woken.clear()
             lost = {

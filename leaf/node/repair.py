@@ -46,7 +46,7 @@ def _refilling(number: int, shard: ServedShard) -> AlderError:
 class Repair:
     """Checks shards that may be damaged, and repairs them. Runs on the event loop.
 
-    A shard that was found intact or unrepairable is not checked again for ``retry_s``.
+    A shard that was found intact or unrepairable is not checked again for ``retry_s`` seconds.
     """
 
     shards: Shards
@@ -61,13 +61,13 @@ class Repair:
     _unrepairable: dict[ShardKey, str] = field(default_factory=dict)
 
     def suspect(self, key: ShardKey) -> None:
-        """Starts checking a shard for damage after a read from it has failed."""
+        """Starts a check for damage on a shard that could not be read."""
         if key not in self._tasks and self.clock() >= self._again_from_s.get(key, 0.0):
             self._tasks[key] = asyncio.create_task(self._repair(key), name=f"leaf-repair-{key}")
             self._tasks[key].add_done_callback(lambda task: self._ended(key, task))
 
     def forget(self, key: ShardKey) -> None:
-        """Forgets that a replica was found to be unrepairable. Called when it is replaced."""
+        """Clears a replica's mark as unrepairable. Called when the replica is replaced."""
         self._unrepairable.pop(key, None)
 
     def on_error(self, error: AlderError, keys: Sequence[ShardKey]) -> AlderError:
@@ -85,7 +85,10 @@ class Repair:
         return AlderError(error.reason, message, **error.metadata)
 
     def problems(self, node_id: str) -> list[common_pb2.Problem]:
-        """Lists the problems of this leaf's serving shards, with the errors that queries get."""
+        """Returns the known problems of the shards that this leaf serves.
+
+        Each problem includes the error with which queries on that shard fail.
+        """
         return [
             problem_of(collection.name, f"shard {key[1]} on {node_id}", error)
             for key, collection in self.shards.owned().items()

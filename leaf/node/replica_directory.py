@@ -1,4 +1,4 @@
-"""Manages a replica's directory: records which catalog owns it, and deletes or replaces it.
+"""Deletes and replaces the directories of replicas, and tracks their owning catalog.
 
 Next to its store, a replica has a small file with its origin, a random number that identifies the
 catalog which created the collection (:mod:`alder.catalog.origins`). Replicas of earlier releases
@@ -85,9 +85,9 @@ def check_partitions(path: Path, read: Mapping[PartitionKey, str], collection: C
 def _origin_matches(noted: str, origin: str) -> bool:
     """True if the catalog id recorded with a replica (``noted``) matches the id ``origin``.
 
-    An empty ``noted`` always matches. If ``origin`` is long, ``noted`` may also be truncated or
-    have one damaged digit, because two different long random ids are practically never that
-    similar.
+    An empty recorded id always matches. If the ids are long, the recorded id also matches if it is
+    truncated or has one damaged digit. That is safe, because two different long random ids are
+    practically never that similar.
     """
     differences = sum(one != other for one, other in zip(noted, origin, strict=False))
     is_long = len(origin) >= _DIGITS_MIN
@@ -95,9 +95,9 @@ def _origin_matches(noted: str, origin: str) -> bool:
 
 
 def note_origin(path: Path, origin: int) -> None:
-    """Records which catalog placed the replica here.
+    """Writes the origin file, which identifies the catalog that placed the replica here.
 
-    A failed write is ignored, and is retried when the replica is next opened. Without this record,
+    A failed write is ignored, and is retried when the replica is next opened. Without this file,
     the leaf does not delete the replica when its collection is dropped.
     """
     with suppress(AlderError, OSError):
@@ -134,14 +134,17 @@ def is_deleted(path: Path) -> bool:
 
 
 def new_successor(path: Path) -> Path:
-    """Returns the path for building a replica's replacement, after deleting anything there."""
+    """Returns the path at which to build a replica's replacement. Deletes any old files there."""
     successor = path.with_name(path.name + _SUCCESSOR)
     shutil.rmtree(successor, ignore_errors=True)
     return successor
 
 
 def replaced(path: Path) -> Path:
-    """If ``path`` holds a replacement, the path of the replica to replace; otherwise ``path``."""
+    """Maps the directory of a replacement to the directory of the replica that it replaces.
+
+    Any other path is returned unchanged.
+    """
     return path.with_name(path.name.removesuffix(_SUCCESSOR))
 
 

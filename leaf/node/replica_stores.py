@@ -83,7 +83,7 @@ class ReplicaStores:
     def empty(self, path: Path, collection: Collection, last: int) -> Shard:
         """Wipes a replica by replacing it with an empty one.
 
-        The empty replica records the positions of the old one, and serves queries only after it has
+        The empty replica stores the positions of the old one, and serves queries only after it has
         reached them again.
         """
         past = past_of(path)
@@ -100,8 +100,8 @@ class ReplicaStores:
     ) -> Shard:
         """Installs a finished copy as a replica, replacing the existing one if there is one.
 
-        If ``owed`` is given, the copy serves queries as soon as it reaches these positions, and
-        need not catch up with the end of its sources first.
+        If positions are passed as the argument ``owed``, the copy serves queries as soon as it
+        reaches these positions. It then need not catch up with the end of its sources first.
         """
         make_directory(path.parent)
         copy.rename(replica_directory.new_successor(path))
@@ -132,19 +132,20 @@ class ReplicaStores:
             sync(path.parent)
 
     def note_origins(self, opened: Mapping[ShardKey, Shard]) -> None:
-        """Records in each open replica which catalog placed it here.
+        """Writes each open replica's origin file, which identifies the catalog that placed it.
 
-        This is needed for replicas that were opened while the controller did not yet provide that
-        information.
+        This is needed for replicas that were opened while the controller did not yet provide the
+        catalog's id.
         """
         for key, shard in opened.items():
             replica_directory.note_origin(shard.path, self.origins.of(key[0]))
 
     def _move_aside_if_kept(self, path: Path) -> None:
-        """Renames an old replica that the catalog did not list, so that a new one can use its path.
+        """Frees a path for a new replica, by renaming an old replica that is not in the catalog.
 
-        A catalog that was restored from an older copy reuses shard numbers. Without the rename,
-        rolling back a job of that catalog would delete the old replica's rows.
+        A catalog that was restored from an older copy reuses shard numbers. Without the rename, a
+        job could reuse the old replica's directory. A rollback of that job would then delete the
+        old replica's rows.
         """
         if (path in self.kept and path.exists()) or (path / UNPLACED_FILE).exists():
             aside = replica_directory.move_aside(path)
@@ -194,9 +195,9 @@ class ReplicaStores:
     def remove_unplaced(self, placement: Placement) -> None:
         """Deletes the replicas of collections that were dropped.
 
-        If the collection still exists, a replica that the catalog does not list is kept. The
-        catalog may have been restored from a copy that was made before the shard moved to this
-        leaf.
+        If the collection still exists, its replica is kept, even if the catalog does not list that
+        replica. The catalog may have been restored from a copy that was made before the shard moved
+        to this leaf.
         """
         named = {**placement.fed, **placement.dropped}
         expected = {self.path(collection, key[1]) for key, collection in named.items()}

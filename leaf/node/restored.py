@@ -1,7 +1,7 @@
 """Prevents a replica restored from a checkpoint from serving queries before it has caught up.
 
-A leaf normally detects an outdated replica by the leaf's start counter (its generation), which
-every replica records. That fails if the leaf has not restarted since the checkpoint was taken. So
+A leaf normally detects an outdated replica by the leaf's start counter (its generation), which is
+stored in every replica. That fails if the leaf has not restarted since the checkpoint was taken. So
 these functions write a catch-up requirement into the closed replica, where
 :mod:`leaf.shard.completeness` finds it (invariant I8).
 """
@@ -35,9 +35,9 @@ def wait_for_sources(path: Path, positions: PositionVector) -> None:
 
 
 def note_generation(path: Path, generation: int) -> None:
-    """Records a leaf's generation (its start counter) in a copied replica.
+    """Stores a leaf's generation (its start counter) in a copied replica.
 
-    Without this record, the leaf that receives the replica could treat it as outdated.
+    Otherwise, the leaf that receives the replica could treat the replica as outdated.
     """
     with closing(Store(path, keyspace.FAMILIES)) as store:
         _note(store, keyspace.GENERATION_KEY, b"%d" % generation)

@@ -1,8 +1,8 @@
 """The scrubber: finds replicas that need repair before a query does.
 
-The scrubber finds damage by slowly reading each replica at intervals. It also replaces a replica
-with a copy, as soon as one is available, if the replica has lost its rows, can't be opened, or
-needs records that its sources no longer have.
+The scrubber finds damage by slowly reading each replica at intervals. It also looks for replicas
+that have lost their rows, can't be opened, or need records that their sources no longer have. Such
+a replica is replaced as soon as a copy is available.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ CHECKED_PER_ROUND: Final = 8
 
 @dataclass(slots=True)
 class Scrubber:
-    """Scrubs a leaf's replicas and replaces those that need it. Runs on the event loop."""
+    """Checks a leaf's replicas for damage, and replaces unusable ones. Runs on the event loop."""
 
     shards: Shards
     repair: Repair
@@ -57,7 +57,7 @@ class Scrubber:
                 await self._scrub(key)
 
     async def scrub_copies_forever(self) -> None:
-        """Checks each copied replica for damage if that check was postponed when it was copied."""
+        """Runs the damage checks that were postponed when replicas were copied to this leaf."""
         while True:
             await self._scrub(await self.copier.unscrubbed.get())
 

@@ -51,8 +51,9 @@ async def in_turn(
 ) -> T:
     """Runs a read-only call on one of the query threads.
 
-    If all threads are busy, the call waits for one. Meanwhile it may get time-limited attempts on
-    an extra thread, so that a short call need not wait behind long ones.
+    If all threads are busy, the call waits for a free thread. While it waits, it may be tried on an
+    extra thread with a short time limit. This lets a short call finish without waiting behind long
+    calls.
 
     Raises AlderError(DEADLINE), and the errors of the call.
     """

@@ -2,8 +2,8 @@
 
 The partials are stored on disk, so that a query of the view need not read the segments. A single
 thread builds them, which leaves CPU time for queries and merges. The partials of views that are no
-longer accelerated are removed. Partials that a query has read from disk are loaded into memory for
-the next query.
+longer accelerated are removed. After a query has read partials from disk, they are cached in memory
+for the next query.
 """
 
 import asyncio
@@ -36,8 +36,8 @@ logger = logging.getLogger(__name__)
 class ViewPartialsBuilder:
     """Builds and removes the partials that a leaf stores for accelerated views.
 
-    Use it from one event loop only. ``suspect`` is called with the key of a shard that seems
-    damaged.
+    Use it from one event loop only. The callback ``suspect`` is called with the key of a shard that
+    seems damaged.
     """
 
     shards: Shards
@@ -130,7 +130,7 @@ def load_into_memory(
     tools: FragmentTools,
     cancellation: Cancellation,
 ) -> None:
-    """Loads the stored partials of the fragments ``cold`` into the in-memory cache.
+    """Loads the stored partials of the given fragments into the in-memory cache.
 
     It does so by running each fragment once and discarding the result.
     """
@@ -140,9 +140,10 @@ def load_into_memory(
 
 
 def _is_accelerated(kept: leaf_pb2.KeptFragment, snapshot: Snapshot) -> bool:
-    """True if the view version that ``kept`` belongs to is still current and accelerated.
+    """True if a registered fragment belongs to the current version of an accelerated view.
 
-    Also True if the catalog snapshot is older than ``kept``, because it may not have the view yet.
+    Also True if the catalog snapshot is older than the fragment, because that snapshot may not
+    contain the view yet.
     """
     if snapshot.revision < kept.revision:
         return True

@@ -1,4 +1,4 @@
-"""Runs one query over made-up rows when a leaf starts, so that the first real one is not slow.
+"""Runs a query over dummy rows when a leaf starts, so that the first real query is not slow.
 
 The first query of a process takes tens of milliseconds more: DuckDB opens a connection and loads
 its catalog of functions, and libraries import modules only when they need them.

@@ -40,8 +40,8 @@ def low_priority_pool() -> ProcessPoolExecutor:
 class _LowPriorityProcess(SpawnProcess):
     """A process whose priority is lowered by its parent right after the start.
 
-    If the process did that itself, its imports, which may be most of its work, would run at normal
-    priority.
+    If the process lowered its own priority, its imports would still run at normal priority. These
+    imports may be most of its work.
     """
 
     def start(self) -> None:

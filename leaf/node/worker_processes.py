@@ -1,4 +1,4 @@
-"""The worker processes that seal and merge.
+"""The worker processes that seal live tails and merge segments.
 
 Both tasks are CPU-bound. In the leaf's own process they would hold the GIL and delay pushes and
 queries.
@@ -63,9 +63,9 @@ class WorkerProcesses:
     ) -> SealedSegment:
         """Builds a segment from tables of rows, in a worker process.
 
-        The tables reach the worker through a temporary file, which is written on one of
-        ``threads``. Raises AlderError(UNAVAILABLE) if the file can't be written or the worker died.
-        If the worker died, the next call starts a new one.
+        The tables reach the worker through a temporary file, which is written on a thread of the
+        pool ``threads``. Raises AlderError(UNAVAILABLE) if the file can't be written or the worker
+        died. If the worker died, the next call starts a new one.
         """
         loop = asyncio.get_running_loop()
         path = await loop.run_in_executor(threads, self._write, tables)
@@ -85,7 +85,7 @@ class WorkerProcesses:
         """Yields a function that runs each step of one segment merge in a dedicated process.
 
         The function raises AlderError(UNAVAILABLE) if the process has died, if :meth:`stop` was
-        called, or if ``wanted`` returns False.
+        called, or if the callback ``wanted`` returns False.
         """
         if self._given_executor is not None:
             yield _ProcessCompute(self._given_executor, self._stopping, wanted)
@@ -131,7 +131,7 @@ class WorkerProcesses:
             self._own_pool = None
 
     def remove_leftovers(self) -> None:
-        """Removes the temporary files for sealing that a killed leaf left behind."""
+        """Removes the temporary files of seals that were interrupted when the leaf was killed."""
         for path in self._directory.glob(f"{_ROWS_PREFIX}*"):
             path.unlink()
 

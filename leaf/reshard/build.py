@@ -2,7 +2,7 @@
 
 The child is built from checkpoints of its parents, without reading the log. A split has one parent.
 A merge has two, which may be at different positions. For each partition, the child starts at the
-smaller position. It later gets from the log the rows that only one parent had reached.
+smaller of the two positions. The rows between the two positions are later read from the log again.
 
 The child inherits the whole schema of its parents, so the columns of the collection do not change.
 The build keeps in memory one segment of rows, the parents' live tails and tombstones, and a few
@@ -50,9 +50,10 @@ def build_shard(
 ) -> PositionVector:
     """Builds the new shard of a split or merge in the new directory ``target``.
 
-    The shard covers ``slots``. ``parents`` maps the checkpoint directory of each shard that it
-    replaces to that shard's slots; these directories must not be open elsewhere. Returns the
-    positions of the new shard. After an error, the caller must delete ``target``.
+    The new shard covers the given slots. ``parents`` describes the old shards: it maps the
+    checkpoint directory of each old shard to the slots of that shard. These directories must not be
+    open elsewhere. Returns the positions of the new shard. After an error, the caller must delete
+    ``target``.
 
     Raises AlderError: UNAVAILABLE if a retry with newer checkpoints may work, CORRUPT if a
     checkpoint is damaged, and other reasons if a retry won't help.
@@ -81,7 +82,7 @@ def build_shard(
 def _stream_records(
     parents: Sequence[Recovered], at: PositionVector
 ) -> dict[PartitionKey, StreamRecord]:
-    """Builds the new shard's progress record for each source partition, at positions ``at``.
+    """Builds the new shard's progress records, one per source partition, at the given positions.
 
     The log times in the records are set later, by :func:`_meta`.
     """

@@ -17,7 +17,7 @@ from leaf.rows.row_ids import places_of
 
 
 def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
-    """Computes the log time of the new shard from those of the shards that it replaces.
+    """Computes the log time of the new shard from the log times of the old shards.
 
     Log time advances in fixed steps. For each source partition, the result lists the positions at
     which the steps begin.
@@ -49,7 +49,10 @@ def step_starts(parents: Sequence[Parent]) -> list[tuple[StepStart, ...]]:
 
 
 def _rising(starts: Iterable[StepStart]) -> tuple[StepStart, ...]:
-    """Sorts the starts of log time steps by position, keeping those that advance the time."""
+    """Sorts the points at which log time steps begin, by their position in the partition.
+
+    A point is dropped unless its time is later than the time of all earlier points.
+    """
     found: list[StepStart] = []
     for start in sorted(starts, key=lambda one: (one.place, -one.step)):
         if not found or start.step > found[-1].step:

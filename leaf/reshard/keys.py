@@ -1,14 +1,15 @@
 """Copies the data about primary keys to the new shard of a split or merge.
 
-This data consists of the key map (the last version of each key in each partition), the tombstones,
+This data consists of the key map (the latest row for each key in each partition), the tombstones,
 and the current documents that merge patches apply to.
 
-The new shard needs only the tombstones of its own keys, but a tombstone does not name its key, and
-deletions are not stored as rows. So the key is found through a chain: within a partition, each
-version of a key is deleted by exactly one other version, except for the last version, which is in
-the key map (:mod:`leaf.rows.upserts`). Following the chain forwards leads from a tombstone to its
-key. Following it backwards finds the version that a key had at earlier positions. A merge needs
-that to roll one shard back to the positions of the other.
+The new shard needs only the tombstones of its own keys, but a tombstone does not contain its key,
+and deletions are not stored as rows. So the key is found through a chain of versions. A version of
+a key is a row or a deletion with that key. Within a partition, each version is deleted by exactly
+one other version. Only the latest version is not deleted, and that version is in the key map
+(:mod:`leaf.rows.upserts`). Following the chain forwards leads from a tombstone to its key.
+Following it backwards finds the version that a key had at earlier positions. A merge needs that to
+roll one shard back to the positions of the other.
 """
 
 from collections.abc import Mapping, Sequence
@@ -36,7 +37,8 @@ class _Earlier:
     """The version that a key had in one partition at the new shard's starting positions.
 
     ``version`` is None if the key had no version yet. A version without a stored row is normally a
-    deletion. But if ``may_be_removed`` is set, its row may instead have expired and been removed.
+    deletion. But if the flag ``may_be_removed`` is set, its row may instead have expired and been
+    removed.
     """
 
     version: Version | None
@@ -69,7 +71,7 @@ class KeyCopier:
     def copy(self, rows: RowIds) -> None:
         """Copies the key map entries, tombstones and patched documents of the new shard's keys.
 
-        ``rows`` has the ids of the rows that were already copied from the same old shard.
+        ``rows`` contains the ids of the rows that were already copied from the same old shard.
         """
         parent, writer, every = self._parent, self._writer, self._tombstones
         chunks = map(self._copy_entries, parent.chunks(keyspace.KEYS))
@@ -91,7 +93,8 @@ class KeyCopier:
     def _copy_entries(self, chunk: Mapping[bytes, bytes]) -> RowIds:
         """Copies those key map entries in ``chunk`` whose keys belong to the new shard.
 
-        Returns the row ids, in the old shard, of the key versions in the copied entries.
+        Each entry refers to the latest rows for its key. Returns the ids that these rows have in
+        the old shard.
         """
         entries = self._inherited(chunk)
         keys = list(entries)
@@ -124,7 +127,7 @@ class KeyCopier:
         return key_map.encode(earlier)
 
     def _copy_documents(self, stream: int) -> None:
-        """Copies each key's current document in one partition, which later merge patches need."""
+        """Copies the current document of each key in one partition. Later merge patches need it."""
         old, new = name_prefix(stream), name_prefix(int(self._parent.numbers[stream]))
         rolled_back = self._rolled_back.get(stream, {})
         for chunk in self._parent.chunks(keyspace.LIVING, old):
@@ -142,9 +145,10 @@ def _chains(tombstones: TombstoneBlock) -> TombstoneBlock:
 
 
 def _chain_ends(tombstones: TombstoneBlock) -> RowIds:
-    """For each tombstone, finds the row id of the last version of the deleted row's key.
+    """For each tombstone, finds the id of the latest row with the same key as the deleted row.
 
-    Only versions from the same source partition as the deleting row are considered.
+    That latest row may be a deletion. Only rows from the same source partition as the deleting row
+    are considered.
     """
     links = _chains(tombstones)
     if not len(links):
@@ -162,14 +166,17 @@ def _chain_ends(tombstones: TombstoneBlock) -> RowIds:
 
 
 def _with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[bytes, bytes]:
-    """Rewrites key map entries with new versions; each entry keeps its number of versions."""
+    """Replaces the contents of key map entries with the values in the array ``versions``.
+
+    The values are assigned to the entries in order, and each entry keeps its size.
+    """
     data = versions.astype(">i8").tobytes()
     bounds = pairwise(accumulate(map(len, entries.values()), initial=0))
     return {key: data[begin:end] for key, (begin, end) in zip(entries, bounds, strict=True)}
 
 
 def _documents(view: ShardView, row_ids: Sequence[int]) -> dict[int, bytes]:
-    """The documents of the given rows by row id, omitting rows that are not stored."""
+    """Maps the given row ids to their documents, omitting rows that are not stored."""
     wanted = np.sort(row_ids)
     found: dict[int, bytes] = {}
     for part in parts_of(view):

@@ -25,7 +25,8 @@ Slots = NDArray[np.int32]
 class Child:
     """The new shard that a split or merge builds.
 
-    It starts at the positions ``at``, which all the shards that it replaces have reached.
+    The field ``at`` contains its starting positions. All the old shards have reached these
+    positions.
     """
 
     slots: range
@@ -35,7 +36,7 @@ class Child:
 
 @dataclass(frozen=True)
 class Parent:
-    """An opened checkpoint of a shard that a split or merge replaces with the shard ``child``.
+    """An opened checkpoint of an old shard in a split or merge. ``child`` is the new shard.
 
     The two shards may use different row ids for the same row; :meth:`renumbered` converts them.
     """
@@ -47,9 +48,10 @@ class Parent:
 
     @cached_property
     def numbers(self) -> NDArray[np.int64]:
-        """Maps this shard's number for each source partition to the new shard's number for it.
+        """Maps the partition numbers of this shard to the partition numbers of the new shard.
 
-        Each shard numbers its partitions itself, and the number is part of every row id.
+        Each shard assigns its own numbers to the source partitions. Every row id includes such a
+        number.
         """
         numbers = {key: number for number, key in enumerate(self.child.streams)}
         return np.asarray([numbers[key] for key in self.view.streams], dtype=np.int64)
@@ -82,9 +84,9 @@ class Parent:
         return self.numbers[streams_of(row_ids)] << PLACE_BITS | places_of(row_ids)
 
     def inherited_mask(self, slots: Slots) -> Mask:
-        """A mask that is True for each of ``slots`` that the new shard takes over.
+        """Returns one flag for each given slot: True if the new shard takes over that slot.
 
-        Raises AlderError(INTERNAL) if one of ``slots`` does not belong to this shard.
+        Raises AlderError(INTERNAL) if one of the slots does not belong to this shard.
         """
         if not _within(slots, self.slots).all():
             raise AlderError(
@@ -95,9 +97,10 @@ class Parent:
         return _within(slots, self.inherited)
 
     def share(self, count: int) -> int:
-        """The part of ``count`` that goes to the new shard, in proportion to the slots it takes.
+        """Splits a counter of this shard, and returns the part that goes to the new shard.
 
-        The rounding ensures that the parts of all new shards add up to ``count``.
+        The part is proportional to the number of slots that the new shard takes over. The rounding
+        ensures that the parts of all new shards add up to ``count``.
         """
         begin, end = (at - self.slots.start for at in (self.inherited.start, self.inherited.stop))
         return count * end // len(self.slots) - count * begin // len(self.slots)

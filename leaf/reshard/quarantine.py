@@ -21,7 +21,7 @@ from leaf.rows.row_ids import places_of
 
 
 def copy_redriven(parent: Parent, writer: ChildWriter) -> None:
-    """Copies to the new shard all the marks that say which records were already redriven.
+    """Copies all redrive marks to the new shard. A mark says that a row was already redriven.
 
     This includes marks for rows of other shards. They are harmless, because a shard looks up marks
     only for the rows that it receives.
@@ -74,9 +74,10 @@ def _record_slots(
 ) -> Slots:
     """Computes the slot of each quarantined record.
 
-    The slot follows from the record's offset (given in ``slots``), or from its key if the record is
-    a rejected merge patch. A patch that does not contain its key gets an arbitrary slot of the old
-    shard, so that exactly one new shard receives the record.
+    Normally the slot follows from the record's offset; the argument ``slots`` contains these slots.
+    The slot of a rejected merge patch follows from its key instead. A patch that does not contain
+    its key gets an arbitrary slot of the old shard, so that exactly one new shard receives the
+    record.
     """
     patches = [n for n, record in enumerate(records) if record.reason.startswith(REFUSALS)]
     if patches:

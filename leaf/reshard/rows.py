@@ -1,7 +1,7 @@
 """Copies rows to the new shard of a split or merge, including rows that are marked as deleted.
 
-The stored columns are copied as they are. Decoding the documents again would lose types that their
-JSON text does not record.
+The stored columns are copied as they are. Decoding the documents again would lose type information
+that is not in their JSON text.
 """
 
 from collections.abc import Iterator

@@ -37,7 +37,8 @@ class SlotFinder:
     def of_documents(self, rows: pa.Table, otherwise: Slots) -> Slots:
         """Computes the slot of each document from its key or its ``shard_by`` value.
 
-        A document without such a value gets its slot from the array ``otherwise``.
+        A document without such a value gets its slot from the array of fallback slots (the argument
+        ``otherwise``).
         """
         texts = self._documents.slot_texts(rows)
         slots = otherwise.copy()

@@ -63,7 +63,7 @@ class ChildWriter:
             self._seal()
 
     def add_deletions(self, row_ids: RowIds) -> None:
-        """Adds delete records to the shard's digest only, because they are not stored as rows."""
+        """Includes deletions in the shard's digest. Deletions are not stored as rows."""
         self._add_to_digest(row_ids, pa.chunked_array([pa.nulls(len(row_ids), pa.string())]))
 
     def add_tombstones(self, tombstones: TombstoneBlock) -> None:
@@ -75,9 +75,10 @@ class ChildWriter:
             self._tombstone_next += 1
 
     def finish(self, records: Mapping[bytes, bytes]) -> None:
-        """Seals the remaining rows, and writes the replica's metadata, including ``records``.
+        """Seals the remaining rows, and writes the replica's metadata.
 
-        The store can't be opened as a replica before this call.
+        The argument ``records`` contains additional metadata entries to write. The store can't be
+        opened as a replica before this call.
         """
         if self._unsealed:
             self._seal()

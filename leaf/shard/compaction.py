@@ -29,7 +29,9 @@ class Compaction:
         settings: LeafSettings,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``name`` is the shard's name in errors. ``collection`` has the collection's settings.
+        """``name`` is the shard's name in errors.
+
+        ``collection`` provides the collection's settings.
 
         ``clock`` returns the time in seconds. It affects only the timing of merges.
         """
@@ -62,7 +64,7 @@ class Compaction:
         return due
 
     def purge(self) -> None:
-        """Drops fully expired segments and tombstones that are no longer needed.
+        """Drops the segments whose rows have all expired, and drops obsolete tombstones.
 
         It also counts the removable rows of the other segments, for planning merges.
 
@@ -113,7 +115,9 @@ class Compaction:
             return self._merge
 
     def merge(self, plan: MergePlan, compute: Compute) -> None:
-        """Merges the planned segments and replaces them with the result, if any row is left.
+        """Merges the planned segments and replaces them with the merged segment.
+
+        If all their rows can be removed, the planned segments are dropped without a replacement.
 
         Raises AlderError, leaving the shard unchanged: CORRUPT for a damaged block, UNAVAILABLE if
         the store can't be written, and any error of ``compute``.
@@ -153,7 +157,7 @@ class Compaction:
         """True if the shard is idle, meaning that it has received no rows for a while.
 
         New rows are noticed only when this method is called, so the idle time starts at the call
-        that notices them.
+        that notices the last new rows.
         """
         rows_born = self._replica.view.counters.rows_born
         if rows_born != self._rows_born:

@@ -4,9 +4,10 @@ A replica that was wiped because of damage keeps its old positions as a catch-up
 
 A replica whose disk was wiped or restored from an older copy has no record of the positions that it
 served. Such a replica is detected by the leaf's generation, a counter that grows with each start of
-the leaf. The catalog stores the generation, and each replica records it when it is opened. So a
-replica that lacks the leaf's last generation is outdated. Its catch-up target is the end offsets of
-its sources, read after the replica was opened. No client can have seen rows beyond these offsets.
+the leaf. The catalog stores the generation. When the leaf opens a replica, it writes the generation
+into that replica. So a replica that lacks the leaf's last generation is outdated. Such a replica
+must catch up to the end offsets of its sources, which are fetched after the replica was opened. No
+client can have seen rows beyond these offsets.
 """
 
 import secrets
@@ -24,7 +25,7 @@ class Completeness:
     """
 
     def __init__(self, replica: ReplicaState, rebuild_to: PositionVector) -> None:
-        """``rebuild_to`` has the positions that the replica must reach before serving queries."""
+        """The replica serves queries only after it has reached the positions ``rebuild_to``."""
         self._replica = replica
         self._rebuild_to = rebuild_to
         self._generation = int(replica.store.get(keyspace.META, keyspace.GENERATION_KEY) or 0)
@@ -43,7 +44,7 @@ class Completeness:
 
     @property
     def complete(self) -> bool:
-        """False while the replica may be behind positions that it has served before."""
+        """False while the replica may lack rows that it has already returned to queries."""
         return not self.missing
 
     @property
@@ -82,11 +83,11 @@ class Completeness:
         return self._replica.view.positions.merged(self._rebuild_to) if known else None
 
     def open_in(self, generation: int, last: int) -> bool:
-        """Records the leaf's current generation (its start counter) in the replica.
+        """Stores the leaf's current generation (its start counter) in the replica.
 
         ``last`` is the newest generation in which this shard may have served queries on the leaf,
-        or 0 for none. If the replica had recorded an older generation, it may have lost rows: it is
-        then marked for refilling, and False is returned.
+        or 0 for none. If the generation stored in the replica is older than ``last``, the replica
+        may have lost rows. The call then marks the replica for refilling and returns False.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
@@ -130,7 +131,7 @@ class Completeness:
             self._rebuild_to, self.refill_since = target, None
 
     def reach_again(self, reached: PositionVector) -> None:
-        """If the replica is behind ``reached``, stops it from serving queries until it catches up.
+        """Stops the replica from serving queries while it is behind the positions ``reached``.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """

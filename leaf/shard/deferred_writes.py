@@ -1,13 +1,13 @@
 """Deferred writes: large pushes that stay in memory until their rows are sealed.
 
-Without this, a bulk load would write its rows to disk twice: first as live tail blocks, and a
+Without deferral, a bulk load would write its rows to disk twice: first as live tail blocks, and a
 moment later as a segment. The first write is unnecessary, because rows that a crash loses are read
 from the log again. So a large push is deferred: its rows are written only as part of a segment, and
 its metadata is written by the commit that publishes that segment. All later pushes are deferred
 too, because positions and blocks must reach the store in order.
 
-When a load ends, its last rows are sealed soon afterwards. If they are too few for a segment, they
-are written as live tail blocks instead.
+When a load ends, its last rows are sealed soon afterwards. If there are too few rows for a segment,
+they are written as live tail blocks instead.
 
 Writes are deferred only in collections whose rows are never deleted and never expire.
 
@@ -75,7 +75,7 @@ class DeferredWrites:
         self._note_oldest_large()
 
     def put_first(self, batch: Batch) -> None:
-        """Adds the oldest push to a batch. Call :meth:`drop_first` after the commit."""
+        """Adds the oldest deferred push to a batch. Call :meth:`drop_first` after the commit."""
         self._writes[0].write.put(batch)
 
     def drop_first(self) -> None:

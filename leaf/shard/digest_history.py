@@ -1,4 +1,4 @@
-"""Records how each recent push changed a replica's digest, so that replicas can be compared.
+"""Tracks how each recent push changed a replica's digest, so that replicas can be compared.
 
 See :mod:`alder.contract.replica_digests`.
 """
@@ -35,10 +35,10 @@ class DigestHistory:
         self._redriven_s = -math.inf
 
     def note_push(self, push: PushHeader, digest: int) -> None:
-        """Records a push and the replica's digest after the push.
+        """Adds a push to the history, given the replica's digest after that push.
 
-        Call it before the replica's view is updated, because the previous digest is read from the
-        view.
+        Call this method before the replica's snapshot (view) is updated, because the digest before
+        the push is taken from that snapshot.
         """
         if push.to_offset > push.from_offset:
             added = (digest - self._replica.view.counters.digest) % MODULUS

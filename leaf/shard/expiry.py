@@ -3,7 +3,8 @@
 A query may read a shard at the newest cut, or at an earlier cut within the retained history
 (:mod:`leaf.rows.retention`). A row can be removed when it is deleted or expired at all these cuts.
 The row is then dropped by the next merge of its segment, which changes no query result. A tombstone
-can be removed when it applies at all these cuts and the row that it deletes is no longer stored.
+can be removed on two conditions: it applies at all these cuts, and its deleted row is no longer
+stored.
 
 Only :func:`put_tombstones` writes; everything else here just reads a shard snapshot.
 """
@@ -31,10 +32,10 @@ TOMBSTONES_PER_BLOCK: Final = 1 << 18
 class Purge:
     """The criteria for removing rows from a shard.
 
-    A row can be removed if it is invisible at every cut that can still be queried. ``dead`` has the
-    sorted ids of the rows that are deleted at all these cuts. Rows with an event time before
-    ``oldest_us`` have expired at all these cuts. ``floor`` is the oldest of these cuts, given for
-    each source partition as the first row id after the cut.
+    A row can be removed if it is invisible at every cut that can still be queried. The array
+    ``dead`` contains the sorted ids of the rows that are deleted at all these cuts. Rows with an
+    event time before ``oldest_us`` have expired at all these cuts. ``floor`` describes the oldest
+    of these cuts: for each source partition, it contains the first row id after that cut.
     """
 
     floor: RowIds
@@ -42,7 +43,7 @@ class Purge:
     oldest_us: int | None
 
     def rows_of(self, segment: Segment) -> Rows:
-        """The ascending numbers of a segment's rows that can be removed. Raises CORRUPT."""
+        """Returns the sorted row numbers of a segment's removable rows. Raises CORRUPT."""
         mask = np.zeros(segment.rows, dtype=bool)
         if self.expires(segment):
             mask[:] = True
@@ -86,7 +87,10 @@ def tombstones_kept(view: ShardView, purge: Purge) -> TombstoneBlock:
 def tombstones_without(
     tombstones: Tombstones, replaced: Collection[tuple[int, int]]
 ) -> TombstoneBlock:
-    """All tombstones except those in ``replaced``, given as (deleted row id, deleting row id)."""
+    """Returns all tombstones except those that are listed in the argument ``replaced``.
+
+    Each entry of ``replaced`` is a pair: (deleted row id, deleting row id).
+    """
     block = TombstoneBlock.merged([TombstoneBlock.of_rows([]), *tombstones.blocks])
     kept = np.ones(len(block), dtype=bool)
     for place in np.flatnonzero(np.isin(block.deleted, [row for row, _ in replaced])).tolist():
@@ -108,7 +112,11 @@ class ExpiryTracker:
         """The number of removable rows, by segment number."""
 
     def due(self, view: ShardView) -> bool:
-        """True if the retained history has moved or segments were added since the last scan."""
+        """True if the shard must be scanned again for removable data.
+
+        That is the case if the start of the retained history has moved since the last scan, or if
+        segments were added.
+        """
         floor = tuple(view.log_time.floor().tolist())
         numbers = frozenset(segment.number for segment in view.segments)
         return any(floor) and (floor != self._floor or not numbers <= self._segments)
@@ -155,11 +163,12 @@ def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
 def put_tombstones(
     store: Store, batch: Batch, kept: TombstoneBlock, begin: int, end: int, number_next: int
 ) -> tuple[int, Tombstones]:
-    """Adds writes to a batch that replace the tombstone blocks ``[begin, end)`` with ``kept``.
+    """Replaces the tombstone blocks ``[begin, end)`` with new blocks, in a write batch.
 
-    ``kept`` is written in as few blocks as possible, and the last of them is block ``end - 1``. The
-    blocks ``[end, number_next)`` stay unchanged. Returns the number of the first remaining block,
-    and the tombstones of all remaining blocks. Raises AlderError(CORRUPT).
+    The new blocks contain the tombstones in the argument ``kept``. As few blocks as possible are
+    written, and the last new block gets the number ``end - 1``. The blocks ``[end, number_next)``
+    stay unchanged. Returns the number of the first remaining block, and the tombstones of all
+    remaining blocks. Raises AlderError(CORRUPT).
     """
     count = min(end - begin, -(-len(kept) // TOMBSTONES_PER_BLOCK))
     tombstones = Tombstones()

@@ -1,8 +1,8 @@
 """The size-tiered policy that chooses which segments of a shard to merge. No I/O.
 
-A tier holds segments with a similar number of rows. Once a tier has enough segments, some of them
-are merged into one segment of the next tier. So each row is rewritten a logarithmic number of
-times, and a query reads a logarithmic number of segments.
+A tier holds segments with a similar number of rows. Once a tier has enough segments, some of these
+segments are merged into one segment of the next tier. So each row is rewritten a logarithmic number
+of times, and a query reads a logarithmic number of segments.
 
 When a shard is idle, its segments are also merged across tiers, provided that the result is clearly
 larger than each input. Values that repeat across those segments then share one dictionary.
@@ -49,11 +49,13 @@ def choose_merges(
     """Chooses disjoint groups of segments to merge.
 
     A group is either two or more segments of one size tier, or a single segment in which at least
-    half of the rows can be removed. ``droppable`` has the number of removable rows of each segment.
+    half of the rows can be removed. ``droppable`` contains the number of removable rows of each
+    segment.
 
     A segment is not merged within its tier if it exceeds half of the policy's row limit or byte
-    limit. This guarantees that any two candidates fit into one segment. It also means that if a
-    limit cuts a group short, the merged segment is too large to be a candidate again.
+    limit. This ensures that any two eligible segments fit into one merged segment. And if a group
+    stops growing because of a limit, its merged segment exceeds half of that limit and is not
+    merged within its tier again.
 
     If no group is found and the shard is idle (``at_rest``), segments are merged across tiers.
     """

@@ -1,4 +1,4 @@
-"""A shard's quarantined records: lists them in pages, drops them, and removes redriven ones.
+"""Manages a shard's quarantine: listing and dropping records, and removing redriven records.
 
 A drop or a redrive stores a mark for the record, in the same write batch as its other changes. A
 dropped record stays in the store, so that it can still be inspected and compared with the log. A
@@ -25,10 +25,10 @@ Position = tuple[str, int, int]
 class Page:
     """A request for one page of quarantined records.
 
-    The page has up to ``records_max`` records that follow the position ``after``, with values
-    truncated to ``value_bytes_max``. If ``only`` is set, the page has just the record at that
-    position, with its whole value. With ``dropped``, dropped records are listed instead of pending
-    ones.
+    The page contains up to ``records_max`` records, and starts after the position in the field
+    ``after``. Values are truncated to ``value_bytes_max``. If the field ``only`` is set to a
+    position, the page contains just the record at that position, with its whole value. If the flag
+    ``dropped`` is set, dropped records are listed instead of pending records.
     """
 
     records_max: int
@@ -74,7 +74,9 @@ class Quarantine:
     def __init__(
         self, replica: ReplicaState, records: Sequence[StreamRecord], write_out: Callable[[], None]
     ) -> None:
-        """``records`` has the shard's progress record for each source partition, and may grow.
+        """The list ``records`` describes how far the shard has read each source partition.
+
+        The list may grow later.
 
         ``write_out`` writes all applied pushes to the store; it is called with the lock held.
         """
@@ -113,7 +115,7 @@ class Quarantine:
         return iter(()) if stream is None else self._scanned(stream, begin, end)
 
     def waiting(self, stream: int, offsets: Iterable[int]) -> list[int]:
-        """Filters offsets to those whose records are quarantined and not dropped."""
+        """Selects the offsets whose records are quarantined and not dropped."""
         store = self._replica.store
         return [
             offset
@@ -123,14 +125,17 @@ class Quarantine:
         ]
 
     def redriven(self, stream: int, places: Iterable[int]) -> list[bool]:
-        """For each row position in one partition, whether a redrive has applied that row here."""
+        """Returns one flag per row: True if a redrive has already added the row to this shard.
+
+        The rows are identified by their positions (``places``) in one source partition.
+        """
         keys = [keyspace.settled_key(stream, place) for place in places]
         return [
             mark == keyspace.REDRIVEN for mark in self._replica.store.get_many(keyspace.META, keys)
         ]
 
     def put_gone(self, batch: Batch, stream: int, offsets: Iterable[int]) -> None:
-        """Adds the removal of quarantined records to a batch."""
+        """Deletes the quarantined records at the given offsets, in a write batch."""
         for offset in offsets:
             batch.delete(keyspace.QUARANTINE, keyspace.quarantine_key(stream, offset))
 
@@ -166,8 +171,9 @@ class Quarantine:
     def _dropped_key(self, stream: int, offset: int) -> bytes:
         """The store key of the mark which says that a quarantined record was dropped.
 
-        Marks are stored per document. A record is always dropped whole, so it uses the key of its
-        first document.
+        A record can produce several documents, and each document has its own key for a mark. A
+        record is always dropped as a whole, so its mark is stored under the key of the first
+        document.
         """
         return keyspace.settled_key(stream, offset << self._replica.view.streams.ordinal_bits)
 

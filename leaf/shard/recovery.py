@@ -105,10 +105,10 @@ def open_replica(
 class Past:
     """The progress of a replica that is being replaced.
 
-    ``reached`` has the replica's positions, or the positions that it was catching up to if those
-    are further. ``generation`` is the leaf's start counter when the replica was last opened.
-    ``known`` is False if the progress can't be read because of damage, or if the replica had lost
-    rows and had no catch-up target yet.
+    The field ``reached`` contains the replica's positions, or its catch-up target if that target is
+    further ahead. ``generation`` is the leaf's start counter when the replica was last opened. The
+    flag ``known`` is False if the progress can't be read because of damage, or if the replica had
+    lost rows and had no catch-up target yet.
     """
 
     reached: PositionVector = field(default_factory=PositionVector)
@@ -117,7 +117,7 @@ class Past:
 
 
 def past_of(path: Path) -> Past:
-    """Reads how far a closed replica had progressed.
+    """Loads the progress of a closed replica from its store.
 
     Raises AlderError(UNAVAILABLE) if the replica can't be read at the moment.
     """
@@ -152,8 +152,8 @@ def _close(store: Store) -> None:
 def recover(store: Store, name: str, cache: PageCache) -> Recovered:
     """Loads the store of the shard ``name``, and removes leftovers of unfinished seals and merges.
 
-    Raises AlderError(CORRUPT) if the store is in a state that no prefix of the committed writes
-    could have produced.
+    Raises AlderError(CORRUPT) if the store is inconsistent, meaning that its state does not match
+    any prefix of the committed writes.
     """
     if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
         return _initialised(store)

@@ -55,10 +55,10 @@ _EARLIEST_US: Final = -(1 << 63)
 class Redrive:
     """The changes that redriven rows make to a shard.
 
-    ``replaced`` has the stored tombstones that no longer apply, because a redriven row now deletes
-    the same row. Each is a pair of the deleted and the deleting row id. ``places`` has the
-    positions of the applied rows in their partition. ``refused`` maps the offset of each refused
-    row to the reason.
+    The set ``replaced`` contains the stored tombstones that become obsolete, because a redriven row
+    now deletes the same row. Each tombstone is a pair: (deleted row id, deleting row id). The list
+    ``places`` contains the positions of the applied rows in their partition. The mapping
+    ``refused`` contains the reason for each refused row, by offset.
     """
 
     write_set: WriteSet
@@ -98,7 +98,8 @@ def late_parts(
 ) -> Iterator[PushedRows]:
     """Yields the redriven rows that the shard does not have yet, in batches with distinct keys.
 
-    ``redriven`` marks the rows that an earlier redrive has applied.
+    The list ``redriven`` contains one flag per row: True if an earlier redrive has already applied
+    the row.
     """
     numbers = pack_row_ids(stream, parsed.places)
     rows = np.flatnonzero(~(np.asarray(redriven, dtype=bool) | are_stored(view, numbers)))
@@ -118,9 +119,10 @@ def late_parts(
 def last_of_keys(
     stream: int, parsed: PushedRows, lookup: Lookup
 ) -> tuple[PushedRows, dict[int, str]]:
-    """Selects the redriven rows whose key has no later version in the same partition.
+    """Selects the redriven rows that are the latest row for their key in their partition.
 
-    Returns these rows, and the reason for refusing each other row, by offset.
+    All other rows are refused. Returns the selected rows, and a mapping from the offset of each
+    refused row to the reason.
     """
     entries = lookup([key.encode() for key in parsed.table.column("_key").to_pylist()])
     lasts = (decode(entry).get(stream) for entry in entries)
@@ -143,9 +145,9 @@ def redrive_of(
 ) -> Redrive:
     """Computes the changes that redriven rows make to a shard, without writing anything.
 
-    ``record`` is the shard's progress record for the rows' partition, which must be in
-    ``view.streams``. If the collection has a key, ``lookup`` reads the last versions of keys.
-    Raises AlderError(CORRUPT).
+    ``record`` describes how far the shard has read the partition of these rows. That partition must
+    be in ``view.streams``. If the collection has a key, the function ``lookup`` finds the latest
+    row for each key. Raises AlderError(CORRUPT).
     """
     stream = view.streams.index(push.key)
     asked = parsed.offsets
@@ -212,7 +214,8 @@ def _in_order(
     """Selects the redriven rows that would not change the ordering time of any stored row.
 
     A row's ordering time is the highest log time up to that row in its partition, in microseconds.
-    It is used to order the versions of a key. Returns the selected rows and their ordering times.
+    The ordering time decides which of the rows with the same key is the latest. Returns the
+    selected rows and their ordering times.
     """
     numbers, times = [np.empty(0, dtype=np.int64)], [np.empty(0, dtype=np.int64)]
     for part in parts_of(view):

@@ -52,8 +52,8 @@ class Scrub:
     ) -> None:
         """``check`` is called between blocks, and raises an exception to end the scrub.
 
-        The scrub holds references to ``segments``. Otherwise a merge could delete their blocks
-        during the scrub, and the missing blocks would look like damage.
+        The scrub keeps a reference to each given segment. Otherwise a merge could delete their
+        blocks during the scrub, and the missing blocks would look like damage.
         """
         self._segments = segments
         self.blocks = 0
@@ -79,8 +79,8 @@ class Scrub:
     def damages_everywhere(self) -> Iterator[str]:
         """Like :meth:`damages`, but also checks the live tail, quarantine and metadata.
 
-        :meth:`damages` is used to decide whether to wipe a shard. It skips the live tail, because
-        the live tail has an intact copy in memory.
+        :meth:`damages` skips the live tail, because its result decides whether a shard is wiped.
+        Damage to the stored live tail is no reason for that, since an intact copy is in memory.
         """
         yield from self.damages()
         for family in (keyspace.META, keyspace.QUARANTINE):
@@ -183,7 +183,10 @@ class Scrub:
             yield f"a block of {what} is missing"
 
     def _scanned(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yields a segment's blocks, up to the first unreadable one in each column family."""
+        """Yields a segment's blocks.
+
+        The scan of a column family ends at the first unreadable block.
+        """
         for family in keyspace.SEGMENT_FAMILIES:
             try:
                 for key, value in self._store.scan(family, prefix, prefix_end(prefix)):

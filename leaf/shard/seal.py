@@ -22,7 +22,7 @@ class SealPlan:
     """The plan for one seal: the live tail chunks that become the segment number ``segment``.
 
     The chunks consist of all live tail blocks before block ``to_block``. The rows will be sorted by
-    the paths ``cluster_by``. ``indexes`` has the collection's index settings.
+    the paths ``cluster_by``. ``indexes`` contains the collection's index settings.
     """
 
     segment: int
@@ -35,10 +35,12 @@ class SealPlan:
 def tail_to_seal(
     view: ShardView, rows_min: int, bytes_min: int
 ) -> tuple[tuple[MemtableChunk, ...], int]:
-    """Chooses the oldest live tail chunks that together fill one segment, or all if too few.
+    """Chooses the live tail chunks for the next segment, starting with the oldest chunk.
 
-    Returns the chunks and the number of the first block after them. The size is limited, because
-    sealing a very long live tail at once would need many times its size in memory.
+    Chunks are added until they fill one segment, or until no chunk is left.
+
+    Returns the chunks and the number of the first block after these chunks. The size is limited,
+    because sealing a very long live tail at once would need many times its size in memory.
     """
     rows = size_bytes = 0
     for index, chunk in enumerate(view.tail):
@@ -52,7 +54,7 @@ def tail_to_seal(
 def remove_tail(store: Store, begin: int, end: int) -> None:
     """Frees the disk space of the deleted tail blocks ``[begin, end)``. Raises UNAVAILABLE.
 
-    Every column family is flushed, so that RocksDB can delete the write-ahead log, which has
+    Every column family is flushed, so that RocksDB can delete the write-ahead log, which contains
     another copy of the blocks.
     """
     for family in keyspace.FAMILIES:

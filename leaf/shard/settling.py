@@ -30,9 +30,9 @@ from leaf.snapshot.view import ShardView
 class Settling:
     """Redrives and drops a shard's quarantined records. The caller holds the replica's lock.
 
-    If the collection has a key, ``lookup`` reads the last versions of keys. ``with_rows`` takes a
-    write set and returns the shard's new snapshot, with the write set's rows added to the live
-    tail.
+    If the collection has a key, the function ``lookup`` finds the latest row for each key.
+    ``with_rows`` takes a write set and returns the shard's new snapshot, with the write set's rows
+    added to the live tail.
     """
 
     replica: ReplicaState
@@ -72,7 +72,11 @@ class Settling:
         return refused
 
     def drop(self, positions: Sequence[Position]) -> list[Position]:
-        """Drops the given records from this shard's quarantine. Returns those that were pending."""
+        """Drops the given records from this shard's quarantine.
+
+        Returns the positions of the records that this call has dropped. Records that are not in the
+        quarantine, or were already dropped, are skipped.
+        """
         self.writer.write_all()
         batch = self.replica.store.batch()
         dropped = self.quarantine.put_dropped(batch, positions)

@@ -65,11 +65,11 @@ class Shard:
     ) -> None:
         """Opens or creates the replica.
 
-        ``collection`` has the collection's settings. ``documents`` is needed if a document can
-        depend on earlier ones, as with merge patches or database change events that omit values. It
-        is called with the paths of the shard's fields, and returns the decoder that turns such
-        documents into columns. ``clock`` returns the time in seconds, and affects only the timing
-        of background work such as sealing.
+        ``collection`` provides the collection's settings. The function ``documents`` is needed if a
+        document can depend on earlier documents. Examples are merge patches, and database change
+        events that omit values. The function is called with the paths of the shard's fields, and
+        returns the decoder that turns such documents into columns. ``clock`` returns the time in
+        seconds, and affects only the timing of background work such as sealing.
 
         Raises the same errors as :func:`leaf.shard.recovery.open_replica`.
         """
@@ -128,9 +128,10 @@ class Shard:
 
     @property
     def files_version(self) -> int:
-        """A counter of file changes that :attr:`view` does not show.
+        """Counts those changes to the shard's files that are not visible in :attr:`view`.
 
-        It grows when unused data is removed from disk, and when the stored partials change.
+        The counter grows when unused data is removed from disk, and when the stored partials
+        change.
         """
         return self._replica.segments.removed + self._sealed_to_block + self.partial_store.version
 
@@ -184,7 +185,8 @@ class Shard:
     def _sync(self, *, hold: bool) -> None:
         """Writes the changes that are only in memory, and syncs the store.
 
-        With ``hold``, these changes stay in memory if a seal is expected to write their rows soon.
+        If the flag ``hold`` is set and a seal is expected soon, the changes stay in memory, because
+        the seal will write their rows.
         """
         with self._replica.lock:
             if self.failing or not (hold and self._seal_is_near):
@@ -243,7 +245,9 @@ class Shard:
         )
 
     def begin_seal(self) -> SealPlan | None:
-        """Plans a seal of up to one segment's worth of live tail; None if there is nothing to do.
+        """Plans how to seal the live tail into one segment. Returns None if there is nothing to do.
+
+        A long live tail is sealed only in part.
 
         A plan must be followed by :meth:`end_seal`, whether or not the segment was published.
         """
@@ -260,7 +264,7 @@ class Shard:
             return self._seal
 
     def publish_seal(self, plan: SealPlan, sealed: SealedSegment) -> None:
-        """Stores a sealed segment and replaces the live tail rows that it was built from.
+        """Stores a sealed segment, which replaces the live tail rows that it was built from.
 
         The segment's blocks are written to disk first, and a single commit then makes the segment
         visible. Raises AlderError(UNAVAILABLE) if the store can't be written.
@@ -312,9 +316,10 @@ class Shard:
     ) -> dict[int, str]:
         """Durably applies redriven rows at their original log positions, exactly once.
 
-        ``settled`` has the offsets of the records to remove from this shard's quarantine.
-        ``quarantine`` has the records that remain quarantined. Returns the reason for each refused
-        row, by offset; the records of refused rows also remain quarantined.
+        The argument ``settled`` contains the offsets of the records to remove from this shard's
+        quarantine. The argument ``quarantine`` contains the records that remain quarantined.
+        Returns the reason for each refused row, by offset; the records of refused rows also remain
+        quarantined.
 
         Raises the same errors as :meth:`apply` and :func:`leaf.shard.redrive.check_redrive`.
         """
@@ -329,7 +334,10 @@ class Shard:
         return refused
 
     def drop_quarantined(self, positions: Sequence[Position]) -> list[Position]:
-        """Durably drops the given quarantined records. Returns those that were pending here.
+        """Durably drops the given quarantined records.
+
+        Returns the positions of the records that this call has dropped. Records that are not in
+        this shard's quarantine, or were already dropped, are skipped.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """

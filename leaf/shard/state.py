@@ -1,8 +1,8 @@
-"""The state that the components of a shard share: its store, manifest and current snapshot.
+"""The shared state of a shard's components: the store, the manifest and the current snapshot.
 
-A change is first committed to the store. Then the manifest is updated, and then the snapshot that
-readers use (the view), all under one lock. So a reader never sees a change before it is committed,
-and a failed commit leaves everything unchanged.
+A change is first committed to the store. Then the manifest is updated. Finally, the snapshot for
+readers (the view) is replaced. All three steps run under one lock. So a reader never sees a change
+before it is committed, and a failed commit leaves everything unchanged.
 """
 
 import threading
@@ -80,7 +80,7 @@ class ReplicaState:
         return mark
 
     def flush(self, mark: SyncMark) -> None:
-        """Syncs to disk everything that was committed before :meth:`mark` returned ``mark``.
+        """Syncs to disk all writes that were committed before the matching :meth:`mark` call.
 
         The lock need not be held. Raises the same errors as :meth:`commit`.
         """

@@ -1,9 +1,9 @@
 """Decides when a shard's applied changes are written to its store.
 
-Most pushes are written at once. Two kinds may wait in memory. A push without rows only advances a
-position, which is written with the next write or sync. A large push is written together with its
-segment (:mod:`leaf.shard.deferred_writes`). Changes reach the store in the order in which they were
-applied, so the store always holds the state after some prefix of the pushes.
+Most pushes are written at once. Two kinds of push may wait in memory. A push without rows only
+advances a position, which is written with the next write or sync. A large push is written together
+with its segment (:mod:`leaf.shard.deferred_writes`). Changes reach the store in the order in which
+they were applied, so the store always holds the state after some prefix of the pushes.
 """
 
 from collections.abc import Callable, Sequence
@@ -31,7 +31,10 @@ class StoreWriter:
         keyed: bool,
         clock: Callable[[], float],
     ) -> None:
-        """``records`` has the shard's progress in each source partition, in the shard's order."""
+        """The list ``records`` describes how far the shard has read each source partition.
+
+        The index of a partition in this list is the shard's number for that partition.
+        """
         self.records: Final = list(records)
         self.numbers: Final[dict[PartitionKey, int]] = {
             (record.source, record.partition): n for n, record in enumerate(records)
@@ -69,7 +72,7 @@ class StoreWriter:
             self.records[stream] = record
 
     def note_moved(self, stream: int) -> None:
-        """Records that a push without rows advanced a partition's position, to write it later."""
+        """Marks a partition's position as unwritten, after a push without rows advanced it."""
         self._moved.add(stream)
 
     def write(self, write_set: WriteSet) -> None:
@@ -116,10 +119,10 @@ class StoreWriter:
             self.deferred.drop_first()
 
     def _put_moved(self, batch: Batch) -> None:
-        """Adds to a batch the positions that pushes without rows have advanced.
+        """Adds the unwritten positions to a write batch. They come from pushes without rows.
 
-        The shard's counters are added too. Recovery needs them to detect that an earlier write was
-        lost, whose rows the positions would otherwise skip.
+        The shard's counters are added too. Recovery needs the counters to detect that an earlier
+        write was lost. Without this check, the new positions would skip the rows of the lost write.
         """
         for stream in self._moved:
             record = keyspace.encode_stream(self.records[stream])

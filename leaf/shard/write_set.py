@@ -35,9 +35,9 @@ Lookup = Callable[[Sequence[bytes]], list[bytes | None]]
 class PushWrite:
     """The changes that a push makes to a shard, except for those that concern primary keys.
 
-    It includes the live tail block with its ``number``, the partition's new progress ``record``,
-    the counters, the schema if it changed, and quarantined records. It excludes the key map,
-    tombstones and patched documents.
+    The changes consist of the live tail block and its number, the partition's new progress record,
+    the counters, any new schema, and quarantined records. The key map, tombstones and patched
+    documents are not included.
     """
 
     number: int
@@ -70,8 +70,9 @@ class WriteSet:
 
     ``stream`` is the shard's number for the pushed partition, and ``record`` is that partition's
     new progress record. ``view`` is the shard's new snapshot, except that ``block`` is not yet in
-    its live tail. ``keys`` has the new last versions of keys. ``living`` has the documents that
-    result from the push's patches.
+    its live tail. The mapping ``keys`` contains the new key map entries, which identify the latest
+    row for each key. The mapping ``living`` contains the documents that result from applying the
+    pushed patches.
     """
 
     stream: int
@@ -121,10 +122,10 @@ def write_set_of(
 ) -> WriteSet:
     """Computes the changes that an accepted push makes to a shard, without writing anything.
 
-    ``record`` is the progress record of the pushed partition after the push; only its log time is
-    not updated yet. That partition must be in ``view.streams``. If the collection has a key,
-    ``lookup`` reads the last versions of keys. ``patches`` is given if documents depend on earlier
-    ones.
+    ``record`` describes how far the shard will have read the pushed partition after the push. The
+    log time in ``record`` is still the old one. The partition must be in ``view.streams``. If the
+    collection has a key, the function ``lookup`` finds the latest row for each key. The argument
+    ``patches`` is needed if documents depend on earlier documents.
     """
     stream = view.streams.index(push.key)
     if push.first_seen:
@@ -187,7 +188,7 @@ def _of_rows(
 
 
 def with_row_ids(stream: int, parsed: PushedRows) -> pa.Table:
-    """The pushed rows with their row ids as the first column, as they are stored."""
+    """Returns the pushed rows in their stored form, with the row ids as the first column."""
     return parsed.table.add_column(0, "_birth", pa.array(pack_row_ids(stream, parsed.places)))
 
 
@@ -196,9 +197,9 @@ def counted(
 ) -> Counters:
     """Returns a shard's counters after it has applied one block of pushed rows.
 
-    ``rows`` is the number of rows that are stored, which excludes deletions. ``deletes`` is True if
-    the push adds a block of tombstones. ``late`` counts the rows that had already expired on
-    arrival.
+    ``rows`` is the number of rows that are stored, which excludes deletions. The flag ``deletes``
+    is True if the push adds a block of tombstones. ``late`` is the number of rows that had already
+    expired on arrival.
     """
     documents = parsed.table.column("_doc")
     digest = digest_rows(push.source, push.partition, parsed.places, documents)

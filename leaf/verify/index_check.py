@@ -56,7 +56,9 @@ Rows = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class CheckContext:
-    """The parameters of an index check. ``stop`` returns True when the time limit is reached.
+    """The parameters of an index check.
+
+    The callback ``stop`` returns True when the time limit is reached.
 
     Test predicates are built from at most ``values_max`` stored values per field and segment.
     ``seed`` decides which values are sampled.
@@ -73,7 +75,7 @@ class CheckContext:
 class _Field:
     """A field to check.
 
-    ``binding`` maps the field to a SQL column, as in a query. ``columns`` has the names of the
+    ``binding`` maps the field to a SQL column, as in a query. ``columns`` contains the names of the
     stored columns that hold its values.
     """
 
@@ -238,9 +240,9 @@ class _Comparison:
         return found
 
     def check_execution_paths(self, found: Sequence[Predicate]) -> None:
-        """Checks that all ways to execute a query count the same rows of the whole shard.
+        """Checks that all execution paths of a query return the same row count for the whole shard.
 
-        Only a few of the predicates in ``found`` are tested. Raises AlderError.
+        Only a sample of the given predicates is tested. Raises AlderError.
         """
         if self.view.schema.overflow:
             return
@@ -305,7 +307,7 @@ class _Comparison:
                 self._check_picked_rows(by_index.rows, columns)
 
     def _scan(self, found: Sequence[Predicate]) -> Iterator[tuple[Predicate, Rows]]:
-        """Yields each predicate with the rows that DuckDB finds without any index."""
+        """Yields each predicate and its matching rows, as found by DuckDB without indexes."""
         if not found:
             return
         fields = self.view.schema.fields

@@ -52,8 +52,8 @@ class SegmentSummary:
     """Statistics of one segment.
 
     The lowest and highest event time are in microseconds since 1970 UTC, or None if no row has an
-    event time. ``dead`` counts deleted and replaced rows, even if a query at an earlier cut can
-    still read them.
+    event time. The field ``dead`` is the number of deleted and replaced rows. They are counted even
+    if a query at an earlier cut can still read them.
     """
 
     segment: int
@@ -70,7 +70,7 @@ class SegmentSummary:
 class FieldSummary:
     """Statistics of one column over all segments.
 
-    ``terms`` is the total number of entries in the column's dictionaries.
+    The field ``terms`` is the total number of entries in the column's dictionaries.
     """
 
     column: str
@@ -172,7 +172,7 @@ def _family(store: Store, family: str) -> FamilySummary:
 
 
 def _segment(store: Store, entry: SegmentEntry, meta: SegmentMeta, dead: RowIds) -> SegmentSummary:
-    """Summarizes a segment. ``dead`` has the ascending row ids of all deleted rows."""
+    """Summarizes a segment. The array ``dead`` contains the sorted ids of all deleted rows."""
     blocks = SegmentBlocks(store, "inspected", entry.segment, PageCache(0))
     row_ids = Segment(blocks).row_ids()
     zones = meta.columns["_time"].zones if "_time" in meta.columns else ()

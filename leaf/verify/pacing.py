@@ -1,4 +1,4 @@
-"""Throttles a long scan in favour of queries and pushes, with which it shares the GIL.
+"""Throttles a long scan, so that it does not delay queries and pushes by holding the GIL.
 
 A lower thread priority would make things worse, because the thread could be descheduled while it
 holds the GIL. So the scan works in short steps and sleeps between them, unless the process is

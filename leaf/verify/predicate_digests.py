@@ -1,4 +1,4 @@
-"""For `alder verify`: how many rows of a shard meet a condition, and a digest of their row ids.
+"""For `alder verify`: counts the rows that meet a condition, and computes a digest of their ids.
 
 The same conditions are evaluated on two replicas at the same cut. The live replica uses its
 indexes, and a replica that was rebuilt from the log uses a scan. The counts and digests can then be
@@ -65,8 +65,8 @@ class Condition:
 class PredicateDigests:
     """Evaluates conditions on a shard at a cut.
 
-    Only rows within the offset ``ranges`` are considered, or all rows if ``ranges`` is empty. If
-    ``scan`` is set, no index is used.
+    Only rows within the given offset ranges are considered. If no range is given, all rows are
+    considered. If the flag ``scan`` is set, no index is used.
     """
 
     view: ShardView
@@ -80,8 +80,8 @@ class PredicateDigests:
     def answer(self, condition: proof_pb2.ProbeCondition) -> proof_pb2.ProbeAnswer:
         """Computes the count and the digest of the rows that meet a condition.
 
-        If the condition can't be evaluated, the result has the reason instead. Raises AlderError if
-        the shard is damaged or the deadline has passed.
+        If the condition can't be evaluated, the result contains the reason instead. Raises
+        AlderError if the shard is damaged or the deadline has passed.
         """
         fragment = self._fragment(condition)
         try:

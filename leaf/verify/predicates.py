@@ -71,7 +71,8 @@ class Predicate:
     """A test predicate in three forms: for an index lookup, for a scan, and for messages.
 
     ``term`` is the index lookup, ``sql`` is the condition for the scan, and ``description`` is the
-    text for messages. ``exact`` is True if the term matches exactly the same rows as the SQL.
+    text for messages. The flag ``exact`` is True if the term matches exactly the same rows as the
+    SQL.
     """
 
     term: leaf_pb2.Term
@@ -91,9 +92,9 @@ def sample_predicates(
     """Builds test predicates for one field from a sample of its stored values.
 
     The sample has up to ``values_max`` values, plus the minimum and maximum of up to ``values_max``
-    pages. ``binding`` describes the field. ``columns`` has its stored columns, with one Arrow chunk
-    per page. ``indexes`` has the kinds of index that exist on these columns. For a type that no
-    index supports, at most null checks are built.
+    pages. ``binding`` describes the field. ``columns`` contains its stored columns, with one Arrow
+    chunk per page. ``indexes`` contains the kinds of index that exist on these columns. If no index
+    supports the field's type, the only possible predicates are null checks.
     """
     made: list[Predicate] = []
     if binding.sql_type in _COMPARED:
@@ -130,8 +131,8 @@ def _equalities(
 ) -> list[Predicate]:
     """Builds equality or membership predicates from ``values``.
 
-    Each value gets a predicate with the operator ``one``. One more predicate tests all values
-    together with the operator ``any_of``.
+    Each value gets its own predicate, whose operator is the argument ``one``. A further predicate
+    tests all values together; its operator is the argument ``any_of``.
     """
     made = [_predicate(binding, one, [value]) for value in values]
     return [*made, _predicate(binding, any_of, values)] if values else made
@@ -267,7 +268,7 @@ def _ends(ends: Sequence[pa.StructScalar], bound: str, kind: pa.DataType) -> pa.
 
 
 def _values(name: str, values: pa.ChunkedArray, streams: Streams) -> list[Scalar]:
-    """Converts values to JSON scalars, skipping those that JSON can't hold or that are too long."""
+    """Converts values to JSON scalars, skipping values that are too long or not valid in JSON."""
     if name == "_birth":
         return [*streams.format_ids(values.to_numpy())]
     if name == "_time":

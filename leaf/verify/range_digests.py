@@ -4,9 +4,10 @@ A replica is compared with one that is rebuilt from the log. If the digests of a
 `alder verify` splits the range and compares again, down to single rows. Everything is read from the
 store, never from the query caches.
 
-Rows that no query can see any more may have been removed from one replica but not from the other
-(:mod:`leaf.shard.expiry`). So both replicas exclude such rows from their digests. To exclude the
-same rows, both use the same start of the retained history, called the floor.
+Some rows are no longer visible to any query. One replica may have removed these rows, while the
+other replica still stores them (:mod:`leaf.shard.expiry`). So both replicas exclude such rows from
+their digests. To exclude the same rows, both use the same start of the retained history, called the
+floor.
 
 Unreadable rows are excluded from the digests, and are reported with the range of offsets that
 contains them.
@@ -90,7 +91,7 @@ class Floor:
 class RangeSums:
     """The counts and digests of the rows, tombstones and quarantined records in an offset range.
 
-    The ``deaths`` fields describe the tombstones.
+    The fields ``deaths`` and ``deaths_digest`` are the count and the digest of the tombstones.
     """
 
     rows: int = 0
@@ -126,7 +127,7 @@ class RangeReport:
     """The counts and digests of the requested offset ranges, in the order of the request.
 
     ``rows`` and ``deaths`` are filled only if the request asked for a list of the individual rows.
-    ``deaths`` has the tombstones, as pairs of the deleted and the deleting row id.
+    The list ``deaths`` contains the tombstones, as pairs: (deleted row id, deleting row id).
     """
 
     sums: list[RangeSums]
@@ -150,7 +151,7 @@ class RangeReader:
     ) -> None:
         """``check`` is called between blocks, and raises an exception to stop reading.
 
-        If ``single`` is set, the report also lists each row.
+        If the flag ``single`` is set, the report also lists each row.
         """
         self._view = view
         self._ranges = ranges
@@ -180,7 +181,7 @@ class RangeReader:
         return self.report
 
     def _deleted_rows(self, chosen: Callable[[TombstoneBlock], Mask]) -> RowIds:
-        """The sorted, distinct ids of the rows that the ``chosen`` tombstones delete."""
+        """Returns the sorted, distinct ids of the rows deleted by the selected tombstones."""
         found = [block.deleted[chosen(block)] for block in self._view.tombstones.blocks]
         return np.unique(np.concatenate([np.empty(0, dtype=np.int64), *found]))
 
@@ -240,10 +241,10 @@ class RangeReader:
         zone: int | None,
         found: dict[str, list[RowIds]],
     ) -> None:
-        """Adds those of the given rows of a segment that are readable to the report.
+        """Adds the given rows of a segment to the report, skipping unreadable rows.
 
-        If a read fails, the rows are bisected to isolate the unreadable ones. Their ids are added
-        to ``found``, by error message.
+        If a read fails, the rows are bisected to isolate the unreadable ones. The ids of the
+        unreadable rows are added to the dictionary ``found``, with the error message as the key.
         """
         try:
             self._add(segment, rows, _documents(segment, rows, zone))
@@ -260,7 +261,7 @@ class RangeReader:
     def _add(
         self, part: MemtableChunk | Segment, rows: NDArray[np.int64], documents: pa.ChunkedArray
     ) -> None:
-        """Adds rows to the report; ``rows`` has their row numbers in ascending order.
+        """Adds rows to the report; ``rows`` contains their row numbers in ascending order.
 
         Raises AlderError(CORRUPT), in which case nothing is added.
         """
@@ -280,10 +281,11 @@ class RangeReader:
     def _by_range(
         self, hashes: Hashes, places: NDArray[np.int64]
     ) -> Iterator[tuple[RangeSums, int, int]]:
-        """Groups row hashes by offset range; ``places`` has the index of each hash's range.
+        """Groups row hashes by offset range; ``places`` contains the range index for each hash.
 
-        For each range, yields its running totals in the report, and the count and digest of its
-        hashes. The caller adds the count and digest to the totals.
+        Yields three values for each range: the range's running totals in the report, the number of
+        its hashes, and the digest of these hashes. The caller adds the count and digest to the
+        totals.
         """
         present, groups, counts = np.unique(places, return_inverse=True, return_counts=True)
         digests = group_sums(hashes, groups.reshape(-1), len(present))
@@ -313,7 +315,7 @@ class RangeReader:
                 self.report.deaths.extend(pairs)
 
     def _read_quarantine(self, place: int, one: Range, quarantine: Quarantine) -> None:
-        """Adds quarantined records, a few at a time, since they may be large."""
+        """Adds quarantined records to the report, in small batches since they may be large."""
         sums = self.report.sums[place]
         waiting = iter(quarantine(one.key, one.begin, one.end))
         while records := list(islice(waiting, RECORDS_AT_ONCE)):

@@ -1,4 +1,4 @@
-"""Builds one replica in the staging folder, from the best available origin of its data.
+"""Builds one replica in the staging folder, from the best available source of data.
 
 The build tries, in this order: copying the replica of another leaf, downloading the newest stored
 checkpoint, and creating an empty replica that is then filled from the log. The new shard of a split
@@ -66,10 +66,12 @@ class Build:
     Each ``from_`` method tries one source of data, such as a peer leaf. It returns the directory of
     the new replica, or None on failure. The directory is removed when ``stack`` is closed.
 
-    ``damaged`` has the (source, shard) pairs that are known to be damaged and are skipped; the
-    attempt adds those that it finds. ``replaces`` is set if the new replica replaces one that may
-    have served queries. If that old replica is intact, ``beyond`` has its positions, and only a
-    source that is ahead of them is used.
+    The set ``damaged`` identifies the copies that are known to be damaged, as (source, shard)
+    pairs. The attempt skips these copies, and adds any damaged copy that it finds.
+
+    The flag ``replaces`` is set if the new replica replaces an old replica that may have served
+    queries. If the old replica is intact, the field ``beyond`` contains its positions. Only a copy
+    that is ahead of these positions is then used.
     """
 
     tools: BuildTools
@@ -144,7 +146,7 @@ class Build:
         return target
 
     def check_possible(self, shard: int, leaves: Sequence[str]) -> None:
-        """Raises Impossible if the shard's replica is known to be damaged on all of ``leaves``.
+        """Raises Impossible if the shard's replica is known to be damaged on all given leaves.
 
         A leaf that is merely down does not count as damaged, because it may come back.
         """
@@ -209,10 +211,11 @@ class Build:
     async def _scrub_can_wait(self, shard: int) -> bool:
         """True if a new copy may be opened first and scrubbed (checked for damage) later.
 
-        That is the case if another replica of the shard is down, so that the copy is urgent, and
-        the collection's sources still have all records. Queries do not need the scrub, because they
-        verify what they read. The scrub only prevents a damaged copy from replacing the last intact
-        replica, and that loses nothing while the shard can be rebuilt from its sources.
+        Two conditions must hold. Another replica of the shard is down, which makes the copy urgent.
+        And the collection's sources still have all records. Queries do not need the scrub, because
+        they verify what they read. The scrub only prevents a damaged copy from replacing the last
+        intact replica. Even that would lose no data, as long as the shard can be rebuilt from its
+        sources.
         """
         placement = self.tools.shards.placement
         if not self.replaces and shard == self.key[1] and placement.misses_a_peer(self.key):

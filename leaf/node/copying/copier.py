@@ -1,4 +1,4 @@
-"""Builds replicas in the background: those newly placed on this leaf, and replacements.
+"""Builds new and replacement replicas for this leaf in the background.
 
 Each replica has at most one build task. The task is cancelled if the catalog removes the replica
 from this leaf. Everything here runs on the event loop.
@@ -45,7 +45,10 @@ class Copier:
         installed: Callable[[ShardKey], None],
         ended: Callable[[], None],
     ) -> None:
-        """``installed`` is called when a new replica is open, ``ended`` after each build."""
+        """The callback ``installed`` runs once a new replica is open.
+
+        The callback ``ended`` runs after each build.
+        """
         self._tools = tools
         self._shards = tools.shards
         self._queries = queries
@@ -81,8 +84,8 @@ class Copier:
     async def replace(self, key: ShardKey, beyond: PositionVector | None = None) -> bool:
         """Tries once to replace a replica with a copy; True on success.
 
-        If the replica is intact and only behind, ``beyond`` has its positions. A copy is then used
-        only if it is ahead of these positions.
+        If the replica is intact but lagging, pass its positions as the argument ``beyond``. A copy
+        is then used only if it is ahead of these positions.
         """
         rests = time.monotonic() < self._rest_until_s.get(key, 0.0)
         if self._closed or rests or key in self._tasks or not self.has_sources(key):
@@ -141,8 +144,9 @@ class Copier:
     async def _joining(self, build: Build, patient: bool) -> Path | None:
         """Builds a replica that was newly placed on this leaf. Returns None if that fails for now.
 
-        While ``patient`` is set and a peer with an undamaged replica is live, only peers are tried,
-        because a build from a stored checkpoint or from the log is slower.
+        Copying from a peer leaf is tried first, because a build from a stored checkpoint or from
+        the log is slower. If the flag ``patient`` is set, the slower ways are not tried while a
+        live peer has an undamaged replica.
         """
         placement, number = self._shards.placement, build.key[1]
         peers = placement.peers(build.key)

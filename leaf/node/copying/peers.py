@@ -65,9 +65,9 @@ class PeerReplica:
     async def fetch(self, target: Path, size_bytes: int, tell: Tell, scrub: bool) -> bool:
         """Downloads a fresh checkpoint of the replica into the new directory ``target``.
 
-        With ``scrub``, the peer is asked to scrub the checkpoint (check it for damage) during the
-        transfer. Returns True if this leaf can skip its own scrub: the peer found no damage, and
-        uses the same format versions as this leaf.
+        If the flag ``scrub`` is set, the peer is asked to scrub the checkpoint (check it for
+        damage) during the transfer. Returns True if this leaf can skip its own scrub: the peer
+        found no damage, and uses the same format versions as this leaf.
         """
         client = self.peers.checkpoints(self.leaf)
         request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True, scrub=scrub)
@@ -89,7 +89,7 @@ class PeerReplica:
         return False
 
     async def have_checked(self, collection: Collection, size_bytes: int) -> None:
-        """Requests that the peer check its replica and repair any damage. Never raises."""
+        """Asks the peer to check its replica and to repair any damage. Never raises."""
         request = proof_pb2.CheckStoredRequest(
             collection=collection.name, collection_id=self.key[0], shard=self.key[1]
         )

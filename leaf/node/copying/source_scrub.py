@@ -1,4 +1,4 @@
-"""Checks a checkpoint for damage while it is being sent, so that the receiving leaf need not."""
+"""Checks a checkpoint for damage while it is sent, so that the receiver can skip its own check."""
 
 from collections.abc import Callable
 from concurrent.futures import Executor

@@ -62,8 +62,8 @@ class Staging:
     def room(self, size_bytes: int) -> Iterator[None]:
         """Reserves disk space for one replica build during the ``with`` block.
 
-        If there is not enough space, raises AlderError(OVERLOADED) while other builds have
-        reservations, and Impossible otherwise.
+        Fails if there is not enough space. The error is AlderError(OVERLOADED) if other builds have
+        reserved space, and :class:`Impossible` otherwise.
         """
         spare = self._spare_bytes()
         if size_bytes + self._reserved_bytes > spare:
@@ -91,12 +91,13 @@ def adopt(
     scrub: bool,
     check: Callable[[], None],
 ) -> PositionVector:
-    """Validates a copied replica, marks it as this leaf's, and returns its positions. Blocks.
+    """Validates a copied replica, assigns it to this leaf, and returns its positions.
 
-    If ``path`` does not exist, an empty replica is created. Set ``behind`` if the copy may lack
-    rows that queries have already seen; it must then catch up with its sources before it serves
-    queries (invariant I8). With ``scrub``, all data of the copy is checked for damage first;
-    ``check`` may raise an exception to abort the scrub.
+    This is a blocking call. If ``path`` does not exist, an empty replica is created. Set the flag
+    ``behind`` if the copy may lack rows that queries have already seen. The copy must then catch up
+    with its sources before it serves queries (invariant I8). If the flag ``scrub`` is set, all data
+    of the copy is checked for damage first. The callback ``check`` may raise an exception to abort
+    the scrub.
 
     Raises AlderError: CORRUPT if the copy is damaged; other reasons if it belongs to another
     catalog or can't be read now.
