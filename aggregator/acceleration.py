@@ -1,8 +1,9 @@
-"""Accelerated views: sends leaves the fragments whose partial aggregates they should store.
+"""Accelerated views, whose partial aggregates are computed in advance and stored by the leaves.
 
-A view's fragments depend on the schemas of its collections, so the view is planned here like a
-query. The fragments are sent again after each catalog change, and periodically in case a schema has
-changed or a leaf is new. Sending a fragment twice is harmless.
+This module sends the view's fragments to the leaves. The fragments depend on the schemas of its
+collections, so the view is planned here like a query. The fragments are sent again after each
+catalog change, and periodically in case a schema has changed or a leaf is new. Sending a fragment
+twice is harmless.
 """
 
 import logging
@@ -36,7 +37,7 @@ SPARE_S_MAX: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The progress of a view's acceleration: how many partials leaves have stored, out of how many.
+    """The number of a view's partials that leaves have stored, and the total number needed.
 
     There is one partial for each combination of a sealed segment and a fragment of the view.
     """
@@ -75,7 +76,7 @@ class Accelerator:
             )
 
     async def keep(self, view: Definition, left_s: float) -> Progress:
-        """Requests that leaves store the partials of a view's newest version.
+        """Sends the leaves a request to store the partials of a view's newest version.
 
         Returns how many of these partials are already stored.
         """
@@ -144,7 +145,7 @@ def _newer_than(seen: Snapshot) -> Callable[[Snapshot], bool]:
 
 
 def _fragments(prepared: Prepared) -> dict[str, list[leaf_pb2.Fragment]]:
-    """Returns, by collection, those of a plan's fragments whose partials leaves can store."""
+    """Returns the fragments of a plan that can be accelerated, grouped by collection."""
     found: dict[str, list[leaf_pb2.Fragment]] = {}
     for read in prepared.plan.reads:
         kept = found.setdefault(read.collection, [])

@@ -30,7 +30,7 @@ class VerifyRouter:
     async def probe(
         self, request: proof_pb2.ProbeRequest, timeout_s: float | None = None
     ) -> proof_pb2.ProbeResponse:
-        """Returns which rows of a shard meet the given conditions; see proof.proto."""
+        """Finds the rows of a shard that meet the given conditions; see proof.proto."""
         return await self._ask(request, lambda leaf: leaf.probe(request, timeout_s))
 
     async def check_stored(

@@ -48,7 +48,7 @@ class Quarantine:
     async def redrive(
         self, request: quarantine_pb2.QuarantineRequest
     ) -> quarantine_pb2.RedriveResponse:
-        """Has a tailer read and decode one page of quarantined records again.
+        """Sends a tailer a request to reread and decode one page of quarantined records.
 
         Raises AlderError: INVALID_ARGUMENT for dropped records, UNAVAILABLE if no tailer runs.
         """
@@ -118,7 +118,7 @@ class Quarantine:
         return _in_order(record for answer in found for record in answer)[:count]
 
     def _fed(self) -> dict[str, list[int]]:
-        """Maps each leaf to the shards of which it has a replica.
+        """Maps each leaf to the shards that have a replica on that leaf.
 
         Raises AlderError(UNAVAILABLE) if a replica is still being built.
         """
@@ -134,9 +134,9 @@ class Quarantine:
     async def _check_ready(
         self, by_leaf: Mapping[str, list[int]], records: Sequence[quarantine_pb2.RecordPosition]
     ) -> None:
-        """Raises AlderError(UNAVAILABLE) unless all replicas respond and have read these records.
+        """Checks that all replicas respond and have processed the given records.
 
-        ``records`` must be sorted.
+        Raises AlderError(UNAVAILABLE) otherwise. ``records`` must be sorted.
         """
         wanted = PositionVector({(one.source, one.partition): one.offset + 1 for one in records})
         wait_s = min(self.timeout_s / 4, READY_S_MAX)

@@ -178,7 +178,7 @@ class Aggregator:
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeCollectionResponse:
-        """Returns a collection's settings, and its SQL columns if the caller may query it."""
+        """Returns a collection's settings, plus its columns if the caller may query it."""
         caller = IDENTITY.get()
         privileges.require_any(caller, TableName.decode(request.name).name, self._follower.snapshot)
         found = await status.described(self._queries, request.name, self._limit(timeout_s))
@@ -197,7 +197,7 @@ class Aggregator:
     async def redrive_quarantine(
         self, request: quarantine_pb2.QuarantineRequest, timeout_s: float | None = None
     ) -> quarantine_pb2.RedriveResponse:
-        """Decodes one page of quarantined records again, and applies those that now succeed."""
+        """Decodes one page of quarantined records again, and applies the valid records."""
         return await (await self._quarantine(request, timeout_s)).redrive(request)
 
     async def drop_quarantined(

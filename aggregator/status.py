@@ -171,7 +171,7 @@ async def status(
 
 
 def _replica_problems(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.Problem]:
-    """Returns a problem for each collection in which one replica accepts no rows but others do."""
+    """Reports a problem for each collection in which some, but not all, replicas accept rows."""
     reports = (one for tailer in tailers for one in tailer.partitions if one.replica_error)
     return [
         problem_of(name, "a replica", unavailable(why))
@@ -180,7 +180,7 @@ def _replica_problems(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[
 
 
 def _machines(own: common_pb2.Machine | None, answers: list[Described]) -> list[common_pb2.Machine]:
-    """Returns one report about the machine of each node.
+    """Returns one machine status report per node.
 
     For a server with query processes, the report of the writer process is used.
     """
@@ -199,7 +199,7 @@ async def log_ends(
 async def _offsets(
     log: LogClient, collection: Collection, timeout_s: float
 ) -> log_pb2.OffsetsResponse:
-    """The offsets of a collection's log. On failure, the response contains only the problem."""
+    """Fetches the offsets of a collection's log. On failure, the response has only the error."""
     topic = collection.log_topic
     try:
         async with asyncio.timeout(timeout_s):

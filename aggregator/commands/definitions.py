@@ -1,7 +1,7 @@
 """Code shared by views and saved queries: parsing CREATE, updating the catalog, and DROP.
 
-A command that changes the catalog returns only when this aggregator has the new catalog revision,
-so the client sees the change in its next statement.
+A command that changes the catalog returns only after this aggregator has received the new catalog
+revision, so the client sees the change in its next statement.
 """
 
 from collections.abc import Mapping, Sequence
@@ -73,7 +73,7 @@ class Creation:
 class Drop:
     """``DROP VIEW|QUERY [IF EXISTS] NAME``: drops all versions of a view or saved query.
 
-    The command fails if another view reads the view that is to be dropped.
+    The command fails if another view depends on this view.
     """
 
     always_runs: ClassVar[bool] = True

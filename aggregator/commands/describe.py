@@ -1,7 +1,4 @@
-"""``SHOW TABLES`` lists the collections.
-
-``DESCRIBE NAME`` lists a collection's or view's columns.
-"""
+"""The commands ``SHOW TABLES`` and ``DESCRIBE NAME``, which list collections and columns."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

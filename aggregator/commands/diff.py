@@ -107,7 +107,10 @@ def _positions(text: str) -> str:
 
 
 async def _names(node: tree.Node, run: Run, server: Server) -> Names | None:
-    """Returns the fields of the only collection that a query reads; None for any other query."""
+    """Returns the fields of the collection that a query reads.
+
+    Returns None unless the query reads exactly one table.
+    """
     if not reads_one_table(node):
         return None
     name = node["from_table"]["table_name"]
@@ -148,10 +151,10 @@ class _QueryRunner:
         earlier: pa.Table,
         causes: pa.Table | None = None,
     ) -> Answer:
-        """Compares the ``later`` and the ``earlier`` result, and returns the rows that changed.
+        """Compares the results ``earlier`` and ``later``, and returns the rows that changed.
 
-        ``sql`` is the comparison, from :func:`_rows` or :func:`_groups`. The returned columns have
-        the names of the columns of ``later``, followed by ``_change`` and ``_offsets``.
+        ``sql`` is the comparison, from :func:`_rows` or :func:`_groups`. The output has the column
+        names of ``later``, followed by ``_change`` and ``_offsets``.
         """
         keys = 0 if causes is None else causes.num_columns - 1
         inputs = [

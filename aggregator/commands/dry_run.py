@@ -28,7 +28,7 @@ from alder.v1 import query_pb2
 from alder.v1.query_pb2 import Parameter
 
 PROBES_MAX: Final = 64
-"""The most expressions per statement whose type is looked up. Each one has to be planned."""
+"""The maximum number of type lookups per statement. Each lookup has to plan an expression."""
 _NULL: Final = Parameter(null_value=True)
 _TEXT: Final = Parameter(string_value="day")
 """An example string that is also valid as a date part, a format, a pattern and a text query."""
@@ -44,9 +44,10 @@ _EXAMPLES: Final = {
     POLYGON: Parameter(string_value="POLYGON((0 0, 1 0, 1 1, 0 0))"),
 }
 _WIDER: Final = {"INTEGER": "BIGINT", "DECIMAL": "DOUBLE", "JSON": "", NULL_TYPE: ""}
-"""Maps an expression's type to the type of a parameter that is used with it.
+"""Maps an expression's type to the type that is inferred for a parameter used with that expression.
 
-An empty type means unknown. Such a parameter is sent as text, which compares with mixed types.
+"" means that the parameter's type is unknown. Such a parameter is sent as text, because text can be
+compared with values of mixed types.
 """
 _EXAMPLE_ERRORS: Final = frozenset(
     {

@@ -29,7 +29,7 @@ from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 
 Ends = Mapping[int, Mapping[PartitionKey, int]]
-"""The log's end offsets by collection id and partition, where they are known."""
+"""The end offset of each log partition, by collection id. Unknown offsets are omitted."""
 
 PLAN_CLASSES: Final[Mapping[PlanClass, str]] = {
     PlanClass.PARTIALS: "leaves send partial aggregates of one collection, which combine here",
@@ -257,7 +257,7 @@ def _term(term: leaf_pb2.Term) -> str:
 
 
 class _Names:
-    """Prints the SQL of a plan with the user's names in place of generated ones."""
+    """Formats the SQL of a plan, replacing generated names with the names that the user wrote."""
 
     def __init__(self, plan: Plan, parser: Parser) -> None:
         self._plan = plan

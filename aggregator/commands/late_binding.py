@@ -1,10 +1,10 @@
 """Binds views and saved queries whose names could not be bound when they were created.
 
-To bind a version is to record which fields its names refer to, so that fields that are added later
-don't change its meaning; see :mod:`aggregator.statement.published`. CREATE normally binds a new
-version at once. But a version is unbound if an earlier release stored it, and partly unbound if it
-reads a collection that has no fields yet. :class:`LateBinder` binds these versions as soon as they
-can be planned.
+Binding stores the field that each name in the SQL refers to. Fields that are added later then can't
+change the meaning of the SQL; see :mod:`aggregator.statement.published`. CREATE normally binds a
+new version at once. But a version is unbound if an earlier release stored it, and partly unbound if
+it reads a collection that has no fields yet. :class:`LateBinder` binds these versions as soon as
+they can be planned.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from alder.v1 import catalog_pb2
 logger = logging.getLogger(__name__)
 EVERY_S: Final = 10.0
 RETRY_S: Final = 0.05
-"""The first delay after a leaf or the controller was unavailable. It doubles up to EVERY_S."""
+"""The first retry delay if a leaf or the controller is unavailable. It doubles up to EVERY_S."""
 TIMEOUT_S: Final = 10.0
 QUERY_WAIT_S: Final = 3.0
 STARTUP_WAIT_S: Final = 10.0
@@ -83,9 +83,9 @@ class LateBinder:
         """Binds the unbound views and saved queries that a query read, before the result is sent.
 
         So once a client has seen a result, the names in these views and saved queries keep their
-        meaning. Queries try to bind a version only once, and again only when the set of collections
-        that have fields changes. If that attempt fails because a node is down, the background task
-        retries, so later queries are not delayed.
+        meaning. Only the first query that reads a version tries to bind it. Another query tries
+        again if the set of collections with fields has changed. If an attempt fails because a node
+        is down, the background task retries, so later queries are not delayed.
         """
         if not run.unbound or run.prepared is None:
             return

@@ -83,7 +83,10 @@ class Command(Protocol):
 
     @property
     def result(self) -> Columns:
-        """The result columns that the command adds, after the columns of any query that it runs."""
+        """The result columns that the command adds.
+
+        If the command runs a query, the query's columns come first.
+        """
         ...
 
     async def run(self, run: Run, server: Server) -> Answer:

@@ -21,7 +21,7 @@ from alder.rpc.caller import note_names
 def check_privileges(command: Command, caller: Identity, snapshot: Snapshot) -> None:
     """Raises AlderError(FORBIDDEN) if the caller lacks a privilege that the command needs.
 
-    A command for which this module defines no privileges is refused as well.
+    A command is also refused if this module has no rule for it.
     """
     for right, written in _needs(command):
         name = TableName.decode(written).name

@@ -26,7 +26,10 @@ from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 
 CATALOG_WAIT_S: Final = 0.3
-"""How long to wait for an unknown saved query, which another server may just have created."""
+"""How long to wait for a newer catalog if the name of a saved query is unknown.
+
+Another server may have just created the saved query.
+"""
 _CREATE_FORM: Final = (
     "CREATE [OR REPLACE] QUERY [IF NOT EXISTS] NAME [(PARAMETER [:= LITERAL], ...)] AS SELECT ..."
 )
@@ -190,9 +193,9 @@ def parse_execute(sql: str, first: Sequence[Token]) -> Execute | None:
 
 
 def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
-    """Builds the Execute command for a request that names a saved query instead of giving SQL.
+    """Builds the Execute command for a request that contains the name of a saved query.
 
-    Raises AlderError if the request has both a name and SQL text.
+    Raises AlderError if the request also contains SQL text.
     """
     if request.sql:
         raise invalid(
@@ -203,7 +206,10 @@ def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
 
 
 def example_request(parser: Parser, version: Version) -> query_pb2.ExecuteRequest:
-    """Builds the request that checks a saved query: each parameter is its default or NULL."""
+    """Builds a request for test-planning a saved query.
+
+    Each parameter is set to its default value, or to NULL if it has no default.
+    """
     values = [_default(parser, one.default_sql or "NULL", one.name) for one in version.parameters]
     return query_pb2.ExecuteRequest(parameters=values)
 
@@ -306,7 +312,7 @@ def _default(parser: Parser, sql: str, name: str) -> query_pb2.Parameter:
 def _bound(
     parser: Parser, query: Definition, version: Version, given: Sequence[query_pb2.Parameter]
 ) -> list[query_pb2.Parameter]:
-    """Assigns each parameter of a saved query its given value, or else its default.
+    """Returns a value for each parameter of a saved query: the given value, or else the default.
 
     Raises AlderError(INVALID_ARGUMENT) for a value without a parameter or a parameter without a
     value.

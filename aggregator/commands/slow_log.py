@@ -19,9 +19,10 @@ logger = logging.getLogger(__name__)
 SQL_CHARACTERS_MAX: Final = 4_000
 LINES_MAX: Final = 100
 PENDING_MAX: Final = 16
-"""The most reports that may wait for the parser, since each holds its query's rows in memory.
+"""The maximum number of reports that may wait for the parser.
 
-Beyond this limit, slow queries are logged without a plan.
+Each waiting report keeps its query's rows in memory. Beyond this limit, slow queries are logged
+without a plan.
 """
 Report = Callable[[Parser], list[str]]
 
@@ -37,8 +38,8 @@ class SlowLog:
     def ended(self, run: Run) -> None:
         """Logs the statement if it was slow.
 
-        Call this when the result is ready or the statement has failed, so that the time a client
-        takes to read the result is not counted.
+        Call this when the result is ready or the statement has failed. The measured time then
+        excludes sending the result to the client.
         """
         answered, run.answered = run.answered, None
         if (took_s := time.monotonic() - run.begun_s) < self._slow_s:

@@ -25,7 +25,7 @@ _ALTER_FORM: Final = "ALTER VIEW NAME SET (accelerate = true) or (accelerate = f
 
 @dataclass(frozen=True, slots=True)
 class CreateView:
-    """Creates a new version of a view. ``columns`` has new names for the SELECT's first columns."""
+    """Creates a new version of a view. The names in ``columns`` rename the first result columns."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = DEFINED
@@ -60,7 +60,7 @@ class CreateView:
 
 @dataclass(frozen=True, slots=True)
 class AlterView:
-    """Turns a view's acceleration on or off. If it is on, leaves store the view's partials."""
+    """Turns a view's acceleration on or off. Leaves store the partials of an accelerated view."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = [("name", "VARCHAR"), ("accelerated", "BOOLEAN")]

@@ -1,4 +1,4 @@
-"""Converts the result columns whose types Arrow lacks, or whose Arrow form clients can't read."""
+"""Converts result columns to types that Arrow supports and that clients can read."""
 
 import re
 from collections.abc import Sequence
@@ -19,13 +19,19 @@ _TYPE_NAMES: Final = re.compile(
     r"""(MAP\("NULL"|\b(?:BIT|BIGNUM|TYPE|TIME WITH TIME ZONE|GEOMETRY|UHUGEINT|VARIANT|ENUM))"""
     r"""(?:\((?:'[^']*'|, )*\))?(?=[,)\[]|$)|"[^"]*"|'[^']*'"""
 )
-"""Finds these types inside a nested type. It also matches quoted names, in order to skip them."""
+"""Matches the types that need a conversion, even inside a nested type.
+
+The pattern also matches quoted names, so that these names can be skipped.
+"""
 _FIXED_ARRAY: Final = re.compile(r"\[\d+\]")
 _LONG_INTERVAL: Final = (
     "if(abs(hour({0})) < 2562047, {0}, "
     "{0} - to_hours(hour({0}) // 24 * 24) + to_days(hour({0}) // 24))"
 )
-"""Moves hours into days where they would overflow the nanoseconds of Arrow's intervals."""
+"""SQL that converts the hours of a long interval to days.
+
+Arrow stores the hours of an interval as nanoseconds, which could otherwise overflow.
+"""
 
 
 def result_type(sql_type: str) -> str:

@@ -40,7 +40,7 @@ class _Copy:
 class Copies:
     """A size-limited cache of immutable rows, which are copied into tables of one DuckDB database.
 
-    Only one statement may use the cache at a time.
+    Only one statement at a time may use the cache.
     """
 
     def __init__(self, bytes_max: int) -> None:
@@ -53,7 +53,7 @@ class Copies:
         cursor: duckdb.DuckDBPyConnection,
         wanted: Sequence[tuple[FixedRows, pa.Table]],
     ) -> None:
-        """Copies the columns that a statement reads into DuckDB tables, if they were read before.
+        """Copies a statement's input columns into DuckDB tables, except on their first use.
 
         The copies are not evicted before the next statement. Raises duckdb.Error if the cursor is
         interrupted.
@@ -104,7 +104,7 @@ class Copies:
     ) -> None:
         """Copies columns into the cached table ``name``, creating the table if necessary.
 
-        Does nothing if the columns would fit only by evicting one of the tables in ``keep``.
+        The tables in ``keep`` are never evicted. If the columns don't fit, the method does nothing.
         """
         begun = self._copies.peek(name)
         added = pa.table(list(columns.values()), names=[f"n{next(self._numbers)}" for _ in columns])

@@ -35,9 +35,9 @@ from alder.sql.size_bounds import TOO_LARGE
 BATCH_ROWS: Final = 1 << 16
 """The number of rows that are fetched from DuckDB at once."""
 _COPIES_SHARE: Final = 4
-"""Copies may use a query's memory divided by this number.
+"""Cached copies of rows may use a query's memory limit divided by this number.
 
-They are dropped if the query needs it.
+The copies are dropped if the query needs that memory.
 """
 _ROWS: Final = "rows"
 """The name of the table that fragments read."""
@@ -62,9 +62,9 @@ class EngineSettings:
 class Pending:
     """A fragment that the aggregator must still run itself, together with its input rows.
 
-    A leaf in the same process may return such rows instead of running the fragment ``sql``.
-    ``projection`` is the select list that turns the input rows into the table `rows`, which the
-    fragment reads.
+    A leaf in the same process may return the input rows instead of running the fragment. ``sql`` is
+    the text of the fragment. ``projection`` is the select list that turns the input rows into the
+    table `rows`, which the fragment reads.
     """
 
     rows: pa.Table
@@ -81,9 +81,9 @@ class Pending:
 class Input:
     """A table that was gathered from the leaves, as input to the last step of a query.
 
-    The table is the union of ``rows``, which leaves have computed, and of the results of the
-    ``pending`` fragments, which must still run. ``columns`` has each column's name and the SQL type
-    to cast it to; "" means no cast.
+    The table is the union of two parts. ``rows`` holds the rows that leaves have computed.
+    ``pending`` holds the fragments that must still run to produce the other rows. ``columns`` has
+    each column's name and the SQL type to cast it to; "" means no cast.
     """
 
     name: str

@@ -21,10 +21,10 @@ def collected(
     size_bytes_max: int,
     directory: Path | None,
 ) -> pa.Table:
-    """Combines the batches into one table, backed by a file if it exceeds ``memory_bytes_max``.
+    """Combines the batches into one table. Raises AlderError(LIMIT) if the table is too large.
 
-    If there is no ``directory`` for the file, a result of that size is an error. Raises
-    AlderError(LIMIT).
+    A table larger than ``memory_bytes_max`` is stored in a file in ``directory``. If ``directory``
+    is None, such a table is too large.
     """
     bound = memory_bytes_max if directory is None else size_bytes_max
     source = _bounded(batches, bound)

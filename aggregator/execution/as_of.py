@@ -1,7 +1,7 @@
 """``AS OF``: converts a position or a time to a cut of a collection's sources.
 
-A position string already is a cut. A time selects, in each log partition, all records before the
-first record with a later timestamp. The log assigns the timestamps, so the log can look up that
+A position string specifies the cut directly. For a time, the cut ends in each log partition before
+the first record with a later timestamp. The log assigns the timestamps, so the log can look up that
 record's offset. Once the log's clock has passed a time, that time means the same cut for every
 query. A query for a future time waits until that time. All records of a file have the file's
 timestamp. If that timestamp is not later than the AS OF time, the query reads all records of the
@@ -31,9 +31,9 @@ _US_PER_S: Final = 1_000_000
 class AsOfCut:
     """The cut that an AS OF clause selects.
 
-    ``files``: the file partitions whose timestamp is not later than the AS OF time. They have no
-    fixed position: the query reads as much of them as all shards have applied. ``except_at``: a
-    second cut, for DIFF; rows that also exist at that cut are left out.
+    ``files``: the file partitions whose timestamp is not later than the AS OF time. The cut has no
+    position for these files. The query reads each file up to the position that all shards have
+    reached. ``except_at``: a second cut, for DIFF; rows that also exist at that cut are left out.
     """
 
     positions: PositionVector
@@ -83,8 +83,8 @@ async def as_of_cut(
 def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) -> PositionVector:
     """Selects one collection's positions from a mapping by collection name.
 
-    Raises AlderError(INVALID_ARGUMENT) if the mapping has no positions for the collection, or if
-    they name an unknown partition.
+    Raises AlderError(INVALID_ARGUMENT) if the mapping has no positions for the collection, or if a
+    position refers to an unknown partition.
     """
     found = vectors.get(collection.name, vectors.get(EVERY_COLLECTION))
     if found is None:

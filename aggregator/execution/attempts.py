@@ -19,7 +19,10 @@ from alder.errors import AlderError, Reason
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
 CATALOG_WAIT_S: Final = 0.02
-"""How long to wait for a newer catalog that a leaf seems to have; multiplied by the attempt."""
+"""How long to wait for a newer catalog if a leaf seems to have one already.
+
+The time is multiplied by the attempt number.
+"""
 RECONNECT_S: Final = 0.1
 RECONNECTS_MAX: Final = 30
 """Chosen so that all reconnect delays together exceed gRPC's reconnect backoff."""
@@ -105,12 +108,11 @@ class Attempts:
         return not spared and await self.metadata.moved(collection, 0.0)
 
     def _readmitted(self, collection: Collection, coverage: Coverage) -> bool:
-        """Lets a query try leaves again that it could not reach, if the catalog lists them as live.
+        """Allows a query to retry unreachable leaves that are live according to the catalog.
 
-        The leaves are readmitted only if each missing shard thereby gets a replica back; the method
-        then returns True. A rolling restart needs this: when the second leaf stops, the first leaf
-        is up again, but the connection and the circuit breaker for the first leaf may not have
-        recovered yet.
+        Does so only if every missing shard has a replica on such a leaf, and then returns True. A
+        rolling restart needs this. When the second leaf stops, the first leaf is up again, but its
+        connection and its circuit breaker may not have recovered yet.
         """
         missing = coverage.of(collection)
         live = set(filter(self.metadata.is_live, coverage.unreachable))

@@ -69,7 +69,10 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
 
 
 async def _views(run: Run, parsed: ParsedStatement, metadata: Metadata) -> views.Views:
-    """Returns the views that a statement reads, and adds those with unbound names to ``run``."""
+    """Returns the views that a statement reads.
+
+    Views whose names are not bound to fields yet are also added to ``run.unbound``.
+    """
     pinned = await metadata.views(parsed.tables)
     unbound = [(one.name, one.version) for one in pinned.values() if not one.version.is_bound]
     run.unbound = [*run.unbound, *unbound]

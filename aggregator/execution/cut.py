@@ -31,13 +31,13 @@ from alder.errors import AlderError
 from alder.v1 import query_pb2
 
 CATCH_UP_S_MAX: Final = 5.0
-"""How long a query waits for a replica that is behind the cut of an earlier result."""
+"""How long a query waits for a replica to catch up with the cut of an earlier result."""
 LAG_S_MAX: Final = 1.0
 
 
 @dataclass(eq=False, repr=False)
 class CutSelector:
-    """Requests the leaves' positions and selects the cut. Use from one event loop only.
+    """Fetches positions from the leaves and selects the cut. Use from one event loop only.
 
     ``lag_sources`` returns the log and the tailers that are currently live.
     """
@@ -52,9 +52,10 @@ class CutSelector:
     async def select(self, run: Run, collections: Mapping[str, Collection]) -> Cut:
         """Selects the cut for a query. ``collections`` is keyed by the statement's table names.
 
-        Raises AlderError(UNAVAILABLE) if a shard can't be read, or if it may be behind a cut that
-        it served earlier, because reads must be monotonic (invariant I8). Also raises
-        AlderError(DEADLINE), and the errors of :func:`aggregator.execution.as_of.as_of_cut`.
+        Raises AlderError(UNAVAILABLE) if a shard can't be read, or if the shard may be behind a cut
+        that it served earlier. Reading such a shard would violate monotonic reads (invariant I8).
+        Also raises AlderError(DEADLINE), and the errors of
+        :func:`aggregator.execution.as_of.as_of_cut`.
         """
         begin = time.monotonic()
         found = None
@@ -66,7 +67,7 @@ class CutSelector:
         return found
 
     async def _lag_us(self, cut: Cut) -> int | None:
-        """How far a cut is now behind its sources, in microseconds; None if unknown."""
+        """The current lag of a cut behind its sources, in microseconds; None if unknown."""
         sources, now_us = self.lag_sources(), self.wall_clock_us()
         try:
             lags_us = [

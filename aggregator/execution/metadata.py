@@ -10,7 +10,7 @@ from alder.errors import AlderError
 
 
 class Metadata:
-    """Gives queries access to the catalog. Use from one event loop only."""
+    """Catalog lookups for queries. Use from one event loop only."""
 
     def __init__(self, follower: CatalogFollower, scatter: Scatter, wait_s: float) -> None:
         """``wait_s``: how long to wait for a newer catalog if a name is unknown."""
@@ -40,7 +40,7 @@ class Metadata:
             return tables_read.collections_of(names, self._follower.snapshot.collections)
 
     async def views(self, names: Sequence[str]) -> views.Views:
-        """Finds the views among these table names, and pins each to one version for a query."""
+        """Finds the views among these table names, and chooses one version of each view."""
         try:
             return views.pinned(names, self._follower.snapshot)
         except AlderError:

@@ -54,8 +54,8 @@ class Run:
 
     ``sql`` is the text of the SELECT. The durations are summed over all attempts. ``rights``: the
     privileges with which the query reads, which are the caller's or those of a saved query's
-    publisher. ``lent_by``: if the query needs the privileges of the publisher of a view or saved
-    query, the name of that view or saved query; otherwise "".
+    publisher. ``lent_by``: the name of a view or saved query that is read with its publisher's
+    privileges; "" if there is none.
     """
 
     query_id: str
@@ -70,18 +70,18 @@ class Run:
     begun_s: float = field(default_factory=time.monotonic)
     prepared: "Prepared | None" = None
     answered: "Answered | None" = None
-    """The result with all leaf responses. Cleared once the slow-query log has seen it."""
+    """The result with all leaf responses. The slow-query log clears this field after using it."""
     rights: Identity = field(default_factory=IDENTITY.get)
     lent_by: str = ""
     version: Version | None = None
-    """The view or saved query whose text ``sql`` is, so that its binding applies."""
+    """The view or saved query that ``sql`` comes from. Its stored name bindings apply."""
     node: tree.Node | None = None
-    """The tree of ``sql``, if it has bindings that the text does not show."""
+    """The syntax tree of ``sql``. Set if the tree has name bindings, which the text lacks."""
     unbound: Sequence[tuple[str, Version]] = ()
-    """The views and the saved query that the query reads and that are not fully bound yet."""
+    """The views and saved query in this query whose names are not all bound to fields yet."""
 
     def borrow_from(self, name: str) -> None:
-        """Records that the query reads a view or saved query with its publisher's privileges.
+        """Marks the query as reading a view or saved query with the publisher's privileges.
 
         Raises AlderError(FORBIDDEN) if the request has ``as_of`` or tolerates missing shards,
         because either could reveal hidden rows.
@@ -125,7 +125,7 @@ class Cut:
     lags_us: Mapping[int, float] = field(default_factory=dict)
 
     def of(self, names: Sequence[str]) -> "Cut":
-        """Returns the same cut, restricted to these collections."""
+        """Returns the same cut, restricted to the given collections."""
         return replace(self, collections={name: self.collections[name] for name in names})
 
     def route(self, name: str) -> Route:

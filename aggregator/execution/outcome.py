@@ -26,7 +26,10 @@ _OUTCOMES: Final = {
     **dict.fromkeys((Reason.UNAVAILABLE, Reason.CORRUPT, Reason.INTERNAL), "failed"),
     **dict.fromkeys((Reason.NOT_OWNER, Reason.SCHEMA_CHANGED, Reason.IDENTITY_CHANGED), "failed"),
 }
-"""Maps error reasons to outcome labels. Any other reason is `invalid`, which needs no alert."""
+"""Maps error reasons to outcome labels.
+
+A reason that is not listed gets the label `invalid`, which needs no alert.
+"""
 
 
 @contextmanager

@@ -133,7 +133,7 @@ class Queries:
         return await self._plans.statement(sql)
 
     async def views(self, names: Sequence[str]) -> views.Views:
-        """Finds the views among these table names, and pins each to one version for a query."""
+        """Finds the views among these table names, and chooses one version of each view."""
         return await self._metadata.views(names)
 
     async def columns(self, run: Run) -> pa.Schema:
@@ -146,9 +146,9 @@ class Queries:
     async def bound(self, run: Run, version: Version) -> tuple[Version, pa.Schema]:
         """Checks a version of a view or saved query, and binds its names to the current fields.
 
-        Returns the version with these bindings, and its result columns. A new version, which has no
-        number yet, also gets ``reads``, the list of tables that it reads. Bindings that a stored
-        version already has are kept.
+        Returns the version with these bindings, and its result columns. For a new version, which
+        has no number yet, the method also fills in the table list ``reads``. A stored version keeps
+        its existing bindings.
         """
         at, columns = await self._dry_run(replace(run, sql=version.sql, version=version))
         statement = await self._plans.statement(version.sql)
@@ -240,8 +240,8 @@ class Queries:
         """Calls ``call`` with a route to one replica of each shard of the collection ``name``.
 
         If ``call`` raises LeafError, it is retried with other replicas. This method is for requests
-        other than queries. Unlike a query, it uses a replica that is still incomplete if the shard
-        has no other replica.
+        other than queries. Unlike a query, it falls back to an incomplete replica if the shard has
+        no other replica.
         """
         coverage = Coverage()
 

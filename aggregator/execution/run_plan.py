@@ -95,7 +95,7 @@ class PlanRunner:
         return Answered(prepared, gathered.answers, result, gathered.notes)
 
     def _note_latest(self, run: Run, at: Cut, gathered: StagedAnswers) -> None:
-        """Records the positions at which shards served a query with the consistency `latest`.
+        """Stores the positions at which shards served a query with the consistency `latest`.
 
         These positions may be beyond the query's cut. Later results must not be older than them
         (invariant I8).
@@ -173,9 +173,10 @@ class PlanRunner:
 
 
 def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.FragmentRequest:
-    """Builds the leaf request for one read, without its shard list.
+    """Builds the leaf request for one table of a statement, without the list of shards.
 
-    If ``colocated`` is given, leaves join the read with their own rows of that second read.
+    ``colocated`` is an optional second table. Each leaf joins the first table with its local rows
+    of the second table.
     """
     collection = at.collections[read.collection]
     request = leaf_pb2.FragmentRequest(
@@ -214,6 +215,6 @@ def _joined_rows(run: Run, at: Cut, colocated: Read) -> leaf_pb2.JoinedRows:
 
 
 def _reads_latest(run: Run, read: Read) -> bool:
-    """True if a read has the consistency `latest`, so that shards return their newest rows."""
+    """True if a table is read with the consistency `latest`, so shards return their newest rows."""
     pinned = run.request.as_of or TableName.decode(read.collection).as_of is not None
     return run.request.consistency == query_pb2.CONSISTENCY_LATEST and not pinned

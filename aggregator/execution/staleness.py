@@ -38,7 +38,7 @@ class LagSources:
 
 @dataclass(frozen=True, slots=True)
 class Lag:
-    """A shard's largest lag over all of its sources, and that source. Infinite if unknown."""
+    """A shard's largest lag and the source with that lag. The lag is infinite if it is unknown."""
 
     us: float = 0.0
     source: str = "the log"
@@ -59,8 +59,8 @@ async def leave_out_stale(
 ) -> float | None:
     """Returns the largest lag of the selected replicas, in microseconds.
 
-    If some replicas lag more than the query's policy allows, marks these replicas as excluded in
-    ``coverage`` and returns None. Raises AlderError if the log does not respond.
+    Returns None instead if some replicas lag more than the query's policy allows. These replicas
+    are then marked as excluded in ``coverage``. Raises AlderError if the log does not respond.
     """
     bound_us = coverage.policy.staleness_us_max or 0
     of_log, of_topics = await asyncio.gather(

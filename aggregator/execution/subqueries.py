@@ -41,7 +41,7 @@ class Subqueries:
         pivot: OpenPivot,
         at: Cut,
     ) -> ParsedStatement:
-        """Queries the values of a PIVOT, and returns the statement with these values listed."""
+        """Fetches the values of a PIVOT, and adds them to the statement as an IN list."""
         values_query = await self._plans.values_query(pivot, statement)
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
@@ -61,7 +61,7 @@ class Subqueries:
         return await self._plans.with_values(pivot, statement, answered.result[0].to_pylist())
 
     async def _plan(self, run: Run, statement: ParsedStatement, at: Cut) -> Plan:
-        """Plans a statement. Queries text statistics first if the statement needs them."""
+        """Plans a statement. If the statement needs text statistics, they are fetched first."""
         plan = await self._planned(run, statement, at, {})
         if not isinstance(plan, Plan):
             plan = await self._planned(run, statement, at, await self._statistics(run, plan, at))
@@ -78,7 +78,7 @@ class Subqueries:
         return plan
 
     async def _statistics(self, run: Run, wanted: MissingStatistics, at: Cut) -> Statistics:
-        """Queries the text statistics that `score` needs."""
+        """Fetches the text statistics that `score` needs."""
         request = query_pb2.ExecuteRequest(
             consistency=run.request.consistency, as_of=run.request.as_of
         )

@@ -52,7 +52,7 @@ NUMERIC: Final = frozenset(
         "variance",
     }
 )
-"""Aggregates that accept only DOUBLE, so leaves cast their arguments first."""
+"""Aggregates that accept only DOUBLE, so leaves first cast the arguments to DOUBLE."""
 
 EXPORTED: Final = NUMERIC | frozenset(
     {
@@ -86,7 +86,7 @@ EXPORTED: Final = NUMERIC | frozenset(
         "sum",
     }
 )
-"""Aggregates whose partial states leaves can send, and the aggregator can combine exactly."""
+"""Aggregates that can be split: leaves send partial states, which combine to the exact result."""
 
 DISTINCT: Final = frozenset(
     {

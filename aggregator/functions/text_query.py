@@ -203,7 +203,7 @@ def _grouped(query: Query) -> str:
 
 
 def wanted(query: Query) -> tuple[Words, ...]:
-    """Returns the distinct words and phrases of a query that are not negated."""
+    """Returns the distinct words and phrases of a query, except for the negated ones."""
     match query:
         case Words():
             return (query,)

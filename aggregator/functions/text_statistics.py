@@ -14,8 +14,8 @@ class Statistic:
     """Identifies one statistic about a text field, which the SQL function `score` needs.
 
     If ``words`` is set, the statistic is the number of rows whose field contains these words.
-    Otherwise it is the number of rows that have the field, and the total number of words in the
-    field over all these rows.
+    Otherwise the statistic has two numbers: how many rows have the field, and how many words the
+    field contains in total.
     """
 
     collection: str

@@ -104,7 +104,7 @@ def gathered(answers: Sequence[Answer], sql: str) -> Gathered:
 
 
 def _alike(tables: Sequence[pa.Table]) -> Sequence[pa.Table]:
-    """Reduces the tables to the columns that all of them have."""
+    """Drops each column that is missing from at least one of the tables."""
     names = tables[0].column_names if tables else []
     if all(table.column_names == names for table in tables):
         return tables

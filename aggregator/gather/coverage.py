@@ -21,9 +21,9 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 
 WAIT_SHARE: Final = 0.5
-"""The fraction of the remaining time that a leaf gets if the policy allows missing shards.
+"""The fraction of a query's remaining time that it waits for a leaf, if shards may be missing.
 
-The rest is reserved for another attempt.
+The rest of the time is reserved for another attempt.
 """
 
 
@@ -89,7 +89,7 @@ class Coverage:
     """Leaves that could not be reached, apart from those in ``died``."""
 
     def continue_without(self, error: LeafError, collection: Collection) -> bool:
-        """Records a failed request, so that the next attempt avoids that leaf or its replicas.
+        """Registers a failed request, so that the next attempt avoids the failed leaf or replicas.
 
         Returns false if the query can't be retried.
         """
@@ -118,7 +118,7 @@ class Coverage:
             self.failed[key] = {one: why for one, why in failed.items() if one[1] not in leaves}
 
     def explained(self, error: LeafError) -> AlderError:
-        """Returns the error, extended by earlier errors from other replicas of its shards."""
+        """Extends the error message with earlier errors from other replicas of the shards."""
         others = {
             f"; before that, leaf {leaf}: {why}"
             for (shard, leaf), why in self.failed.get(error.collection_id, {}).items()

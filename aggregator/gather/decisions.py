@@ -14,7 +14,7 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 
 ATTEMPTS_MAX: Final = 5
-"""The most attempts for a query that leaves reject because its schema or shard map is outdated."""
+"""The maximum number of attempts if leaves reject a query for an outdated schema or shard map."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ def check_answers(asked: Iterable[int], answered: Iterable[int]) -> None:
 
 
 def behind(wanted: PositionVector, positions: Mapping[int, PositionVector]) -> list[Behind]:
-    """Lists where shards have not reached the ``wanted`` positions, largest lag first."""
+    """Lists each shard and partition that is behind the ``wanted`` positions, largest lag first."""
     found = [
         Behind(shard, source, partition, vector[source, partition], offset)
         for shard, vector in positions.items()

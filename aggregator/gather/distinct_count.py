@@ -28,7 +28,7 @@ from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2
 
 Call = Callable[[leaf_pb2.WantedGroups], Awaitable[Gathered]]
-"""Requests the wanted values from all leaves."""
+"""A function that fetches the specified values from all leaves."""
 Key = tuple[int, bytes]
 """A cache key: the collection id and the serialized fragment."""
 
@@ -51,7 +51,7 @@ class SealedValues:
 
 
 SealedValuesCache = LruCache[Key, SealedValues]
-"""Caches the sealed values of the most recently used fragments, up to a size in bytes."""
+"""A size-limited LRU cache of the distinct values in sealed segments, by fragment."""
 
 
 async def count_distinct(

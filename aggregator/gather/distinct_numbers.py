@@ -1,4 +1,4 @@
-"""Represents distinct values as 64-bit hashes, so that sets from leaves merge by sorting integers.
+"""Represents distinct values as 64-bit hashes, so that sets can be merged by an integer sort.
 
 The results are exact, not approximate. An integer is its own hash. A string is split into words of
 eight bytes. The string's hash starts from the string's length, and each word is mixed in by
@@ -39,7 +39,7 @@ class HashedValues:
 
     Two values are equal only if their hashes and all ``columns`` are equal. For strings, the
     columns hold the length and every 8-byte word except the last. A set of shorter strings has
-    fewer columns; the absent ones count as zeros.
+    fewer columns; its missing columns are treated as zeros.
     """
 
     hashes: NDArray[np.uint64]

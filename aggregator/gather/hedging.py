@@ -1,8 +1,8 @@
 """Hedged requests: a late request is also sent to other replicas, and the first response wins.
 
-A request can't be hedged if the budget for hedged requests is used up, or if the plan needs all the
-request's shards on one leaf and no other leaf has them all. The slow leaf is then probed. If it
-hangs, the query restarts on other replicas.
+In two cases a request can't be hedged. Either the budget for hedged requests is used up, or the
+plan needs all shards of the request on one leaf and no other leaf has them all. In both cases the
+slow leaf is probed. If that leaf hangs, the query restarts on other replicas.
 """
 
 import asyncio
@@ -92,7 +92,7 @@ class Hedger:
     async def _hedge(
         self, route: Route, leaf: str, shards: list[int], call: Call[T], wait_s: float
     ) -> list[T]:
-        """Waits ``wait_s``, sends a late request to other replicas, and returns their responses.
+        """Resends a slow request to other replicas after ``wait_s``, and returns their responses.
 
         Errors of the other replicas are not raised. Raises LeafHangs if the original leaf hangs.
         """

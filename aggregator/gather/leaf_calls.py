@@ -39,9 +39,9 @@ async def gather(calls: Sequence[Awaitable[T]]) -> list[T]:
 class LeafCall:
     """A context manager around one call to a leaf.
 
-    It adds the leaf's name to errors, and updates the leaf's circuit breaker. ``runs``: the call
-    may legitimately take long, so a timeout does not count as a failure of the leaf. ``died`` is
-    called with the name of the leaf if the connection to it breaks.
+    It adds the leaf's name to errors, and updates the leaf's circuit breaker. If ``runs`` is true,
+    the call may legitimately take long, so a timeout does not count as a failure of the leaf.
+    ``died`` is called with the name of the leaf if the connection to it breaks.
     """
 
     def __init__(

@@ -20,9 +20,9 @@ from alder.catalog.model import Collection, Shard, Snapshot
 from alder.catalog.positions import PositionVector
 
 BUSY_CALLS: Final = 2
-"""A shard is read elsewhere if its home leaf has at least this many more calls in flight."""
+"""A shard is read from a less busy leaf if its preferred leaf has this many more active calls."""
 SHUNNED_S: Final = 2.0
-"""How long a replica that failed or lost a hedged request is ranked after the others."""
+"""How long a replica is avoided after it failed, or after a hedged request was faster."""
 
 
 class Unhealthy(enum.IntEnum):
@@ -128,7 +128,7 @@ class Router:
         return replace(route, replicas=spares).moved(chosen)
 
     def with_spares(self, route: Route) -> dict[str, list[int]]:
-        """Returns the shards to request from each leaf in order to reach every available replica.
+        """Maps each leaf to the shards for which that leaf has an available replica.
 
         This includes the replicas that the route did not choose.
         """
@@ -161,7 +161,7 @@ class Router:
         return [leaf for leaf, own in zip(leaves, faults, strict=True) if own == min(faults)]
 
     def shun(self, collection_id: int, leaf: str, shards: Iterable[int]) -> None:
-        """Makes queries prefer replicas that are not on ``leaf`` for these shards, for a while."""
+        """Makes queries temporarily avoid ``leaf`` for these shards, if other replicas exist."""
         known, now_s = self._known[collection_id], self._clock_s()
         still = {key: until_s for key, until_s in known.shunned_until_s.items() if until_s > now_s}
         known.shunned_until_s = still | {(shard, leaf): now_s + SHUNNED_S for shard in shards}
@@ -209,8 +209,8 @@ def is_replicated(collection: Collection) -> bool:
 def homes_of(shards: Sequence[Shard], before: Mapping[int, str]) -> dict[int, str]:
     """Chooses a preferred ("home") leaf for each shard, spreading the shards evenly.
 
-    A shard keeps its previous home, unless another leaf with a replica of the shard is the home of
-    at least two fewer shards.
+    A shard normally keeps its previous home. Another leaf with a replica becomes the home only if
+    that leaf has at least two fewer shards assigned to it.
     """
     homes = {one.shard: before[one.shard] for one in shards if before.get(one.shard) in one.leaves}
     counts = Counter(homes.values())
@@ -228,10 +228,10 @@ def homes_of(shards: Sequence[Shard], before: Mapping[int, str]) -> dict[int, st
 def _alike(
     shards: Sequence[Shard], leaves: Mapping[int, Sequence[str]], other: Collection
 ) -> dict[int, str]:
-    """Finds for each shard the leaf on which it would be colocated with the collection ``other``.
+    """Maps each shard to the leaf on which it is colocated with the collection ``other``.
 
-    That is the leaf from which ``other`` reads all of the shard's hash slots, provided that
-    ``leaves`` lists it for the shard. Shards without such a leaf are omitted.
+    That leaf must serve all of the shard's hash slots for ``other``. It must also be one of the
+    shard's candidates in ``leaves``. Shards without such a leaf are omitted.
     """
     ranges = slots_of(other)
     found = {}

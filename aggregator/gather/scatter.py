@@ -34,7 +34,7 @@ from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 
 LATE_SHARE: Final = 1 / 3
-"""A fragment always counts as late, and can be hedged, after this fraction of its timeout."""
+"""After this fraction of its timeout, a fragment request counts as late and can be hedged."""
 _LITERAL: Final = re.compile(r"'[^']*'|\b\d+")
 _KIND_CHARACTERS_MAX: Final = 1_000
 _SEVERITY: Final = {
@@ -72,8 +72,8 @@ class _Report:
 class Scatter:
     """Sends requests to the leaves of a collection, and collects their responses.
 
-    ``served`` has, by collection id, the positions at which earlier results were read. Later
-    results must not be older.
+    ``served`` maps each collection id to the positions at which earlier results were read. Later
+    results must not be older than these positions.
     """
 
     def __init__(
@@ -238,8 +238,9 @@ class Scatter:
     async def check_index(
         self, route: Route, seed: int, timeout_s: float
     ) -> list[leaf_pb2.IndexCheck]:
-        """Has the leaves compare their indexes with scans. Returns results by shard and access
-        path.
+        """Sends the leaves a request to check their indexes against scans.
+
+        Returns the results by shard and access path.
 
         Each replica has its own indexes, so all available replicas are checked and the worst result
         is returned.

@@ -2,8 +2,8 @@
 
 A leaf's schema version is a change counter. Two versions can be compared only for the same shards
 on the same leaf, and only if none of these shards was reopened in between. A query may read other
-replicas each time, so this module gives each collection's schema its own version, which changes
-only when the columns change. The plan cache is keyed by that version.
+replicas each time, so this module keeps its own schema version for each collection. That version
+changes only when the columns change. The plan cache is keyed by that version.
 """
 
 import itertools
@@ -18,7 +18,11 @@ from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2
 
 ROUTES_MAX: Final = 8
-"""The size of each schema cache: shard sets per leaf, and leaf combinations per collection."""
+"""The maximum number of entries in each schema cache.
+
+A leaf's cache has one entry per set of shards. A collection's cache has one entry per combination
+of leaves.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -33,8 +37,8 @@ def schema_in(answer: leaf_pb2.PositionsResponse, known: LeafSchema | None) -> L
     """Returns the schema that applies to a leaf's positions response.
 
     That is the schema in the response, or the cached schema ``known`` if the leaf omitted the
-    schema as unchanged. Returns None if the leaf omitted the schema but a replica has been
-    reopened, because the same version number may then mean a different schema.
+    schema because it had not changed. Returns None if the leaf omitted the schema but a replica has
+    been reopened, because the same version number may then mean a different schema.
     """
     openings = tuple(one.opening for one in answer.shards)
     sent = answer.schema

@@ -33,20 +33,20 @@ class Served:
     ``cuts``: the highest served positions, by slot range. ``reached_by``: for each shard, a replica
     that is known to have reached these positions. The replica is identified by its leaf and by a
     number that changes each time the replica is opened. The ``collection`` argument of the methods
-    must come from a Route, so that it names one chosen replica per shard.
+    must come from a Route, so that it contains only the chosen replica of each shard.
     """
 
     cuts: Mapping[Slots, PositionVector] = field(default_factory=dict)
     reached_by: Mapping[int, tuple[str, int]] = field(default_factory=dict)
 
     def with_cut(self, collection: Collection, state: State, cut: PositionVector) -> "Served":
-        """Returns a copy updated for a result that read these shards at ``cut``."""
+        """Returns an updated copy after a query has read these shards at ``cut``."""
         if state.missing:
             return self._with(collection, state, {_slots(one): cut for one in collection.shards})
         return self._with(collection, state, {_ALL: cut})
 
     def with_scans(self, collection: Collection, state: State, answer: Gathered) -> "Served":
-        """Returns a copy updated for a result that read the newest rows of each shard."""
+        """Returns an updated copy after a query has read the newest rows of each shard."""
         read = {scan.shard: PositionVector.from_proto(scan.positions) for scan in answer.scans}
         cuts = {_slots(one): read[one.shard] for one in collection.shards}
         served = self._with(collection, state, cuts)

@@ -1,4 +1,4 @@
-"""Runs the reads of a plan, in stages if the result of one read can shrink another read.
+"""Fetches the tables of a plan from the leaves, in stages if one table can filter another.
 
 A read is the request to the leaves for one table of the statement. If the reads may be large, their
 rows are counted first, and :mod:`aggregator.planning.join_strategy` chooses a strategy from the
@@ -32,11 +32,14 @@ The second argument is a read to join locally, if any. The third says whether le
 input rows instead of running the fragment.
 """
 TERMS_MAX: Final = 1000
-"""The most semi-join filter values that are looked up individually in indexes."""
+"""The maximum number of semi-join filter values that are looked up individually in indexes."""
 SHARED_ROWS_MAX: Final = 4 << 20
-"""Up to this many rows, leaves in this process pass a collection without join optimization."""
+"""The largest table, in rows, for which join optimization is skipped.
+
+This applies only if the leaves are in this process, where passing rows is cheap.
+"""
 KEY_BYTES_MAX: Final = 8 << 20
-"""The most bytes of semi-join filter values that are sent with one read."""
+"""The maximum size of the semi-join filter values that are sent with the request for one table."""
 _LISTED: Final = frozenset({"VARCHAR", "BIGINT"})
 _WIDE_BYTES: Final = 32
 _NARROW_BYTES: Final = 8
@@ -45,7 +48,7 @@ _NARROW: Final = frozenset({"BIGINT", "INTEGER", "DOUBLE", "BOOLEAN", "DATE", "T
 
 @dataclass(frozen=True, slots=True)
 class StagedAnswers:
-    """The results of the reads of ``plan``, in order, and EXPLAIN notes on the join strategy."""
+    """The leaves' results for each table of ``plan``, and EXPLAIN notes on the join strategy."""
 
     plan: Plan
     answers: tuple[Gathered, ...]
@@ -108,7 +111,7 @@ def _joined_on_leaves(
 
 @dataclass(eq=False, repr=False)
 class _StagedGather:
-    """Runs the stages of one query, and keeps the results so far by table."""
+    """Runs the stages of one query, and stores the result for each table."""
 
     call: Call
     chosen: Sequence[Reduction]
@@ -136,8 +139,8 @@ class _StagedGather:
         """Gathers the ``wanted`` tables from the leaves, each after the tables that it depends on.
 
         A leaf in this process may normally return a fragment's input rows instead of its result.
-        That is not allowed for a table that another read depends on, nor for any table if
-        ``finished`` is true.
+        That is not allowed for a table that another table depends on. If ``finished`` is true, it
+        is not allowed for any table.
         """
         reads = {read.table: read for read in plan.reads}
         colocated = {read.joined: read.table for read in plan.reads if read.joined}
@@ -179,7 +182,7 @@ async def _count(call: Call, read: Read, fragment: leaf_pb2.Fragment) -> int:
 
 
 def _colocated_answer(read: Read, answer: Gathered) -> Gathered:
-    """Returns the result of a read that was joined on the leaves: scan statistics, but no rows."""
+    """Returns the result for a table that leaves joined locally: scan statistics, but no rows."""
     return Gathered(pa.table({name: pa.nulls(0) for name, _ in read.columns}), answer.joined, ())
 
 
@@ -194,7 +197,10 @@ def _prepared(
     answers: Mapping[str, Gathered],
     plan: Plan,
 ) -> tuple[Read, list[str]]:
-    """Attaches semi-join filters and broadcast tables to a read. Also returns EXPLAIN notes."""
+    """Attaches semi-join filters and broadcast tables to the request for one table.
+
+    Also returns notes for EXPLAIN.
+    """
     if not chosen and not read.inputs and not read.joined:
         return read, []
     fragment = leaf_pb2.Fragment()

@@ -1,8 +1,8 @@
-"""Polls the positions of all replicas of a collection, for as long as queries read it.
+"""Polls the positions of all replicas of a collection while queries use the collection.
 
-A query sees only the replicas that it reads. Without polling, the aggregator could not detect that
-these replicas have fallen behind the other replicas, or that a replica which queries avoid has
-recovered. Polling needs no controller.
+A query sees only the replicas that it reads. Polling detects when these replicas have fallen behind
+the other replicas. It also detects when an unhealthy replica has recovered. Polling needs no
+controller.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from alder.v1 import leaf_pb2
 EVERY_S: Final = 0.5
 TIMEOUT_S: Final = 1.0
 OUTDATED_S: Final = 3.0
-"""A query waits briefly for a new poll if the last one began longer ago than this."""
+"""If the latest poll is older than this, a query waits briefly for a new poll."""
 WAIT_S_MAX: Final = 0.02
 _NOTHING: Final = PositionVector()
 
@@ -78,7 +78,7 @@ class Surveyor:
     async def positions(
         self, collection: Collection, leaf: str, shards: Sequence[int], timeout_s: float
     ) -> dict[int, PositionVector]:
-        """Fetches the positions of those replicas on a leaf that can serve queries.
+        """Fetches the positions of a leaf's replicas, omitting replicas that can't serve queries.
 
         Returns an empty dict if the request fails.
         """

@@ -59,7 +59,7 @@ class NextRound:
 
 
 class TooManyCandidates(Exception):
-    """The top-N search would save nothing, so leaves must send all groups."""
+    """Raised if the top-N search would not reduce the data. Leaves must then send all groups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,7 @@ class ThresholdSearch:
         self._keys: pa.Table | None = None
 
     def take(self, parts: Mapping[str, LeafGroups]) -> None:
-        """Records the leaves' responses to the last round."""
+        """Stores the leaves' responses to the latest round of requests."""
         self._parts |= parts
 
     def next_round(self) -> NextRound | None:

@@ -18,7 +18,10 @@ from alder.v1 import leaf_pb2
 _ALL: Final = leaf_pb2.WantedGroups(all=True)
 _FIRST: Final = leaf_pb2.WantedGroups()
 Call = Callable[[leaf_pb2.WantedGroups, Container[str] | None], Awaitable[Gathered]]
-"""Requests the local top-N and the wanted groups from some leaves, or from all if None."""
+"""A function that fetches the local top-N groups and further specified groups from leaves.
+
+The second argument selects the leaves; None means all leaves.
+"""
 
 
 async def first_groups(call: Call, search: TopSearch, one_cut: bool) -> Gathered:

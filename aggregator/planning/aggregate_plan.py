@@ -9,8 +9,8 @@ computes the smaller sets. If one leaf has all rows of a group, or of each value
 adds up the counts. If only the top-N groups by an aggregate are needed, leaves need not send the
 other groups.
 
-If anything would not be exact (a state that can't be sent, a column that would get another type),
-there is no split, and the statement runs as class `gather`.
+The statement is not split if an aggregate state can't be sent, or if a column would get another
+type. It then runs as class `gather`.
 """
 
 from collections.abc import Iterable
@@ -37,8 +37,8 @@ class Split:
     Whether the split preserves the result's column types is checked later. ``sets`` and
     ``groupings``: see :class:`aggregator.planning.aggregate_splitter.Splitter`. ``marker``: with
     several DISTINCT arguments, leaves group the rows once per argument, so each row is aggregated
-    several times. ``marker`` then names a column that is 0 in the groups of the first argument;
-    only the aggregate states of these groups are used.
+    several times. ``marker`` is then the name of a column that is 0 in the groups of the first
+    argument; only the aggregate states of these groups are used.
     """
 
     table: str
@@ -182,7 +182,8 @@ def _leaf(
 def _with_ending(made: Split, outer: tree.Node, bound: Bound, parser: Parser) -> Split:
     """Adds two optimizations to a split aggregate, where they are possible.
 
-    Leaves send only their top-N groups, and the aggregator builds the result without DuckDB.
+    In the first optimization, leaves send only their top-N groups. In the second, the aggregator
+    builds the result without DuckDB.
     """
     end = final_select(outer, GROUPS)
     if end is None:

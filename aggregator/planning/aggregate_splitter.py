@@ -31,10 +31,9 @@ def is_own_state(function: str, arguments: int) -> bool:
 class Aggregate:
     """One aggregate call of the statement.
 
-    ``types_of``: the names of columns that have the types of the call's arguments, in the query
-    that is used to infer types. ``key``: the extra group key for the argument of a DISTINCT
-    aggregate. ``final``: each leaf sends a finished count instead of an aggregate state, and the
-    aggregator adds up the counts.
+    ``types_of``: the columns that represent the call's arguments in the type inference query.
+    ``key``: the extra group key for the argument of a DISTINCT aggregate. ``final``: each leaf
+    sends a finished count instead of an aggregate state, and the aggregator adds up the counts.
     """
 
     function: str
@@ -53,7 +52,7 @@ class Splitter:
     """Replaces the keys and aggregates of a statement by columns of the final groups.
 
     ``items``: the select list. ``sets``: the key columns of each grouping set, if there are any.
-    ``groupings``: the column for each GROUPING() call, with the keys that the call names.
+    ``groupings``: the column for each GROUPING() call, with the keys that are its arguments.
     """
 
     aliases: set[str]

@@ -1,9 +1,9 @@
 """Plans aggregates over joins that the leaves of one collection can compute.
 
-If each row of a join contains one row of some collection, that collection's leaves can join their
-rows with the other tables, which are broadcast to them, and return partial aggregates. The join
-becomes a subquery of the fragment. The aggregate is then split as if it read one table, which works
-because name resolution has given all columns unique names.
+This is possible if each row of the join contains one row of that collection. The other tables are
+broadcast to the collection's leaves. Each leaf joins its rows with these tables and returns partial
+aggregates. The join becomes a subquery of the fragment. The aggregate is then split as if it read
+one table, which works because name resolution has given all columns unique names.
 
 If two collections are sharded the same way by their join key, matching rows are already on the same
 leaf, and the second collection need not be sent (a colocated join).
@@ -27,7 +27,8 @@ class Joined:
     """One way to run a join on the leaves of the collection ``big``.
 
     ``bound`` is the statement rewritten as if it read only ``big``, and ``join`` is the subquery
-    that replaces that table. ``colocated`` is a second collection that those leaves read locally.
+    that replaces that table. ``colocated`` is a second collection that the same leaves read
+    locally.
     """
 
     big: Reference

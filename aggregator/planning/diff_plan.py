@@ -26,7 +26,10 @@ from alder.catalog.paths import CAUSES
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 
 GROUPS_MAX: Final = 1_000
-"""The most changed values of a group key that are used as a filter. Above it, all are computed."""
+"""The maximum number of changed values of a group key that DIFF uses as a filter.
+
+If more values have changed, the key is not filtered.
+"""
 _LITERALS: Final = {
     "VARCHAR": "STRING",
     "BIGINT": "INTEGER",
@@ -75,7 +78,7 @@ class Difference:
         return tree.select([*items, causes], rows, self.where)
 
     def of_groups(self, keys: pa.Table) -> "Difference":
-        """Adds a filter to the query, so that it skips groups that don't have these keys.
+        """Adds a filter to the query, to skip groups other than those with the given keys.
 
         The filter is only an optimization: the result may still include other groups.
         """

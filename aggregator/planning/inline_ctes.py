@@ -76,7 +76,7 @@ def _placed(query: tree.Node, entry: tree.Node, use: tree.Node) -> tree.Node:
 
 
 def _means(part: tree.Node, name: str) -> bool:
-    """True if a table reference may refer to the CTE with this name."""
+    """True if a table reference may refer to the CTE with the given name."""
     return (
         part.get("type") == "BASE_TABLE"
         and str(part["table_name"]).lower() == name
@@ -86,5 +86,5 @@ def _means(part: tree.Node, name: str) -> bool:
 
 
 def _renamed(own: Sequence[str], used: Sequence[str]) -> list[str]:
-    """Merges column aliases: those on the reference override those of the CTE's definition."""
+    """Merges the column aliases of a CTE and of its reference. The reference's aliases win."""
     return [*used, *own[len(used) :]]

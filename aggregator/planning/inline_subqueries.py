@@ -44,10 +44,10 @@ class _AmbiguousNameError(Exception):
 
 
 def _without_aliases(node: tree.Node, items: list[tree.Node]) -> tree.Node:
-    """Replaces a SELECT's column aliases in an expression by the expressions that they stand for.
+    """Expands the column aliases of a SELECT wherever they occur in an expression.
 
-    The result can be used outside that SELECT, where the aliases are undefined. Raises
-    _AmbiguousNameError if an alias can't be replaced.
+    The aliases are undefined outside that SELECT, but the expanded expression can be used there.
+    Raises _AmbiguousNameError if an alias can't be replaced.
     """
     found = unaliased(node, items)
     if found is None:
@@ -188,7 +188,7 @@ class Inliner:
         return barriers.marked({**merged, "where_clause": tree.conjunction(conditions)})
 
     def _reads_keys(self, node: tree.Node) -> bool:
-        """True if an expression reads a column outside of aggregates."""
+        """True if an expression refers to a column anywhere except inside an aggregate call."""
         if str(node.get("function_name")).lower() in self.aggregates:
             return False
         return node.get("type") == "COLUMN_REF" or any(map(self._reads_keys, tree.children(node)))

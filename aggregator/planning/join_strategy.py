@@ -17,9 +17,9 @@ from alder.common_errors import invalid
 
 STRATEGIES: Final = ("auto", "gather", "reduce", "broadcast", "colocated")
 SMALL_ROWS: Final = 20_000
-"""Up to this many rows, gathering a table is faster than waiting for another round trip."""
+"""A table with at most this many rows is gathered whole, because a round trip costs more."""
 FEWER: Final = 2
-"""The large table must be at least this many times the size of the small one."""
+"""The minimum ratio between the sizes of the large and the small table of a join."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ def check_strategy(name: str) -> None:
 def worth_counting(bounds: Mapping[str, int], forced: str) -> bool:
     """True if the tables' rows should be counted in order to choose a join strategy.
 
-    ``bounds`` has an upper bound for the row count of each table.
+    ``bounds`` contains an upper bound for the row count of each table.
     """
     return forced not in {"", "auto", "gather"} or any(
         rows > SMALL_ROWS for rows in bounds.values() if forced != "gather"

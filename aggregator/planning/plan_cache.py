@@ -50,7 +50,10 @@ T = TypeVar("T")
 PLANS_MAX: Final = 256
 """The number of entries in each cache of statements and of plans."""
 VALUES_BYTES_MAX: Final = 100_000
-"""A plan with larger parameters is not cached, because it holds several copies of them."""
+"""A plan is not cached if its parameter values are larger than this.
+
+A plan holds several copies of the values.
+"""
 _NO_TEMPLATE: Final = "no template"
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
@@ -157,8 +160,8 @@ class PlanCache:
     async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
         """Attaches the stored name bindings of a view or saved query to its parsed SELECT.
 
-        The bindings keep fields that were added after publication from changing what its names
-        mean.
+        The bindings ensure that the names in the SELECT keep their meaning when fields are added
+        later.
         """
         key = parsed.statement.sql, version
         found = self._expanded.get(key)
@@ -195,7 +198,7 @@ class PlanCache:
         return parameters.bound(fixed, nodes)
 
     async def values_query(self, pivot: OpenPivot, parsed: ParsedStatement) -> ParsedStatement:
-        """Returns the statement that queries the values for a PIVOT without an IN list."""
+        """Returns the query that fetches the values for a PIVOT without an IN list."""
         return await self._in_thread(lambda: self._rewritten(parsed, pivot.values_query))
 
     async def with_values(
@@ -363,8 +366,8 @@ class PlanCache:
 def _distribution(name: str, collection: Collection) -> Distribution:
     """Describes how a collection's rows are distributed over the leaves.
 
-    If DIFF reads the collection's changes, the slot ranges are left out, which rules out colocated
-    joins.
+    If DIFF reads the collection's changes, the description omits the slot ranges. This prevents
+    colocated joins.
     """
     by = collection.key_path or collection.shard_by_path
     sole = len(collection.shards_by_leaf()) == 1
@@ -375,8 +378,8 @@ def _distribution(name: str, collection: Collection) -> Distribution:
 def _layouts(distributions: Sequence[Distribution]) -> Hashable:
     """Summarizes shard placement as a plan cache key that survives moves and failovers.
 
-    For each collection, the key records whether the collection is on a single leaf, and the index
-    of the first collection that has the same slots on the same leaves.
+    The key has two values for each collection. One says whether the collection is on a single leaf.
+    The other is the index of the first collection that has the same slots on the same leaves.
     """
     slots = [one.slots for one in distributions]
     return tuple((one.sole, slots.index(one.slots)) for one in distributions)

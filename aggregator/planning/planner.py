@@ -51,7 +51,10 @@ class Planner:
         wanted_class: str,
         distributions: Mapping[str, Distribution] = NO_DISTRIBUTIONS,
     ) -> Plan:
-        """Builds a plan. ``wanted_class`` is a plan class letter, or "" for the first that fits.
+        """Builds a plan for a statement.
+
+        ``wanted_class`` is the letter of a plan class, or "" to use the first class that can run
+        the statement.
 
         ``distributions``: how collections are distributed over leaves. Raises
         AlderError(INVALID_ARGUMENT) if the wanted class can't run the statement.
@@ -142,7 +145,7 @@ class Planner:
         return scan.top(rest, reference.alias)
 
     def _gather_parts(self, bound: Bound, distributions: Mapping[str, Distribution]) -> Plan:
-        """Builds a `gather` plan in which each single-collection subquery gets its best class."""
+        """Builds a `gather` plan, with the best plan class for each single-collection subquery."""
         made: dict[str, Read] = {}
 
         def part(node: tree.Node) -> tree.Node:
@@ -251,9 +254,9 @@ class Planner:
     ) -> Plan:
         """Adds the possible semi-join reductions to a plan.
 
-        Also adds fragments that count rows, so that reductions can be chosen at run time. ``whole``
-        lists the reads that return every row that meets their conditions; only these reads take
-        part in a reduction.
+        Also adds fragments that count rows, so that the semi-joins can be chosen at run time. Only
+        the table requests in ``whole`` can take part in a semi-join. These requests return every
+        row that meets their conditions.
         """
         columns = {read.table: {name for name, _ in read.columns} for read in whole}
         found = tuple(
@@ -266,7 +269,7 @@ class Planner:
         return replace(plan, reads=self._counting(plan, bound, pushed), reductions=found)
 
     def _counting(self, plan: Plan, bound: Bound, pushed: pushdown.Pushed) -> tuple[Read, ...]:
-        """Returns the plan's reads, adding a row count fragment to each non-aggregate read."""
+        """Adds a row count fragment to each of the plan's table requests that has no aggregate."""
         references = {one.table: one for one in bound.bindings.references}
         return tuple(
             read
@@ -312,7 +315,7 @@ class Planner:
         return self._finished(bound, bound.node, reads)
 
     def _finished(self, bound: Bound, rest: tree.Node, reads: Sequence[Read]) -> Plan:
-        """Builds a `gather` plan that runs ``rest`` over the tables gathered by ``reads``."""
+        """Builds a `gather` plan from the table requests ``reads`` and the final query ``rest``."""
         constant = not reads and _is_constant(rest)
         names = bound.bindings.user_names()
         sql = self._parser.to_sql(barriers.sealed(rest))
@@ -322,7 +325,7 @@ class Planner:
 def _is_constant(node: tree.Node) -> bool:
     """True for a SELECT of literals and operators.
 
-    Functions don't count as constant: some depend on the clock without showing it, such as
+    Function calls don't count as constant, because some implicitly use the current time, such as
     ``age(TIMESTAMP '2000-01-01')``.
     """
     return (

@@ -1,4 +1,4 @@
-"""Removes columns that inner queries select but nothing uses, so that leaves need not send them.
+"""Removes the unused columns of inner queries, so that leaves need not send these columns.
 
 ``SELECT *`` in a subquery, a CTE or an EXISTS selects every field. If no other part of the
 statement mentions a select item's name, the item is replaced by NULL, which keeps the positions of
@@ -21,9 +21,10 @@ _ROUNDS_MAX: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class ColumnPruner:
-    """Removes unused columns.
+    """Removes unused columns from a statement.
 
-    ``aggregates`` names the aggregate functions, and ``tables`` the gathered tables.
+    ``aggregates`` contains the names of the aggregate functions. ``tables`` contains the names of
+    the tables that are gathered from the leaves.
     """
 
     aggregates: frozenset[str]
@@ -87,7 +88,7 @@ class ColumnPruner:
         }
 
     def _is_plain(self, node: tree.Node) -> bool:
-        """True if a SELECT's select list affects neither which rows it returns nor their order."""
+        """True if a SELECT's select list has no effect on which rows it returns, or their order."""
         return (
             node["type"] == "SELECT_NODE"
             and not node["modifiers"]
@@ -148,7 +149,7 @@ def _reads_alias(parts: Iterable[tree.Node], items: Iterable[tree.Node]) -> bool
 
 
 def _inside(item: tree.Node) -> Iterable[tree.Node]:
-    """Returns the nodes of a select item's expression, or none if the item is just a column."""
+    """Returns the syntax tree nodes of a select item; empty if the item is just a column."""
     return () if item["type"] == "COLUMN_REF" else tree.walk(item)
 
 

@@ -1,10 +1,10 @@
 """Statement shapes, which let statements that differ only in WHERE values share one plan.
 
-A value is extracted from the WHERE if it is by itself one side of a comparison, and the other side
-is a column whose type accepts every value of that kind. The statement is planned with a placeholder
-instead, and each query fills in its own values. A placeholder is an ordinary literal that occurs
-nowhere else in the statement, so the planner needs no special case. Any other value may influence
-the plan, so it stays in the statement.
+A value is extracted from the WHERE if it is directly compared with a column. The column's type must
+accept every value of the same kind. The statement is planned with a placeholder instead, and each
+query fills in its own values. A placeholder is an ordinary literal that occurs nowhere else in the
+statement, so the planner needs no special case. Any other value may influence the plan, so it stays
+in the statement.
 """
 
 import json
@@ -123,7 +123,7 @@ def whole(shape: Shape, values: Sequence[Literal | tree.Node]) -> tree.Node:
 
 
 def fits_any_value(bound: Bound) -> bool:
-    """True if a statement's plan stays correct whatever values replace its placeholders.
+    """True if a statement's plan is correct for all values of its placeholders.
 
     Each placeholder must be compared with a column that accepts any value of the placeholder's
     kind. Also, name resolution must not have copied a placeholder into a new string or name, where
@@ -152,7 +152,10 @@ class Template:
         self._colocated = [(table, Template(other)) for table, other in plan.colocated]
 
     def filled(self, values: Sequence[Literal]) -> Plan:
-        """Returns the plan for these values, which must have the placeholders' kinds."""
+        """Returns the plan with these values filled in.
+
+        Each value must be of the same kind as its placeholder, such as string or integer.
+        """
         quoted = [_in_sql(value) for value in values]
         in_json = [_in_json(value) for value in values]
         reads = tuple(
@@ -279,7 +282,7 @@ def _is_name(node: tree.Node) -> bool:
 
 
 def _pairs(node: tree.Node) -> list[tuple[tree.Node, tree.Node]]:
-    """Returns the (possible column, possible value) operand pairs of a comparison node."""
+    """Returns each pair of operands of a comparison that could be a column and a value."""
     match str(node.get("type")):
         case "COMPARE_IN":
             first, *others = node["children"]

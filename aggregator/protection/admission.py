@@ -41,8 +41,9 @@ QUIET_TURNS: Final = 6
 iterations from one call to the next.
 """
 SLOT_FREE_S_MAX: Final = 0.005
-"""After this time a free execution slot is assigned even if calls keep arriving, so that some
-queries run under any load.
+"""The longest time for which new calls can keep a queued query from taking a free slot.
+
+This limit ensures that some queries run under any load.
 """
 
 
@@ -75,8 +76,8 @@ class Admission:
     def awaits_quiet(self) -> bool:
         """True if a query is queued although an execution slot is free.
 
-        The slot is assigned once no new calls arrive. While this is true, the caller must call
-        :meth:`turn` after each event loop iteration.
+        The slot is assigned once no new calls arrive. As long as a query waits in this way, the
+        caller must call :meth:`turn` after each event loop iteration.
         """
         return bool(self._clients) and len(self._running) < self._settings.running_max
 
@@ -144,8 +145,8 @@ class Admission:
         """Estimates the time until the next queued query can start.
 
         The estimate is the recent interval between query completions while others were queued. If
-        that is unknown, it is the average duration divided by the number of slots. The elapsed time
-        of the running queries gives a lower bound.
+        that interval is unknown, the estimate is the average query duration divided by the number
+        of execution slots. The elapsed time of the running queries gives a lower bound.
         """
         so_far_s = sum(now_s - begun_s for begun_s in self._running.values())
         so_far_s /= max(len(self._running), 1) * self._settings.running_max

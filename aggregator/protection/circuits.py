@@ -47,7 +47,7 @@ class Circuits:
         self._failing.pop(leaf, None)
 
     def failed(self, leaf: str, now_s: float) -> None:
-        """Records a call to which the leaf did not respond."""
+        """Counts a call to which the leaf did not respond."""
         state = self._failing.setdefault(leaf, _Failing())
         state.failures += 1
         if state.failures == FAILURES_MAX:

@@ -57,7 +57,7 @@ class HedgeBudget:
         return max(usual_s, self._settings.after_s_min)
 
     def answered(self, kind: Hashable, latency_s: float) -> None:
-        """Records the latency of a completed request, and adds to the token bucket."""
+        """Stores the latency of a completed request, and partly refills the token bucket."""
         samples = self._latencies_s.get(kind)
         if samples is None:
             samples = deque(maxlen=SAMPLES_MAX)

@@ -65,11 +65,11 @@ class PoisonStatements:
         self._dead: set[str] = set()
 
     def answered(self, leaves: Iterable[str]) -> None:
-        """Records that the leaves are up, so their next broken connection counts as a new crash."""
+        """Marks the leaves as up, so that their next broken connection counts as a new crash."""
         self._dead.difference_update(leaves)
 
     def died(self, leaf: str, sql: str, now_s: float) -> None:
-        """Records that the connection to a leaf broke while it ran a fragment of the statement."""
+        """Registers a broken connection to a leaf that was running a fragment of the statement."""
         if leaf not in self._dead:
             self._dead.add(leaf)
             self._deaths[leaf] = self._deaths.get(leaf, 0) + 1
@@ -114,7 +114,7 @@ class PoisonStatements:
         )
 
     def tried(self, sql: str, ended_well: bool) -> None:
-        """Records the end of a trial run. After a successful trial the statement is allowed."""
+        """Ends a statement's trial run. If the trial succeeded, the statement is allowed again."""
         suspect = self._suspect(sql)
         if suspect is not None and suspect.on_trial:
             suspect.on_trial = False

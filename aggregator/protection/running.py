@@ -1,6 +1,6 @@
 """The registry of running queries, for SHOW QUERIES and CANCEL.
 
-A caller without the operate privilege can't see or cancel the queries of other users.
+A caller without the `operate` privilege can't see or cancel the queries of other users.
 """
 
 import asyncio
@@ -71,7 +71,7 @@ class RunningQuery:
     _deadline: asyncio.Timeout | None = field(default=None)
 
     def runs_until(self, deadline: asyncio.Timeout | None) -> None:
-        """Registers the query's asyncio timeout, which :meth:`cancel` expires to stop the query.
+        """Registers the query's asyncio timeout, so that :meth:`cancel` can stop the query.
 
         Pass None once the result is computed and only has to be sent.
         """
@@ -152,7 +152,7 @@ class Running:
     async def of_process(self, query_id: str = "") -> list[query_pb2.RunningQuery]:
         """Lists the queries that are running in this process, oldest first.
 
-        If ``query_id`` is given, returns only that query, and also fetches its lag.
+        If ``query_id`` is given, the method returns only that query, and also fetches its lag.
         """
         if not query_id:
             return [query.to_proto() for query in self.all() if _is_visible(query.user)]
@@ -182,7 +182,7 @@ class Running:
 
 
 async def _of_sibling(sibling: QueryService, query_id: str) -> list[query_pb2.RunningQuery]:
-    """Lists another query process's queries that the current user may see.
+    """Lists the queries in another query process, limited to what the current user may see.
 
     The list is filtered here, because the request to that process does not carry the user's
     identity.

@@ -1,1 +1,1 @@
-"""Builds the request that leaves get for each table that a statement reads."""
+"""Builds the requests to the leaves, one for each table of a statement."""

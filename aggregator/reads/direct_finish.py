@@ -117,9 +117,9 @@ def direct_finish(
 ) -> DirectFinish | None:
     """Plans how to build the result from the gathered groups without DuckDB.
 
-    Returns None if the select list or the ORDER BY needs further computation. ``results`` maps each
-    column of the groups to its aggregate function, or to "" for a group key. ``ordering`` is the
-    column that holds the first sort key, or "" if there is no such column.
+    Returns None if the select list or the ORDER BY needs further computation. The argument
+    ``results`` maps each column of the groups to its aggregate function, or to "" for a group key.
+    ``ordering`` is the column that holds the first sort key, or "" if there is no such column.
     """
     first = explicit(end.orders[0]["expression"], list(end.items)) if ordering else None
     computed = None if first is None else tree.identity(first)
@@ -183,8 +183,8 @@ def selected(columns: Sequence[str], modifiers: Sequence[tree.Node]) -> leaf_pb2
 def finished(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.Table | None:
     """Builds the result from the gathered rows or groups. ``types`` are its SQL column types.
 
-    Returns None if a column is missing, or if Arrow would sort differently from DuckDB, which puts
-    NaN above every number.
+    Returns None if a column is missing, or if Arrow would sort differently from DuckDB. DuckDB
+    sorts NaN above every number.
     """
     there = {*groups.column_names, *plan.constants}
     if not all(name in there for name, _ in (*plan.columns, *plan.orders)):

@@ -92,9 +92,9 @@ class Distribution:
 
         That holds if both collections are on the same single leaf. It also holds if they are
         sharded by these columns, give equal values the same hash, and have the same slots on the
-        same leaves. Equal strings get the same hash only if both collections have the same
-        ``rules`` and ``keyed``, because a string is hashed as it is if it is a document's key, and
-        in quotes otherwise.
+        same leaves. Equal strings get the same hash only if the attributes ``rules`` and ``keyed``
+        are equal for both collections. The reason is that a document's key is hashed without
+        quotes, while any other string is hashed with quotes.
         """
         if not self.slots or self.slots != other.slots:
             return False
@@ -108,7 +108,7 @@ class Distribution:
         return alike or own.types != ("string",)
 
     def _sharding(self, node: tree.Node) -> Field | None:
-        """Returns the sharding field if the expression is exactly that column, else None."""
+        """Returns the sharding field if the expression is just that field; otherwise None."""
         if not self.sharded_by or node.get("type") != "COLUMN_REF":
             return None
         entry = self.field_of(node["column_names"][-1])

@@ -1,8 +1,8 @@
 """Builds fragments: the queries that leaves run over one table reference, which is named `rows`.
 
-A fragment lists the columns that it reads and has terms, which are simple conditions that leaves
-can look up in indexes. A fragment that is simple enough also has a form that leaves can run without
-DuckDB.
+A fragment includes a list of its input columns. It also includes terms, which are simple conditions
+that leaves can look up in indexes. A fragment that is simple enough also has a form that leaves can
+run without DuckDB.
 """
 
 from collections.abc import Container, Sequence
@@ -30,7 +30,7 @@ def rows(
     modifiers: Sequence[tree.Node] = (),
     wanted: Container[str] | None = None,
 ) -> Read:
-    """Builds the request with which leaves return the rows of one table of a statement.
+    """Builds the request that fetches the rows of one table of a statement from the leaves.
 
     ``wanted`` lists the needed columns; None means all columns.
     """
@@ -84,7 +84,7 @@ def fragment(
     conditions: Sequence[tree.Node],
     read: Container[str] | None = None,
 ) -> leaf_pb2.Fragment:
-    """Builds a fragment from SQL. ``read`` lists the columns that it reads; None means all."""
+    """Builds a fragment from SQL. The argument ``read`` lists its input columns; None means all."""
     plain = barriers.unguarded(conditions)
     return leaf_pb2.Fragment(
         sql=sql,

@@ -41,7 +41,7 @@ _LIST: Final = "[]"
 _PREFIX_PATTERN: Final = re.compile(r"[^%_]+%\Z", re.DOTALL)
 _EXACT_IN_DOUBLE: Final = 1 << 53
 _DIGITS_IN_DOUBLE: Final = 15
-"""The most digits for which a decimal literal converts to the same DOUBLE by any method."""
+"""A decimal literal with at most this many digits converts to the same DOUBLE by any method."""
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d\Z")
 _STRING_ESCAPES: Final = {ord('"'): '\\"', ord("\\"): "\\\\"}
 
@@ -138,7 +138,10 @@ def _term(
 
 
 def _json_value(node: tree.Node, sql_type: str) -> str | None:
-    """Formats a literal as JSON. None if it does not compare exactly with ``sql_type`` values."""
+    """Formats a literal as JSON, for a lookup in an index.
+
+    Returns None if the literal can't be compared exactly with values of the type ``sql_type``.
+    """
     found = _time(node) if sql_type == "TIMESTAMP" else tree.literal(node)
     if found is None:
         return None

@@ -43,7 +43,7 @@ class Reduction:
 
 
 def reductions(query: tree.Node, bindings: Bindings) -> tuple[Reduction, ...]:
-    """Finds all possible reductions in a bound statement.
+    """Finds all possible semi-join reductions in a statement whose names are resolved.
 
     A table that the statement reads more than once is never reduced.
     """
@@ -65,7 +65,7 @@ def reductions(query: tree.Node, bindings: Bindings) -> tuple[Reduction, ...]:
 
 
 class _Finder:
-    """Finds the reductions in the conditions of one statement."""
+    """Finds the semi-join reductions in the conditions of one statement."""
 
     def __init__(self, bindings: Bindings) -> None:
         self._bindings = bindings

@@ -49,7 +49,7 @@ class Read:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The reads of a statement, and the SQL that computes its result from the gathered tables.
+    """The plan of a statement: a leaf request for each table, and the SQL that computes the result.
 
     ``user_names``: the field path for each internal column name. ``direct``: how to finish without
     DuckDB, and the result's SQL types; in the plan class `partials`, ``direct`` applies only if

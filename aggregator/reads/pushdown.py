@@ -42,7 +42,7 @@ class Pushed:
 def pushed(query: tree.Node, bindings: Bindings, only_where: bool = False) -> Pushed:
     """Separates the conditions that can be pushed down from the statement.
 
-    With ``only_where``, only WHERE terms that read a single table are pushed down.
+    If ``only_where`` is true, only the WHERE terms on a single table are pushed down.
     """
     aliases = {reference.alias for reference in bindings.references}
     found: dict[str, list[tree.Node]] = {alias: [] for alias in aliases}
@@ -63,7 +63,7 @@ def pushed(query: tree.Node, bindings: Bindings, only_where: bool = False) -> Pu
 def _rest_of_where(
     node: tree.Node, aliases: set[str], found: Mapping[str, list[tree.Node]]
 ) -> list[tree.Node]:
-    """Adds the WHERE terms that can be pushed down to ``found``, and returns the others."""
+    """Returns the WHERE terms that can't be pushed down. The other terms are added to ``found``."""
     alone = node["from_table"]["type"] == "BASE_TABLE"
     reachable = kept_whole(node["from_table"], aliases)
     rest = []
@@ -105,7 +105,10 @@ def _push_of_branches(
 def _without_terms_of_on(
     join: tree.Node, aliases: set[str], found: Mapping[str, list[tree.Node]]
 ) -> tree.Node:
-    """Moves the ON terms that can be pushed down to ``found``, and returns the remaining join."""
+    """Returns the join without those ON terms that can be pushed down.
+
+    The removed terms are added to ``found``.
+    """
     left, right = _DROPPED_BY_ON.get(join["join_type"], (False, False))
     reachable = kept_whole(join["left"], aliases) if left else set()
     reachable |= kept_whole(join["right"], aliases) if right else set()
@@ -146,7 +149,7 @@ def _lambda_parameters(within: tree.Node) -> set[str]:
 
 
 def over_rows(expression: tree.Node) -> tree.Node:
-    """Rewrites a bound expression over one table to refer to the leaf's table `rows`."""
+    """Rewrites an expression over one table so that it refers to the leaf's table `rows`."""
 
     def change(node: tree.Node) -> tree.Node:
         if node.get("type") == "COLUMN_REF" and len(node["column_names"]) == 2:

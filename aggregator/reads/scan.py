@@ -20,7 +20,7 @@ _ROWS_MAX: Final = 1 << 62
 
 
 class _NotKnown(Exception):
-    """Leaves can't compute the top-N rows for this statement."""
+    """Raised if leaves can't compute the top-N rows for a statement."""
 
 
 def is_scan(node: tree.Node, aggregates: frozenset[str]) -> bool:
@@ -49,8 +49,8 @@ def picks_rows(node: tree.Node, aggregates: frozenset[str]) -> bool:
 def top(node: tree.Node, alias: str) -> list[tree.Node] | None:
     """Returns the DISTINCT ON, ORDER BY and LIMIT for leaves, or None if they can't apply them.
 
-    Returns an empty list if the statement has neither DISTINCT ON nor LIMIT, so that it needs all
-    rows.
+    Returns an empty list if the statement has neither DISTINCT ON nor LIMIT. Such a statement needs
+    all rows.
     """
     distinct = tree.modifier(node, "DISTINCT_MODIFIER")
     limit = tree.modifier(node, "LIMIT_MODIFIER")

@@ -8,7 +8,7 @@ _ALIAS_DEPTH_MAX: Final = 16
 
 
 class _TooDeep(Exception):
-    """The chain of aliases that refer to other aliases is too long."""
+    """Raised if a chain of aliases, each referring to the next, is too long."""
 
 
 def explicit(term: tree.Node, items: list[tree.Node]) -> tree.Node | None:

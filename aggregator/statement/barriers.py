@@ -36,8 +36,8 @@ def is_marked(query: tree.Node) -> bool:
 def guarded(own: Sequence[tree.Node], conditions: Sequence[tree.Node]) -> list[tree.Node]:
     """Wraps a reader's conditions so that they are evaluated only on rows that a view shows.
 
-    ``own`` has the view's own conditions. The wrapper, called a guard, is a CASE, because AND does
-    not guarantee an order of evaluation.
+    The argument ``own`` contains the view's own conditions. The wrapper, called a guard, is a CASE,
+    because AND does not guarantee an order of evaluation.
     """
     first, then = tree.conjunction([*own]), tree.conjunction([*conditions])
     if first is None or then is None:

@@ -151,7 +151,7 @@ class _Rewriter:
 
 
 def _version(found: list[Token], place: int) -> int | None:
-    """The version number if ``@2`` directly follows a name at this index; else None."""
+    """The version number if a suffix such as ``@2`` follows the name at this token; else None."""
     if place + 1 >= len(found):
         return None
     before, sign, number = found[place - 1 : place + 2]
@@ -162,7 +162,10 @@ def _version(found: list[Token], place: int) -> int | None:
 
 
 def _as_of_at(found: list[Token], place: int) -> tuple[AsOf, int] | None:
-    """Parses an AS OF clause at this index. Returns it with the index after it, or None."""
+    """Parses an AS OF clause at the given token index.
+
+    Returns the clause and the index of the next token, or None if there is no AS OF clause.
+    """
     match [token.word for token in found[place : place + 3]]:
         case ["AS", "OF", ("POSITION" | "TIMESTAMP") as kind]:
             literal = found[place + 3] if place + 3 < len(found) else None

@@ -39,9 +39,9 @@ def without_any(node: tree.Node) -> tree.Node:
 def in_elements(node: tree.Node, elements: list[tree.Node]) -> tree.Node | None:
     """Rewrites a list membership test to ``value IN (elements)``.
 
-    Returns None for a function such as ``list_contains`` if all elements are NULL. Such a function
-    ignores NULL elements, so its result is then false for any non-NULL value and NULL for NULL. No
-    IN list has that result.
+    Returns None if the test is a function such as ``list_contains`` and all elements are NULL. The
+    function then returns false for a non-NULL value, and NULL for a NULL value. No IN list behaves
+    like that.
     """
     if _is_any(node):
         return tree.named(tree.one_of(node["child"], elements), node["alias"])

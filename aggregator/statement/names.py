@@ -29,10 +29,13 @@ SYSTEM_TYPES: Final = {
     "_doc": "JSON",
 }
 ANY_KEY: Final = "\\*"
-"""As the last key of a reserved path, it stands for every key. No real key is escaped like this."""
+"""A wildcard that matches every key, if it is the last key of a reserved path.
+
+It can't collide with a real key, because no real key is escaped in this way.
+"""
 _NEAREST_MAX: Final = 3
 Keys = tuple[str, ...]
-"""A path as its keys."""
+"""A path, split into its keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,9 +106,9 @@ class Names:
     def restricted(self, bound: BoundTable) -> "Names":
         """Returns the fields that a view or saved query sees, given its stored name bindings.
 
-        The fields that existed when it was published keep their order and come first. A newer field
-        is hidden if ``bound`` reserves its name, or if it differs only in case from an earlier
-        field. Raises AlderError(UNKNOWN_COLUMN) if all fields are hidden.
+        The fields that existed at publication keep their order and come first. A newer field is
+        hidden if its name is in ``bound.reserved``, or if its name differs only in case from an
+        earlier field. Raises AlderError(UNKNOWN_COLUMN) if all fields are hidden.
         """
         if bound not in self._restricted:
             order = {path: index for index, path in enumerate(bound.paths)}
@@ -161,7 +164,7 @@ class Names:
         ]
 
     def spelled(self, entry: Field) -> str:
-        """The column name of a top-level field: its alias, or its key as documents spell it."""
+        """The column name of a top-level field: its alias, or else its key in the documents."""
         keys = _tree_keys(entry.path)
         return self._aliases.get(keys[0], _user_name(keys[0]))
 
@@ -216,8 +219,8 @@ class Names:
     def resolve_overflow(self, parts: Sequence[str]) -> Field | None:
         """Resolves a name to a JSON field that is read from the whole document instead of a column.
 
-        This applies only if the collection has too many fields to give each a column; otherwise it
-        returns None.
+        This applies only if the collection has so many fields that some have no column. Otherwise
+        the method returns None.
         """
         if not self.overflow:
             return None
@@ -239,8 +242,7 @@ class Names:
     def _unaliased(self, parts: Sequence[str]) -> list[str] | None:
         """Replaces a column alias at the start of a dotted name with the field's real key.
 
-        Returns None if the name starts with a field's original key although an alias has renamed
-        that field.
+        Returns None if the name starts with the original key of a field that has an alias.
         """
         first, *others = parts
         for key, alias in self._aliases.items():
@@ -320,8 +322,8 @@ def folded(keys: Sequence[str]) -> str:
 def is_reserved(keys: Sequence[str], reserved: Container[str]) -> bool:
     """True if a new field at this path is hidden from a view or saved query.
 
-    ``reserved`` has the paths whose names already had another meaning when the view or saved query
-    was published.
+    The argument ``reserved`` contains the paths whose names already had another meaning when the
+    view or saved query was published.
     """
     parent = folded(keys[:-1])
     return folded(keys) in reserved or (f"{parent}.{ANY_KEY}" if parent else ANY_KEY) in reserved

@@ -31,7 +31,7 @@ _CLOSING: Final = frozenset({")", "]", "}"})
 
 @dataclass(frozen=True, slots=True)
 class OpenPivot:
-    """A PIVOT whose values are not known yet. ``values_query`` returns them as its only column."""
+    """A PIVOT whose values are not known yet. ``values_query`` is the query that fetches them."""
 
     node: tree.Node
     place: int
@@ -116,7 +116,7 @@ def _without_values(pivot: tree.Node) -> tree.Node:
 
 
 def _after(ctes: list[tree.Node], pivot: OpenPivot) -> OpenPivot:
-    """Wraps the PIVOT's values query in one more WITH clause."""
+    """Adds an enclosing WITH clause to the query that fetches the values of a PIVOT."""
     if not ctes:
         return pivot
     query = pivot.values_query
@@ -150,7 +150,7 @@ def _has_placeholder(pivot: tree.Node) -> bool:
 
 
 def _open_items(words: Sequence[Token]) -> Iterator[tuple[int, int]]:
-    """Yields the start and end offsets of each expression after ON that has no IN list."""
+    """Finds each ON expression of a PIVOT that has no IN list. Yields its start and end offsets."""
     items = []
     for place, token in enumerate(words):
         if token.word in _PIVOT and _begins_statement(words, place):

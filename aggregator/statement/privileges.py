@@ -1,4 +1,4 @@
-"""Decides whether a caller may read the tables that a statement names.
+"""Decides whether a caller may read the tables of a statement.
 
 A reader who may query everything that a view reads uses their own privileges. For other readers,
 the view *lends* the current privileges of its publisher. Privileges are lent only for the view's
@@ -46,15 +46,15 @@ def require_any(who: Identity, name: str, snapshot: Snapshot) -> None:
 
 
 def may_query(who: Identity, tables: Iterable[TableName], snapshot: Snapshot) -> bool:
-    """True if the user has the query privilege on all of these tables."""
+    """True if the user has the `query` privilege on all of these tables."""
     return all(who.may(Right.QUERY, resolved(one.name, snapshot)) for one in tables)
 
 
 def may_see_text(who: Identity, name: str, version: Version) -> bool:
     """True if the user may see the SQL of a view or saved query, which can reveal hidden data.
 
-    The user needs the define privilege on the view or saved query, or else the query privilege on
-    it and on every table that it reads.
+    The `define` privilege on the view or saved query is enough. Otherwise the user needs the
+    `query` privilege on the view or saved query and on all of its tables.
     """
     reads = (name, *(unpinned(one)[0] for one in version.reads))
     return who.may(Right.DEFINE, name) or all(who.may(Right.QUERY, one) for one in reads)
@@ -115,7 +115,7 @@ class Check:
     _seen: set[tuple[Identity, str, bool]] = field(default_factory=set)
 
     def follow(self, who: Identity, tables: Iterable[TableName], past: bool = False) -> None:
-        """Checks that ``who`` may read these tables, including what any views among them read.
+        """Checks that the user ``who`` may read these tables. Views are checked recursively.
 
         ``past``: the tables are inside a view that is read with AS OF. Raises
         AlderError(FORBIDDEN).

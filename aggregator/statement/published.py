@@ -1,4 +1,4 @@
-"""Keeps the names in a view or saved query from changing their meaning when fields are added.
+"""Ensures that the names in a view or saved query keep their meaning when fields are added.
 
 A new field could shadow what a name meant before: a field whose name differs only in case, an
 alias, or a column of an outer query. So each version stores a *binding* for each table in its text:
@@ -74,9 +74,11 @@ def known_columns(node: tree.Node, columns: Iterable[str]) -> list[str]:
 def restricted_view(
     table: tree.Node, alias: str, columns: list[str] | None
 ) -> tuple[tree.Node, list[str] | None]:
-    """Hides an inner view's new columns if the outer view or saved query reserves their names.
+    """Hides each new column of a nested view if the column's name is reserved.
 
-    ``table`` is the inner view's node, from :func:`marked`. Returns the rewritten node and its
+    A name is reserved if it already has another meaning in the outer view or saved query.
+
+    ``table`` is the nested view's node, from :func:`marked`. Returns the rewritten node and its
     columns. ``columns`` is None if only DuckDB can derive them. Raises AlderError(UNKNOWN_COLUMN)
     if all columns are hidden.
     """
@@ -179,7 +181,7 @@ class _Text:
         return {_alias(one) for one in tables} | {"_doc", "unnamed_subquery"}
 
     def _expanded(self, parts: Sequence[tree.Node]) -> set[Keys]:
-        """Returns the paths of the objects of which the SELECT reads all fields, as with ``who.*``.
+        """Returns the paths of the objects that the SELECT reads completely, as with ``actor.*``.
 
         The empty path () stands for the whole row.
         """
@@ -300,7 +302,7 @@ def _defined(parts: Iterable[tree.Node]) -> Iterator[str]:
 
 
 def _unqualified(names: Iterable[Keys], aliases: set[str]) -> set[Keys]:
-    """The names as written, and also without a table qualifier such as ``e.`` or ``main.e.``."""
+    """Returns each name as written, and also without a table qualifier such as ``main.e.``."""
     return {
         keys[begin:]
         for keys in names
@@ -331,7 +333,8 @@ def _joined(table: tree.Node) -> list[tree.Node]:
 def _uses_positions(node: tree.Node, ordinals: bool = True) -> bool:
     """True if a node refers to columns by position instead of by name.
 
-    A list of column aliases and ``#2`` do that. ``ORDER BY 2`` counts only if ``ordinals`` is true.
+    Examples are ``#2`` and a list of column aliases. ``ORDER BY 2`` is included only if
+    ``ordinals`` is true.
     """
     if node.get("type") == "POSITIONAL_REFERENCE" or node.get("aliases"):
         return True

@@ -22,7 +22,10 @@ from aggregator.statement.table_name import TableName, is_default_schema
 from alder.errors import AlderError, Reason
 
 Ctes = Mapping[str, list[str] | None]
-"""The columns of each visible CTE, by lower-case name; None if only DuckDB can derive them."""
+"""Maps the lowercase name of each visible CTE to its columns.
+
+The columns are None if only DuckDB can derive them.
+"""
 CLOCK_COLUMNS: Final = frozenset(
     {"current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"}
 )
@@ -45,10 +48,10 @@ class Reference:
 
 @dataclass(slots=True)
 class Source:
-    """A table that is visible in a scope. ``columns`` is None if only DuckDB can derive them.
+    """A table that is visible in a scope.
 
-    ``reference`` is set for a collection. ``using``: for a table with unknown columns, the columns
-    that a USING clause names.
+    ``columns`` is None if only DuckDB can derive the columns. In that case ``using`` contains the
+    columns that occur in a USING clause. ``reference`` is set if the table is a collection.
     """
 
     alias: str
@@ -80,7 +83,8 @@ class Scope:
 class Bindings:
     """Collects the references of one statement, and generates unique names for their columns.
 
-    ``missing_statistics``: the text statistics that `score` needs and ``statistics`` lacks.
+    ``missing_statistics``: the text statistics that the SQL function `score` needs, but that are
+    not in ``statistics``.
     """
 
     def __init__(self, sql: str, collections: Mapping[str, Names], statistics: Statistics) -> None:
@@ -174,8 +178,8 @@ def _in_scope(
 ) -> tuple[tree.Node, Field] | bool | None:
     """Resolves a name in one scope, without looking at the enclosing scopes.
 
-    Returns the column and its field, True if the name exists but DuckDB must resolve it, or None if
-    the scope does not have the name.
+    Normally returns the column and its field. Returns True if the name exists but DuckDB must
+    resolve it. Returns None if the name is not in the scope.
     """
     if len(parts) > 1:
         for source in level.sources:
@@ -221,7 +225,8 @@ def _assumed_column(
 ) -> tuple[tree.Node, Field] | None:
     """Resolves a name to an always-NULL column if the scope has a collection without fields.
 
-    Such a collection may get a field of that name later. Returns None if that does not apply.
+    Such a collection may get a field of that name later. Returns None if the name can't be resolved
+    in this way.
     """
     first = parts[0].lower()
     visible = [source for source in level.sources if not source.hidden]
@@ -260,7 +265,7 @@ def _overflow_column(
 
 
 def unknown_column(known: Sequence[Source], parts: Sequence[str]) -> AlderError:
-    """The error for a name that no visible collection has, with suggestions."""
+    """Builds the error for an unknown column name, with suggestions of similar names."""
     qualified = [s for s in known if len(parts) > 1 and s.alias.lower() == parts[0].lower()]
     near: list[str] = []
     for source in qualified or known:

@@ -95,7 +95,7 @@ class Catalog:
 def with_fixed_clock(node: tree.Node, now_us: int) -> tree.Node:
     """Replaces now(), today() and similar calls with literals, so that all leaves use one time.
 
-    The time is a TIMESTAMP in UTC without a zone, like every time in a collection.
+    The literal is a TIMESTAMP in UTC without a time zone, like all timestamps in a collection.
     """
 
     def replace(part: tree.Node) -> tree.Node:

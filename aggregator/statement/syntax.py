@@ -1,7 +1,7 @@
 """Parses SQL into a syntax tree and prints trees as SQL, using DuckDB's parser.
 
-The text must be one SELECT; the error for any other statement names its type. Size and depth are
-limited here, so that no later step recurses too deeply.
+The text must be one SELECT; for any other statement, the error message includes the statement type.
+Size and depth are limited here, so that no later step recurses too deeply.
 """
 
 import json
@@ -23,7 +23,10 @@ SQL_BYTES_MAX: Final = 1 << 20
 NODES_MAX: Final = 50_000
 EXPRESSION_DEPTH_MAX: Final = 128
 _PRINTED_MAX: Final = 4096
-"""How many printed trees are cached. Printing takes a millisecond, and many trees repeat."""
+"""The size of the cache for syntax trees printed as SQL.
+
+Printing takes a millisecond, and many trees repeat.
+"""
 _PRINTED_BYTES_MAX: Final = 4 << 10
 _DEPTH_EXCEEDED: Final = "Max expression depth"
 
@@ -93,7 +96,10 @@ class Parser:
         return sql
 
     def expression_text(self, expression: tree.Node) -> str:
-        """Prints an expression as DuckDB does. This is also its column name if it has no alias."""
+        """Prints an expression as DuckDB does.
+
+        DuckDB uses this text as the column name if the expression has no alias.
+        """
         bare = tree.named(expression, "")
         return self.to_sql(tree.select([bare], tree.empty_table())).removeprefix("SELECT ")
 

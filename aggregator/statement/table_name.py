@@ -54,7 +54,8 @@ class AsOf:
 class TableName:
     """A table name from a statement, with an optional view version and an optional AS OF.
 
-    Without them, the name means the newest version and the current rows.
+    Without a version, the name means the newest version. Without an AS OF, it means the current
+    rows.
     """
 
     name: str

@@ -54,7 +54,7 @@ def mapped(query: tree.Node, change: Callable[[tree.Node], tree.Node]) -> tree.N
 
 
 def read_at(query: tree.Node, as_of: AsOf) -> tree.Node:
-    """Adds this AS OF to all tables of the query that have no AS OF of their own."""
+    """Adds the given AS OF to each table of the query that has no AS OF yet."""
 
     def at(table: tree.Node) -> tree.Node:
         name = TableName.decode(table["table_name"])

@@ -64,7 +64,7 @@ def _mapped_values(values: Iterable[Any], change: Callable[[Node], Node]) -> lis
 
 
 def replaced(node: Node, node_type: str, replacement: Callable[[Node], Node]) -> Node:
-    """A copy in which each outermost node of this type is replaced."""
+    """Returns a copy of the tree in which each outermost node of the given type is replaced."""
 
     def change(part: Node) -> Node:
         return replacement(part) if part.get("type") == node_type else mapped(part, change)

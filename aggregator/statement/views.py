@@ -117,7 +117,8 @@ def tables_of(version: Version, names: Iterable[str]) -> list[TableName]:
 def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
     """The statement in which each view is replaced by its SELECT.
 
-    Raises AlderError(LIMIT) if it becomes too large, and what ``parse`` raises.
+    Raises AlderError(LIMIT) if the statement becomes too large, and the errors of the callback
+    ``parse``.
     """
     expansion = _Expansion(views, parse)
     expansion.add(statement.node, None)
@@ -226,10 +227,10 @@ class _Expansion:
         return tables_read.mapped(query, place)
 
     def _meant(self, table: tree.Node, within: Pinned | None) -> tuple[Pinned | None, TableName]:
-        """Returns the view that a table node names (None for a collection), and the table name.
+        """Returns the view that a table node refers to (None for a collection), and the table name.
 
-        If the node is inside the view ``within``, its name gets the spelling that it had in the
-        catalog when that view was published.
+        ``within`` is the view that contains the node, if any. The table name then gets the spelling
+        that it had in the catalog when that view was published.
         """
         name = TableName.decode(table["table_name"])
         if within is not None:
@@ -254,7 +255,7 @@ def _version(view: Definition, number: int | None) -> Version:
 
 
 def _text(part: _Part) -> str:
-    """A string that differs between any two versions of views, for cache keys."""
+    """Returns a cache key that identifies a view and its version."""
     version = part.pinned.version
     return "\0".join(
         [part.pinned.name, str(version.number), *version.columns, *version.reads, version.sql]
