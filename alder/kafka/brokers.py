@@ -122,7 +122,8 @@ class Brokers:
     def _described(self, url: TopicUrl) -> Topic:
         asked = TopicCollection([url.topic])
         try:
-            answers = self.admin(url).describe_topics(asked, request_timeout=self.timeout_s)
+            admin = self.admin(url)
+            answers = admin.describe_topics(asked, request_timeout=self.timeout_s)
             described = answers[url.topic].result()
             self._last_errors[url.brokers].clear()
         except KafkaException as error:
@@ -176,7 +177,8 @@ class Brokers:
         level: IsolationLevel = IsolationLevel.READ_COMMITTED,
     ) -> dict[int, int]:
         try:
-            answers = self.admin(url).list_offsets(
+            admin = self.admin(url)
+            answers = admin.list_offsets(
                 {TopicPartition(url.topic, number): spec for number in partitions},
                 isolation_level=level,
                 request_timeout=self.timeout_s,
@@ -189,11 +191,8 @@ class Brokers:
         """Whether the topic is compacted: brokers keep only the newest records of each key."""
         resource = ConfigResource(ConfigResource.Type.TOPIC, url.topic)
         try:
-            (answer,) = (
-                self.admin(url)
-                .describe_configs([resource], request_timeout=self.timeout_s)
-                .values()
-            )
+            admin = self.admin(url)
+            (answer,) = admin.describe_configs([resource], request_timeout=self.timeout_s).values()
             return "compact" in str(answer.result()["cleanup.policy"].value)
         except KafkaException as error:
             raise self.failure(url, error.args[0], "DescribeConfigs") from error
@@ -213,7 +212,11 @@ class Brokers:
                     url, f"the Kafka user needs an ACL that allows {right} on this topic"
                 )
             case KafkaError._TIMED_OUT | KafkaError._TRANSPORT | KafkaError._TIMED_OUT_QUEUE:
-                return unreadable(url, self.with_connection_error(url, "no broker answers"))
+                why = self.with_connection_error(url, "no broker answers")
+                # A client never reconnects after a recovering cluster has sent it an empty list of
+                # brokers (librdkafka issue 5301), so the next call gets a new one.
+                self._forget_admin(url)
+                return unreadable(url, why)
         return unreadable(url, self.with_connection_error(url, error.str()))
 
     def with_connection_error(self, url: TopicUrl, why: str) -> str:
@@ -225,13 +228,15 @@ class Brokers:
             admin.poll(0)
         if last_error.depends_on_settings:
             # Forget the client, so that the next one is made with the newest settings.
-            with self._lock:
-                self._admins.pop(url.brokers, None)
+            self._forget_admin(url)
         login = login_of(self._config_file, url.brokers)
         return login.without_secrets(last_error.appended_to(why))
 
     def admin(self, url: TopicUrl) -> AdminClient:
-        """The cached admin client for the URL's brokers."""
+        """The cached admin client for the URL's brokers.
+
+        Keep a reference to the client while you wait for a result: another thread may replace it.
+        """
         with self._lock:
             known = self._admins.get(url.brokers)
             if known is None:
@@ -239,6 +244,10 @@ class Brokers:
                 known = self._client(AdminClient, url, login, _properties(url, login, {}))
                 self._admins[url.brokers] = known
         return known
+
+    def _forget_admin(self, url: TopicUrl) -> None:
+        with self._lock:
+            self._admins.pop(url.brokers, None)
 
     def _client(
         self, kind: Callable[..., T], url: TopicUrl, login: Login, properties: dict[str, Property]
