@@ -70,7 +70,7 @@ class AlterView:
     async def run(self, run: Run, server: Server) -> Answer:
         """Applies the setting, and returns one row with the view's name and the new setting.
 
-        The command does not wait for the partials, which leaves compute in the background.
+        The command does not wait for the partials: the leaves compute them in the background.
         """
         await server.queries.views([self.name])
         view = views.view_of(self.name, server.follower.snapshot)
@@ -91,7 +91,7 @@ class AlterView:
 
 @dataclass(frozen=True, slots=True)
 class ShowViews:
-    """Lists the newest version of each view, with the progress of its acceleration."""
+    """Lists the newest version of each view, and how many of its partials are precomputed."""
 
     always_runs: ClassVar[bool] = True
     result: ClassVar[Columns] = [

@@ -46,7 +46,7 @@ class Served:
         return self._with(collection, state, {_ALL: cut})
 
     def with_scans(self, collection: Collection, state: State, answer: Gathered) -> "Served":
-        """Returns an updated copy after a query has read the newest rows of each shard."""
+        """Returns a copy of this object that includes the positions which a query has just read."""
         read = {scan.shard: PositionVector.from_proto(scan.positions) for scan in answer.scans}
         cuts = {_slots(one): read[one.shard] for one in collection.shards}
         served = self._with(collection, state, cuts)

@@ -34,7 +34,7 @@ def is_marked(query: tree.Node) -> bool:
 
 
 def guarded(own: Sequence[tree.Node], conditions: Sequence[tree.Node]) -> list[tree.Node]:
-    """Wraps a reader's conditions so that they are evaluated only on rows that a view shows.
+    """Wraps an outer query's conditions so that they run only on the rows that a view shows.
 
     The argument ``own`` contains the view's own conditions. The wrapper, called a guard, is a CASE,
     because AND does not guarantee an order of evaluation.

@@ -57,7 +57,7 @@ async def read_ahead(directory: Path) -> AsyncGenerator[HoldCheckpointResponse, 
 
 
 async def receive(next_piece: Callable[[], Awaitable[FilePiece]], target: Path, tell: Tell) -> None:
-    """Writes the file pieces that another leaf sends to the new directory ``target``, and syncs.
+    """Receives files from another leaf, writes them into the new directory ``target``, and fsyncs.
 
     Raises the errors of ``next_piece``, AlderError(UNAVAILABLE) for a corrupt piece, and OSError.
     All background writes have ended before an error is raised.

@@ -153,7 +153,7 @@ class ShardCheckpoints:
 
     def _unusable(self, error: OSError) -> AlderError:
         problem = f"{self.store.location} can't be used ({error.strerror})"
-        return unavailable(f"{problem}; check the setting checkpoints in the leaf's settings file")
+        return unavailable(f"{problem}; check `checkpoints` in the leaf's settings file")
 
 
 def _ignore(progress: str) -> None:

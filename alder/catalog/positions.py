@@ -54,7 +54,7 @@ class PositionVector:
             found = _POSITION.fullmatch(part)
             if found is None or (found[1], int(found[2])) in offsets:
                 raise invalid(
-                    f"{part.strip()[:80]!r} is not a valid position; write each partition once, "
+                    f"{part.strip()[:80]!r} is not a valid position; list each partition once, "
                     "as in 'log/0:12, log/1:7', which is how results print it"
                 )
             offsets[found[1], int(found[2])] = int(found[3])

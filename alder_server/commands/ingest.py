@@ -222,7 +222,7 @@ def _wait_until_visible(
         display.lag(connection.status().lag_records(name))
     lag = connection.status().lag_records(name)
     raise CommandError(
-        f"the events are stored, but after {timeout_s:g} s {lag:,} are not visible yet; see "
+        f"the events are stored, but {lag:,} of them are not visible after {timeout_s:g} s; see "
         "`alder status`, or wait longer with --timeout"
     )
 

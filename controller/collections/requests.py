@@ -155,7 +155,7 @@ def check_urls(urls: Iterable[str]) -> None:
             check_new(url)
         elif not _FILE.match(url):
             raise invalid(
-                f"{url!r} can't be a source; write files as file:///directory/*.jsonl, with an "
+                f"{url!r} can't be a source; specify files as file:///directory/*.jsonl, with an "
                 "absolute path, or s3://bucket/prefix/*.jsonl, and a Kafka topic as "
                 "kafka://host:port/topic"
             )

@@ -118,7 +118,7 @@ def _check_seekable(
         )
     if any(one.state is not ReplicaState.DROPPED for one in collection.in_transit):
         raise conflict(
-            f"replicas of {collection.name} are being moved or created; wait for that job or "
+            f"replicas of {collection.name} are being moved or created; wait for the job or "
             "cancel it, see `alder jobs list`"
         )
     if epoch != collection.epoch:

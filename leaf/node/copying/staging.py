@@ -69,7 +69,7 @@ class Staging:
         if size_bytes + self._reserved_bytes > spare:
             if self._reserved_bytes:
                 raise AlderError(
-                    Reason.OVERLOADED, "other replica copies have reserved the free disk space"
+                    Reason.OVERLOADED, "other running copy jobs have reserved the free disk space"
                 )
             raise Impossible(
                 f"the replica needs {size_bytes / 1e6:,.1f} MB, and the leaf's disk has "

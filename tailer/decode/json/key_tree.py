@@ -68,7 +68,7 @@ class Slot:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The frequent paths to extract from the objects at one node, as ``from_json`` structures.
+    """The frequent paths below one node of the key tree, as ``from_json`` structures.
 
     DuckDB rejects a structure with two keys that differ only in case, so there may be several
     structures (``layers``). Each path is in only one structure.

@@ -1,4 +1,4 @@
-"""Converts the values and keys of Kafka records to text, unchanged or with a registry schema.
+"""Decodes the values and keys of Kafka records to text, using a schema registry if needed.
 
 A value with a schema begins with a zero byte and a four-byte schema id (Confluent's wire format). A
 record that can't be decoded is quarantined with the reason. The whole partition waits only if the

@@ -137,7 +137,7 @@ def test_invalid_commands_are_explained_and_change_nothing() -> None:
         ("rebalance --plan - --min-serving 2", 2, "--min-serving"),
         ("rebalance --plan -", 1, "not a valid plan"),
         ("nodes remove leaf-0", 1, "leaf-0"),
-        ("nodes --format json undrain leaf-0", 2, "after undrain"),
+        ("nodes --format json undrain leaf-0", 2, "after the subcommand undrain"),
         ("jobs wait 999", 1, "999"),
     ]:
         assert word in run(line, code).stderr, line

@@ -237,7 +237,9 @@ def test_wait_gives_up(server: tuple[str, Model], model: Model, tmp_path: Path) 
     model.invisible_answers = 10**9
     result = run(server, "gh", str(path), "--wait", "--timeout", "0.05")
     assert result.exit_code == 1
-    assert "alder: the events are stored, but after 0.05 s 5 are not visible yet" in result.stderr
+    assert (
+        "alder: the events are stored, but 5 of them are not visible after 0.05 s" in result.stderr
+    )
 
 
 def test_the_collection_must_exist_or_be_created(
