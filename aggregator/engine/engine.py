@@ -323,7 +323,7 @@ def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError
         )
     lines = str(error).splitlines() or ["the query failed"]
     sentence = lines[0]
-    if sentence.endswith("destination type INT128") and "Type UINT128" in sentence:
+    if "destination type INT128" in sentence and "Type UINT128" in sentence:
         sentence += "; to return a UHUGEINT this large, cast it to VARCHAR"
     if reason is Reason.WRONG_TYPE and _NO_COLUMN.search(sentence):
         reason = Reason.UNKNOWN_COLUMN

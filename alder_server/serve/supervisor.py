@@ -49,6 +49,9 @@ class Child:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
         self.started_s = time.monotonic()
         reporting.close()
+
+    def log_process_id(self) -> None:
+        """Logs the id, by which an operator can find the process."""
         logger.info("%s is process %d", self.name, self.process.pid, extra=ALWAYS)
 
     def wait_until_ready(self) -> None:
@@ -105,6 +108,7 @@ class Supervisor:
         self._groups.append(group)
         for child in group:
             child.wait_until_ready()
+            child.log_process_id()
 
     def run_until_signal(self) -> None:
         """Restarts any child process that exits. Returns when SIGTERM or SIGINT arrives."""
@@ -121,6 +125,7 @@ class Supervisor:
             if wait([self._signalled], child.started_s + RESTART_S - time.monotonic()):
                 return
             child.start()
+            child.log_process_id()
 
     def close(self) -> None:
         """Stops all processes gracefully, the last group first."""

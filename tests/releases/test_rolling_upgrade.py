@@ -105,6 +105,7 @@ def test_nodes_of_two_versions_serve_queries_together(tmp_path: Path, commit: st
         count = ["sql", "SELECT count(*) FROM events", "--server", nodes.target]
         assert "700" in subprocess.check_output([sys.executable, *released, *count], text=True)
         with nodes.connect() as connection:
+            connection.execute("DROP VIEW numbers")
             connection.drop_collection("events")
         eventually(lambda: not list(tmp_path.glob("leaf-1/*-events")), "the deletion")
     finally:

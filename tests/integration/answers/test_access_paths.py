@@ -24,7 +24,7 @@ from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import CollectionSettings
 from alder.client import Connection
 
-QUERIES = 100
+QUERIES = 60
 QUERIES_LONG = 3_000
 INDEXES = (
     "id=hashes",

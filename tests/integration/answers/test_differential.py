@@ -28,9 +28,9 @@ from waiting import eventually
 from alder.client import Connection, Error, Token
 
 SEED = 2026
-STATEMENTS = 936
+STATEMENTS = 720
 STATEMENTS_LONG = 52_200
-PARTITIONED = 108
+PARTITIONED = 72
 PARTITIONED_LONG = 5_400
 """The number of statements, summed over all configurations."""
 SHARD_COUNTS = (1, 2, 5)

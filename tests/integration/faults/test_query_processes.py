@@ -28,7 +28,6 @@ class Server:
         self.root, self.metrics_port = root, free_port()
         self.deployment = standalone(root, settings, leaves=2, query_processes=2)
         self.serve = self.deployment.processes["serve"]
-        self.serve.fresh = True
         self.serve.arguments += ["--metrics-port", str(self.metrics_port)]
 
     def samples(self):
@@ -243,8 +242,12 @@ def test_a_second_server_is_refused_and_harms_nothing(server, both, taken, tmp_p
     assert total(both[1], taken) == TOTAL
 
 
-def test_all_processes_end_with_a_killed_supervisor(server, both):
-    fill(both[0], "orphans")
+def test_all_processes_end_with_a_killed_supervisor(server):
+    server.serve.fresh = True
+    server.deployment.restart("serve")
+    with server.deployment.connect() as connection:
+        fill(connection, "orphans")
+    server.serve.fresh = False
     children = psutil.Process(server.serve.process.pid).children(recursive=True)
     server.serve.process.kill()
     eventually(lambda: all(map(has_ended, children)), "the end of all processes")

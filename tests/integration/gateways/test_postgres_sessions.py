@@ -289,9 +289,12 @@ def test_own_writes_to_a_recreated_collection_are_not_waited_for(server, pg):
     assert pg.execute(f"SELECT count(*) FROM {name}").fetchone() == (0,)
 
 
-@pytest.mark.parametrize(("value", "kind"), [("101", "BIT"), ("01:00:00+02", "TIMETZ")])
-def test_a_type_that_arrow_lacks_is_sent_as_its_text(pg, value, kind):
-    assert pg.execute(f"SELECT '{value}'::{kind}").fetchall() == [(value,)]
+@pytest.mark.parametrize(
+    ("value", "kind", "sent"),
+    [("101", "BIT", "101"), ("01:00:00+02", "TIMETZ", dt.time(23))],
+)
+def test_a_type_that_arrow_lacks_is_converted(pg, value, kind, sent):
+    assert pg.execute(f"SELECT '{value}'::{kind}").fetchall() == [(sent,)]
     assert pg.execute(f"SELECT '{value}'::{kind}::VARCHAR").fetchall() == [(value,)]
 
 

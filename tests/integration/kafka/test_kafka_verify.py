@@ -151,7 +151,7 @@ def test_records_that_a_topic_has_lost_are_reported_and_neither_verified_nor_reb
         topic = fed(kafka, connection, "cut_off")
         settled(connection)
         kafka.delete_records(topic, 60)
-        gone = "begins at offset 60"
+        gone = "now begins at offset 60"
         report = verified(place.deployment.target, "cut_off")
         assert report.all_findings == []
         assert report.exit_code == EXIT_NOT_PROVEN

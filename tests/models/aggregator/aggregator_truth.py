@@ -59,8 +59,12 @@ def over_documents(folder: Path) -> duckdb.DuckDBPyConnection:
 
 def expected(direct: duckdb.DuckDBPyConnection, sql: str) -> tuple[list[str], list[tuple]]:
     """Runs a query in the reference DuckDB. Returns its column names and rows."""
-    table = direct.sql(sql).to_arrow_table()
+    relation = direct.sql(sql)
+    table = relation.to_arrow_table()
     columns = [column.to_pylist() for column in table.columns]
+    for number, kind in enumerate(relation.types):
+        if kind == "BIT":  # Arrow has DuckDB's internal bytes; Python gets the digits.
+            columns[number] = [row[number] for row in direct.sql(sql).fetchall()]
     return table.column_names, list(zip(*columns, strict=True))
 
 

@@ -177,7 +177,7 @@ def read_or_refused(shape: str) -> list[wkt.Ring]:
      "MULTIPOLYGON((0 0, 1 1, 2 0))", "POLYGON((1e999 0, 1 1, 2 0))", "POLYGON((0 0,1 1,0 0))"],
 )  # fmt: skip
 def test_what_is_no_polygon_is_told(text: str) -> None:
-    with pytest.raises(AlderError, match="can't be read"):
+    with pytest.raises(AlderError, match="invalid shape"):
         wkt.rings(text)
 
 

@@ -165,7 +165,7 @@ def test_a_query_waits_for_a_future_time_within_its_deadline(tmp_path: Path) -> 
     [
         ("POSITION 'log/7:1'", Reason.INVALID_ARGUMENT, "c has no partition log/7"),
         ("POSITION 'files/0:1'", Reason.INVALID_ARGUMENT, "c has no partition files/0"),
-        ("POSITION 'other=log/0:1'", Reason.INVALID_ARGUMENT, "add c=..., separated"),
+        ("POSITION 'other=log/0:1'", Reason.INVALID_ARGUMENT, "add a semicolon and c=..."),
         ("POSITION 'log/0'", Reason.INVALID_ARGUMENT, "'log/0' is not a valid position"),
         ("POSITION 'log/0:1, log/0:2'", Reason.INVALID_ARGUMENT, "is not a valid position"),
         ("TIMESTAMP 'yesterday'", Reason.INVALID_ARGUMENT, "'yesterday' is not a valid time"),

@@ -82,7 +82,7 @@ def test_leaves_send_few_groups(cluster: Cluster) -> None:
     plan = "\n".join(str(row[0]) for row in cluster.rows(f"explain analyze {sql}"))
     by_word = cluster.follower.snapshot.collections["ev"].shard_by_path == "word"
     assert ("sharded by word" in plan) == by_word
-    assert ("the first 3 of each leaf" in plan) == (not by_word)
+    assert ("the top 3 of each leaf" in plan) == (not by_word)
 
 
 def test_distinct_counts_of_the_sharding_column_are_added_up(cluster: Cluster) -> None:

@@ -198,7 +198,7 @@ def test_explain_shows_the_counts_and_the_chosen_strategy(cluster: Cluster) -> N
     people = sent(cluster, sql, "gather")["p"][0]
     assert f"counted rows that meet the conditions: 240 of o, {people} of p" in told
     assert f"reduce: {people} values of id in p are sent as a filter on who of o" in told
-    assert "sent to the leaves:  " in told
+    assert "sent to the leaves: " in told
 
 
 BROADCAST = [
