@@ -8,8 +8,8 @@ CONSTRAINTS := deploy/constraints.txt
 export PIP_CONSTRAINT := $(CONSTRAINTS)
 export PIP_BUILD_CONSTRAINT := $(CONSTRAINTS)
 NEWEST := $(VENV)/newest
-# Tests that run at the same time. Many wait for servers, so three fill two cores.
-WORKERS ?= 3
+# Tests that run at the same time. Many wait for servers, so four fill two cores.
+WORKERS ?= 4
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadscope --no-loadscope-reorder
 

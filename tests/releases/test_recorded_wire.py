@@ -43,6 +43,7 @@ def positions(response: bytes) -> list[object]:
 
 
 @pytest.mark.parametrize("recording", sorted(WIRE.iterdir()), ids=lambda path: path.name)
+@pytest.mark.quick
 def test_a_leaf_responds_like_that_of_a_release(recording: Path, tmp_path: Path) -> None:
     watched = (one for _, sent in calls_of(recording, "Catalog/Watch") for one in sent)
     newest = max(map(catalog_pb2.CatalogSnapshot.FromString, watched), key=lambda one: one.revision)

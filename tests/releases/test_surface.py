@@ -16,6 +16,7 @@ def today() -> Surface:
 
 
 @pytest.mark.parametrize("path", sorted(SNAPSHOTS.glob("*.txt")), ids=lambda path: path.stem)
+@pytest.mark.quick
 def test_the_public_names_of_each_release_still_exist(path: Path, today: Surface) -> None:
     lines = path.read_text().splitlines()
     released = {name: what for name, _, what in (line.partition(": ") for line in lines)}
@@ -81,6 +82,7 @@ _VARIABLE = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
         ("alder x --y", "required any", "several any"),
     ],
 )
+@pytest.mark.quick
 def test_a_release_may_accept_more(name: str, was: str, now: str) -> None:
     assert not list(broken({name: was}, {name: now, "alder.new": "(a)"}))
 
@@ -105,11 +107,13 @@ def test_a_release_may_accept_more(name: str, was: str, now: str) -> None:
         ("alder.v1.M.f", "1 string", "1 repeated string"),
     ],
 )
+@pytest.mark.quick
 def test_accepting_less_is_reported(name: str, was: str, now: str) -> None:
     (found,) = broken({name: was}, {name: now})
     assert found == f"{name} was {was!r}, is {now!r}"
 
 
+@pytest.mark.quick
 def test_removed_names_and_new_required_arguments_are_reported() -> None:
     released = {"alder x": "command", "alder x --y": "any"}
     today = {"alder x": "command", "alder x --z": "required any"}

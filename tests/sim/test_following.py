@@ -75,6 +75,7 @@ def simulate(path, seed):
     return seen
 
 
+@pytest.mark.slow
 def test_updates_that_come_late_twice_or_out_of_order(tmp_path, pytestconfig: pytest.Config):
     seen = Counter()
     for seed in range(200 if pytestconfig.getoption("--long") else 6):

@@ -55,6 +55,7 @@ def failing(rules: Rules, seeds: range) -> list[int]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(3_600)
 def test_every_seed_keeps_the_invariants(pytestconfig: pytest.Config) -> None:
     answered = 0
@@ -80,6 +81,7 @@ def test_a_seed_determines_the_whole_run() -> None:
     assert hashes[0] == hashes[1] != other.schedule.trace_hash()
 
 
+@pytest.mark.slow
 def test_a_seed_replays_in_another_process() -> None:
     script = Path(__file__).with_name("replay.py")
     root = str(script.parents[2])
@@ -99,12 +101,14 @@ def test_a_seed_replays_in_another_process() -> None:
     assert world.schedule.trace_hash() in traces[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broken", [always_accept, accept_what_overlaps])
 def test_without_the_position_check_seeds_fail(broken: object) -> None:
     rules = replace(Rules(), decide=broken)
     assert len(failing(rules, range(SEEDS_BROKEN))) > SEEDS_BROKEN // 10
 
 
+@pytest.mark.slow
 def test_without_the_check_of_assignments_seeds_fail() -> None:
     rules = replace(Rules(), decide=forgetful)
     assert len(failing(rules, range(SEEDS_BROKEN))) > SEEDS_BROKEN // 10

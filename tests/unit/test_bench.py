@@ -39,6 +39,7 @@ def test_a_file_is_its_chunks_in_order(tmp_path: Path, monkeypatch: pytest.Monke
     assert path.read_bytes() == b"".join([*parts, jsonbench.chunk(500, 1, 400, 100)])
 
 
+@pytest.mark.slow
 def test_events_have_the_published_shares(events: list[dict]) -> None:
     counts = Counter(event.get("commit", {}).get("collection", "") for event in events)
     for collection, kind in jsonbench.KINDS.items():
@@ -297,6 +298,7 @@ def test_dashboards_are_different_statements_that_the_engine_reads() -> None:
             connection.execute(f"EXPLAIN {sql}").fetchall()
 
 
+@pytest.mark.slow
 def test_clients_distinguish_results_refusals_and_failures(tmp_path: Path) -> None:
     path = clients.write(tmp_path / "statements.jsonl", ["SELECT 1", "SELECT nothing"])
     with server(tmp_path / "data") as target:

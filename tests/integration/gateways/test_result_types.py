@@ -212,6 +212,7 @@ def test_http_and_command_line(server, columns):
 
 
 @pytest.mark.parametrize("form", ["text", "binary"])
+@pytest.mark.quick
 def test_postgresql(pg, columns, form):
     sql, places = select(columns), range(len(columns))
     result = pg.pgconn.exec_params(sql.encode(), [], result_format=form == "binary")
@@ -252,6 +253,7 @@ def test_every_type_of_the_engine_is_tried():
         ),
     ],
 )
+@pytest.mark.quick
 def test_values_that_arrow_lacks(server, alder, sql, in_python, in_json):
     assert alder.execute(f"SELECT {sql}").fetchall() == [(in_python,)]
     assert Http(server.http_port).rows(f"SELECT {sql}") == [(in_json,)]

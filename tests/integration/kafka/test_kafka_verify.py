@@ -151,7 +151,7 @@ def test_records_that_a_topic_has_lost_are_reported_and_neither_verified_nor_reb
         topic = fed(kafka, connection, "cut_off")
         settled(connection)
         kafka.delete_records(topic, 60)
-        gone = "now begins at offset 60"
+        gone = "begins at offset 60"
         report = verified(place.deployment.target, "cut_off")
         assert report.all_findings == []
         assert report.exit_code == EXIT_NOT_PROVEN
@@ -161,7 +161,7 @@ def test_records_that_a_topic_has_lost_are_reported_and_neither_verified_nor_reb
         assert sum(shard.rows for shard in report.shards) == ROWS - 60
         done = place.deployment.alder("rebuild", "cut_off")
         assert done.returncode
-        assert f"partition 0 of the topic {topic} {gone}" in done.stderr
+        assert f"partition 0 of the topic {topic} now {gone}" in done.stderr
         assert "its offsets up to 59" in done.stderr
         assert next_name("cut_off") not in connection.status().catalog.collections
     place.damage("cut_off")

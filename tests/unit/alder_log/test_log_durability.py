@@ -134,6 +134,7 @@ def killed_appender(path: Path, run: int, delay_s: float) -> dict[tuple[int, int
     return {(int(partition), int(offset)): value for partition, offset, value in whole}
 
 
+@pytest.mark.slow
 def test_kill_9_loses_nothing_that_was_acknowledged(tmp_path: Path) -> None:
     path = tmp_path / "log"
     acknowledged: dict[tuple[int, int], str] = {}

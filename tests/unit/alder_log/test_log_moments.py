@@ -4,6 +4,7 @@ import asyncio
 import random
 from pathlib import Path
 
+import pytest
 from log_records import records_of
 from log_scenario import Clock, append, bounds, create, message, read, refused, use
 
@@ -34,6 +35,7 @@ async def times_of(log: EmbeddedLog) -> list[list[int]]:
     return found
 
 
+@pytest.mark.slow
 def test_the_offset_at_a_time_is_that_of_the_first_later_record(tmp_path: Path) -> None:
     chance, clock = random.Random(7), Clock(1_000)
     known: dict[int, list[int]] = {}

@@ -116,6 +116,7 @@ def test_lost_offsets_are_never_given_out_again(tmp_path: Path) -> None:
     use(tmp_path, later, Clock(900))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("files", "lost_max"), [("MANIFEST-*", 0), ("CURRENT", 0), ("*.blob", 1), ("*.sst", 40)]
 )

@@ -5,6 +5,7 @@ import random
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from kernels_model import Asker, append, documents, reference, sealed
 from leaf_model import NODE, StillCatalog, collection_of, snapshot_of
 
@@ -32,6 +33,7 @@ async def usage(leaf: Leaf) -> dict[str, leaf_pb2.CacheDescription]:
     return {cache.name: cache for cache in described.caches if cache.name != "stored partials"}
 
 
+@pytest.mark.slow
 def test_caches_stay_within_their_budgets_over_a_random_workload(tmp_path: Path) -> None:
     chance = random.Random(11)
     rows = documents(1_200)

@@ -181,6 +181,7 @@ def test_a_deadline_stops_the_engine(tmp_path: Path) -> None:
     with_leaf(tmp_path, body, replace(QUICK, query_threads=1))
 
 
+@pytest.mark.slow
 def test_a_small_fragment_overtakes_those_that_hold_all_threads(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         endless = "SELECT count(*) FROM range(1000000000) a, range(1000000000) b WHERE a > b"
@@ -216,6 +217,7 @@ def test_a_fragment_waiting_for_a_thread_ends_at_its_deadline(tmp_path: Path) ->
     with_leaf(tmp_path, body, replace(QUICK, query_threads=1))
 
 
+@pytest.mark.slow
 def test_fragments_that_exhaust_resources_fail_with_limit_errors(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         counting = "WITH RECURSIVE t(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM t)"

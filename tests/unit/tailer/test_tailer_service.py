@@ -56,6 +56,7 @@ def run(main: Callable[[], object]) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_every_record_becomes_one_row_on_its_own_shard() -> None:
     async def main() -> None:
         world = World(shards=3, partitions=2)
@@ -98,6 +99,7 @@ def test_single_appends_arrive_one_by_one() -> None:
     run(main)
 
 
+@pytest.mark.slow
 def test_lost_responses_and_lost_suffixes_neither_lose_nor_repeat_a_row() -> None:
     async def main() -> None:
         world = World(shards=4)

@@ -147,7 +147,12 @@ def test_all_formats_have_the_same_rows(http, count) -> None:
         ("", {"sql": "SELECT 1", "timeout_s": float("nan")}, 400, "timeout_s"),
         ("", {"sql": "SELECT 1", "min_positions": "x"}, 400, "position"),
         ("", f"SET timeout_s = 0.05; {ENDLESS}", 504, "DEADLINE"),
-        ("?format=csv", "SET policy = 'COVERAGE >= 0.5'; SELECT 1", 400, "mark a result as incomplete"),
+        (
+            "?format=csv",
+            "SET policy = 'COVERAGE >= 0.5'; SELECT 1",
+            400,
+            "mark a result as incomplete",
+        ),
         ("", f"SELECT {2**128 - 1}::UHUGEINT", 400, "cast it to VARCHAR"),
         ("?format=xml", "SELECT 1", 400, "jsonl, csv"),
         ("", [b" " * (1 << 20)] * 3, 413, "2 MiB"),
@@ -155,6 +160,7 @@ def test_all_formats_have_the_same_rows(http, count) -> None:
     ],
     ids=lambda value: str(value)[:20],
 )
+@pytest.mark.quick
 def test_an_invalid_query_gets_an_explanation(http, suffix, body, status, said) -> None:
     answer = http("POST", f"/v1/query{suffix}", body)
     assert (answer.status, said in answer.body.decode()) == (status, True), answer.body

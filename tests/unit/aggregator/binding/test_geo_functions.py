@@ -52,6 +52,7 @@ def found(cluster: Cluster, condition: str, plan_class: str = "") -> list[int]:
     return [int(str(n)) for (n,) in rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plan_class", CLASSES)
 @pytest.mark.parametrize("point", ["spot.lat, spot.lon", "p"])
 def test_what_is_within(cluster: Cluster, point: str, plan_class: str) -> None:
@@ -154,6 +155,7 @@ def test_a_polygon_is_read_as_written(drawn: list[list[tuple[int, int]]]) -> Non
         assert [list(ring) for ring in wkt.rings(f"MULTIPOLYGON({parts})")] == closed
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(300))
 @given(st.text("POLYGN()[]0123.,- e", max_size=40) | st.text(max_size=20))
 def test_a_hostile_shape_is_refused_or_read(text: str) -> None:

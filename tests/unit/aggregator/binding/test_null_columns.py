@@ -50,6 +50,7 @@ def cluster() -> Iterator[Cluster]:
     made.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", ANSWERS)
 def test_any_name_is_a_column_without_rows(cluster: Cluster, sql: str) -> None:
     for plan_class in ("", "e"):

@@ -13,6 +13,7 @@ def cluster():
         yield made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sql",
     [

@@ -52,6 +52,7 @@ def random_texts() -> Iterator[Cluster]:
     made.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("condition", "expected"),
     [
@@ -116,6 +117,7 @@ def test_what_cannot_be_searched_is_refused(cluster: Cluster, sql: str, reason: 
     assert caught.value.reason is reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plan_class", ["", "b", "e"])
 def test_the_best_rows_come_first(cluster: Cluster, plan_class: str) -> None:
     source = "FROM ev WHERE match(text, 'hello world')"
@@ -160,6 +162,7 @@ def test_explain_tells_the_search_and_what_indexes_get(cluster: Cluster) -> None
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(25))
 @given(queries())
 def test_any_query_matches_and_scores_as_the_model(random_texts: Cluster, query: Query) -> None:

@@ -74,6 +74,7 @@ def random_cut(system: Travel, chance: random.Random) -> PositionVector:
     return PositionVector({key: chance.randint(0, ends[key]) for key in ends})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("keyed", "cluster_by"), [(False, ("v",)), (True, ()), (True, ("v",))])
 def test_changes_and_their_offsets_match_the_log(
     tmp_path: Path, keyed: bool, cluster_by: tuple[str, ...]
@@ -140,6 +141,7 @@ QUERIES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 def test_the_diff_of_any_query_equals_the_difference_of_its_two_results(
     tmp_path: Path, keyed: bool
@@ -161,6 +163,7 @@ def test_the_diff_of_any_query_equals_the_difference_of_its_two_results(
                 assert all(row["_offsets"] is None for row in rows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 def test_a_correction_lists_exactly_its_own_record_as_the_cause(
     tmp_path: Path, keyed: bool
@@ -198,6 +201,7 @@ def test_a_correction_lists_exactly_its_own_record_as_the_cause(
         assert [row["_offsets"] for row in counts] == ([] if keyed else [[correction.row_id]] * 2)
 
 
+@pytest.mark.slow
 def test_diff_reads_only_the_changed_rows(tmp_path: Path) -> None:
     with Travel(tmp_path, keyed=True, partitions=1) as system:
         for number in range(2_000):
@@ -250,6 +254,7 @@ def test_diff_passes_parameters_to_its_query(tmp_path: Path) -> None:
         assert table.schema.field("_offsets").metadata == {b"alder.type": b"VARCHAR[]"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sql", "reason", "words"),
     [

@@ -32,6 +32,7 @@ def described(cluster: Cluster, sql: str, *given: query_pb2.Parameter) -> tuple[
     return types, from_bytes(answer.arrow).schema
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sql", "types"),
     [

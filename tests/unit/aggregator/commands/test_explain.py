@@ -94,6 +94,7 @@ def answering() -> Iterator[Cluster]:
     made.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", AGGREGATES + SCANS + GATHERED)
 def test_every_statement_that_runs_can_be_explained(answering: Cluster, sql: str) -> None:
     table, _ = answering.ask(f"explain {sql}")

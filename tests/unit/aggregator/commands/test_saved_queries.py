@@ -84,6 +84,7 @@ def test_a_saved_query_reads_views_and_is_explained(cluster: Cluster) -> None:
     assert numbers(cluster, "EXPLAIN ANALYZE EXECUTE q(-5)")[0].startswith("class ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sql", "reason", "words"),
     [
@@ -138,6 +139,7 @@ def test_invalid_saved_queries_and_calls_are_refused(
     assert [row[:2] for row in cluster.rows("SHOW SAVED QUERIES")] == [("top", 1)]
 
 
+@pytest.mark.slow
 def test_literal_arguments_have_the_same_values_as_in_duckdb(cluster: Cluster) -> None:
     texts = {
         "7": 7,

@@ -125,6 +125,7 @@ def test_the_result_is_the_same_with_and_without_copies() -> None:
 HUNGRY = "SELECT max(r) AS n FROM (SELECT row_number() OVER (ORDER BY hash(range)) AS r FROM {})"
 
 
+@pytest.mark.slow
 def test_copies_are_evicted_when_a_query_needs_their_memory() -> None:
     engine = Engine(EngineSettings(memory_bytes_max=64 * MIB, threads=1))
     for _ in range(3):

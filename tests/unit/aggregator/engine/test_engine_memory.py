@@ -38,6 +38,7 @@ def spilling(tmp_path: Path) -> Iterator[Engine]:
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_query_that_exceeds_memory_spills_and_returns_the_same_result(spilling: Engine) -> None:
     sql = SORTED.format(800_000)
     roomy = Engine(EngineSettings())
@@ -48,6 +49,7 @@ def test_a_query_that_exceeds_memory_spills_and_returns_the_same_result(spilling
     roomy.close()
 
 
+@pytest.mark.slow
 def test_spill_size_is_limited_and_the_engine_stays_usable(spilling: Engine) -> None:
     with pytest.raises(AlderError, match="more disk space than") as caught:
         answer(spilling, SORTED.format(4_000_000))
@@ -88,6 +90,7 @@ def test_spill_files_of_an_earlier_process_are_removed(tmp_path: Path) -> None:
     assert list((tmp_path / "spill").iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rows", [0, 1, 10_000, 700_000])
 def test_result_chunks_are_small_and_form_one_stream(rows: int) -> None:
     table = pa.table({"n": range(rows), "s": ["text" * (n % 9) for n in range(rows)]})

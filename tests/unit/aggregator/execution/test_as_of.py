@@ -46,6 +46,7 @@ def expected(alive: list[Record]) -> tuple[Rows, Rows]:
     return sorted(rows, key=repr), sorted(sums, key=repr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 def test_a_position_always_gives_the_same_result(tmp_path: Path, keyed: bool) -> None:
     chance = random.Random(11)
@@ -119,6 +120,7 @@ def iso(moment_us: int) -> str:
     return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=moment_us)).isoformat()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 def test_a_time_is_the_cut_before_the_first_record_after_it(tmp_path: Path, keyed: bool) -> None:
     chance = random.Random(5)
@@ -160,6 +162,7 @@ def test_a_query_waits_for_a_future_time_within_its_deadline(tmp_path: Path) -> 
         assert caught.value.reason is Reason.DEADLINE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("moment", "reason", "words"),
     [
@@ -211,6 +214,7 @@ def answer_or_refusal(system: Travel, text: str) -> Rows | AlderError:
         raise
 
 
+@pytest.mark.slow
 def test_as_of_works_only_within_the_retained_history(tmp_path: Path) -> None:
     chance = random.Random(3)
     kept = CollectionSettings(history_us=60_000_000)
@@ -248,6 +252,7 @@ def test_all_pages_of_a_result_come_from_one_cut(tmp_path: Path) -> None:
         assert system.ask("SELECT _id, v FROM c ORDER BY v, _id")[0].to_pylist() != pages
 
 
+@pytest.mark.slow
 def test_readers_see_their_own_writes_in_any_interleaving(tmp_path: Path) -> None:
     chance = random.Random(21)
     with Travel(tmp_path, keyed=True) as system:

@@ -553,6 +553,7 @@ def cluster() -> Iterator[Cluster]:
     made.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", TABLE)
 def test_the_result_matches_duckdb(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str

@@ -108,6 +108,7 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
+@pytest.mark.slow
 def test_forbidden_functions_are_refused_in_every_context(parser: Parser, catalog: Catalog) -> None:
     names = {name for name, kind, _ in functions() if kind not in TABLES}
     refused = sorted(
@@ -132,6 +133,7 @@ def test_schema_qualified_function_calls_are_refused(parser: Parser, catalog: Ca
         assert found is Reason.FORBIDDEN, prefix + name
 
 
+@pytest.mark.slow
 def test_every_table_function_but_a_few_is_refused(parser: Parser, catalog: Catalog) -> None:
     names = {name for name, kind, _ in functions() if kind in TABLES}
     assert len(names) > 80
@@ -192,6 +194,7 @@ def _value(parameter: str) -> str:
     return VALUES.get(base, "1")
 
 
+@pytest.mark.slow
 def test_allowed_functions_have_no_side_effects(
     catalog: Catalog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

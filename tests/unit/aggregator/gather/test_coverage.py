@@ -79,6 +79,7 @@ def check(cluster: Cluster, sql: str, least: float, missing: dict[str, set[int]]
         assert all(one.leaf and one.reason for one in read.shards_missing)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUERIES)
 def test_every_plan_class_returns_the_remaining_shards_when_a_leaf_is_down(
     cluster: Cluster, name: str
@@ -91,6 +92,7 @@ def test_every_plan_class_returns_the_remaining_shards_when_a_leaf_is_down(
     assert caught.value.reason is Reason.UNAVAILABLE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUERIES)
 def test_one_damaged_shard_does_not_fail_the_others(cluster: Cluster, name: str) -> None:
     cluster.leaves["ev-leaf-0"].damaged_shards = frozenset({2})
@@ -100,6 +102,7 @@ def test_one_damaged_shard_does_not_fail_the_others(cluster: Cluster, name: str)
     assert caught.value.reason is Reason.CORRUPT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUERIES)
 def test_a_damaged_shard_on_the_last_leaf_is_reported_missing(cluster: Cluster, name: str) -> None:
     del cluster.directory.leaves["ev-leaf-1"]
@@ -129,6 +132,7 @@ class Breaking(Streaming):
                 raise Unreachable(Reason.UNAVAILABLE, "connection reset")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fragments", [0, 1, 2])
 @pytest.mark.parametrize("name", QUERIES)
 def test_a_leaf_that_crashes_mid_query_contributes_no_rows(
@@ -302,6 +306,7 @@ def test_invalid_policies_are_refused(text: str) -> None:
     assert caught.value.reason is Reason.INVALID_ARGUMENT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("least", [0.0, -1.0, 1.1, float("nan"), float("inf")])
 def test_invalid_coverage_in_a_request_is_refused(cluster: Cluster, least: float) -> None:
     with pytest.raises(AlderError) as caught:

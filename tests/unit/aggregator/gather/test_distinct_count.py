@@ -53,6 +53,7 @@ def sent(cluster: Cluster, sql: str) -> int:
     return after - before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", STATEMENTS)
 def test_the_count_stays_exact_while_segments_change(cluster: Cluster, sql: str) -> None:
     for sealed in (0, 500, 500, 800, 800):
@@ -65,6 +66,7 @@ def test_the_count_stays_exact_while_segments_change(cluster: Cluster, sql: str)
     sent(cluster, sql)
 
 
+@pytest.mark.slow
 def test_values_of_sealed_segments_are_sent_once(cluster: Cluster) -> None:
     sql = "select count(distinct word) from ev"
     for leaf in cluster.leaves.values():
@@ -82,6 +84,7 @@ def test_values_of_sealed_segments_are_sent_once(cluster: Cluster) -> None:
     assert not cluster.leaves["ev-leaf-0"].requests[-2].groups.known
 
 
+@pytest.mark.slow
 def test_values_that_cannot_be_hashed_are_fetched_again(cluster: Cluster) -> None:
     sql = "select count(distinct word) from ev"
     for leaf in cluster.leaves.values():

@@ -70,6 +70,7 @@ def expected(sql):
         return engine.sql(sql).fetchall()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hedges", [NEVER, ALWAYS], ids=["plain", "hedged"])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_another_replica_answers(make, fault, hedges):

@@ -114,6 +114,7 @@ def check(leaves: list[LeafModel], search: TopSearch, groups: pa.Table) -> None:
         assert {row: sent[row] for row in parts} == Counter(parts), "a group is whole or missing"
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(400))
 @given(LEAVES, st.integers(1, 6), st.booleans(), st.booleans(), st.integers(0, 1 << 20))
 def test_the_top_n_groups_and_their_ties_are_found_with_exact_totals(

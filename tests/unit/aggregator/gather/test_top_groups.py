@@ -64,6 +64,7 @@ def comparable(rows: list[tuple[object, ...]]) -> list[tuple[object, ...]]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", STATEMENTS)
 def test_the_result_equals_that_of_gathering_all_rows(cluster: Cluster, sql: str) -> None:
     expected = comparable(cluster.rows(sql, "e"))
@@ -72,6 +73,7 @@ def test_the_result_equals_that_of_gathering_all_rows(cluster: Cluster, sql: str
     assert comparable(latest) == expected
 
 
+@pytest.mark.slow
 def test_leaves_send_few_groups(cluster: Cluster) -> None:
     sql = "select word, count(*) n from ev group by word order by n desc, word limit 3"
     groups = cluster.rows("select count(*) from (select distinct word from ev)")[0][0]

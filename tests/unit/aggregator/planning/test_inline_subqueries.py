@@ -61,6 +61,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     made.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sql", "classes"), STATEMENTS)
 def test_each_subquery_gets_its_plan_class_and_the_result_is_unchanged(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str, classes: str
@@ -119,6 +120,7 @@ UNUSED = [
 ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sql", "fields"), UNUSED)
 def test_unused_columns_are_not_gathered(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str, fields: str
@@ -153,6 +155,7 @@ PUSHED = [
 """Statements, and the number of rows gathered from each collection."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sql", "events", "people"), PUSHED)
 def test_conditions_are_pushed_down_to_leaves(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str, events: int, people: int

@@ -139,6 +139,7 @@ def comparable(rows: list[tuple[object, ...]]) -> list[str]:
     return sorted(map(repr, plain))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", ROWS + AGGREGATES)
 def test_every_strategy_returns_the_same_rows(cluster: Cluster, sql: str) -> None:
     expected = comparable(cluster.rows(sql, "e"))
@@ -210,6 +211,7 @@ BROADCAST = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", BROADCAST)
 def test_leaves_send_groups_when_the_small_side_is_broadcast(cluster: Cluster, sql: str) -> None:
     whole, joined = sent(cluster, sql, "gather"), sent(cluster, sql, "broadcast")

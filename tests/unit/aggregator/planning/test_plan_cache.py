@@ -160,6 +160,7 @@ def test_only_literals_and_operators_are_constant(asking: Asking, sql: str, cons
     assert plan.constant == constant
 
 
+@pytest.mark.slow
 def test_plans_for_long_lists_are_not_cached(asking: Asking) -> None:
     def plan_for(elements: range) -> Plan | str:
         listed = query_pb2.ParameterList(elements=[_parameter(one) for one in elements])

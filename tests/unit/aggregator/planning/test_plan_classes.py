@@ -16,6 +16,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     made.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", AGGREGATES + SCANS + GATHERED)
 def test_every_class_gives_what_duckdb_gives(
     cluster: Cluster, direct: duckdb.DuckDBPyConnection, sql: str

@@ -170,6 +170,7 @@ def test_while_long_queries_hold_all_slots_another_client_is_not_refused() -> No
         admission.ask(5, "fourth", 5.0, 30.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("long", [4, 10], ids=["all threads", "all places"])
 def test_runaway_cross_joins_do_not_block_a_small_query(long: int) -> None:
     cluster = numbered_cluster()

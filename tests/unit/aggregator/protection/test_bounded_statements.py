@@ -45,6 +45,7 @@ def bounded_cluster() -> Cluster:
     return Cluster({"ev": DOCUMENTS}, settings=AggregatorSettings(engine=engine, catalog_wait_s=0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BOMBS)
 def test_a_runaway_statement_is_stopped_while_others_succeed(name: str) -> None:
     cluster = bounded_cluster()

@@ -51,6 +51,7 @@ def one(cluster: Cluster, expression: str, n: int = 0) -> object:
     return cluster.rows(f"select {expression} from odd where n = {n}")[0][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "wanted"),
     [

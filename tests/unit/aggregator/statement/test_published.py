@@ -107,6 +107,7 @@ def unbind(cluster: Cluster) -> None:
     cluster.follower.snapshot = replace(snapshot, definitions=definitions)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sql", "appended"), CAPTURES)
 def test_a_new_field_captures_no_name(
     cluster: Cluster, sql: str, appended: dict[str, Document]
@@ -123,6 +124,7 @@ def test_a_new_field_captures_no_name(
         assert result(cluster, sql) != expected, "outside of a definition, the name is captured"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sql",
     [

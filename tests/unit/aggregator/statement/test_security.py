@@ -244,6 +244,7 @@ def test_the_error_message_says_what_is_wrong(cluster: Cluster, sql: str) -> Non
     assert (error.reason, message) == SENTENCES[sql]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sql",
     [

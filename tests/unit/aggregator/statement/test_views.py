@@ -125,6 +125,7 @@ def test_the_columns_of_a_view_are_described(cluster: Cluster) -> None:
     assert cluster.rows("SHOW VIEWS") == [("v", 2, ["pe"], False, None, None, "SELECT * FROM pe")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sql", "reason", "words"),
     [
@@ -197,6 +198,7 @@ def test_a_forbidden_function_in_a_stored_view_is_refused(cluster: Cluster) -> N
     assert refused(cluster, "SELECT a FROM v").reason is Reason.FORBIDDEN
 
 
+@pytest.mark.slow
 def test_a_query_reads_one_version_whatever_is_published_meanwhile(cluster: Cluster) -> None:
     cluster.rows("CREATE VIEW v AS SELECT n, 1 AS version FROM ev")
     for leaf in cluster.leaves.values():
@@ -227,6 +229,7 @@ def test_a_query_reads_one_version_whatever_is_published_meanwhile(cluster: Clus
     assert len(seen) > 2, "the readers ran beside the publishing"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("over_view", "written_out", "plan_class"),
     [
@@ -330,6 +333,7 @@ def test_leaves_receive_the_fragments_of_an_accelerated_view(cluster: Cluster) -
     assert [row[3:6] for row in cluster.rows("SHOW VIEWS")] == [(False, None, None)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sql", "reason", "words"),
     [
@@ -399,6 +403,7 @@ def shared() -> Iterator[Cluster]:
     made.close()
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(60))
 @given(view=VIEWS, replacing=VIEWS, top=TOPS, condition=CONDITIONS)
 def test_a_view_returns_the_same_rows_as_its_select_in_a_cte(

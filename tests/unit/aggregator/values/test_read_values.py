@@ -109,6 +109,7 @@ def cluster():
     made.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plan_class", ["", "e"])
 @pytest.mark.parametrize("condition", IDS)
 def test_conditions(cluster, condition, plan_class):
@@ -116,6 +117,7 @@ def test_conditions(cluster, condition, plan_class):
     assert [row[0] for row in rows] == IDS[condition]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plan_class", ["", "e"])
 @pytest.mark.parametrize("expression", ANSWERS)
 def test_aggregates(cluster, expression, plan_class):

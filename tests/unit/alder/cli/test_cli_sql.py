@@ -348,6 +348,7 @@ def heeds_ctrl_c() -> Iterator[None]:
         signal.signal(signal.SIGINT, before)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("heeds_ctrl_c")
 def test_ctrl_c_and_a_closed_pipe(server: tuple[str, Model], model: Model) -> None:
     address, _ = server

@@ -168,6 +168,7 @@ def test_an_error_in_the_callers_iterator_reaches_the_caller(connection: Connect
     eventually(lambda: threading.active_count() <= threads, "the end of its threads")
 
 
+@pytest.mark.slow
 def test_a_slow_server_applies_backpressure_to_the_iterator(
     connection: Connection, model: Model
 ) -> None:

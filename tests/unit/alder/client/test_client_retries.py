@@ -158,6 +158,7 @@ def test_an_append_is_not_retried_after_the_log_was_rolled_back(
     assert len(model.appends) == 1
 
 
+@pytest.mark.slow
 def test_a_forked_process_uses_its_own_producers(server: tuple[str, Model], model: Model) -> None:
     program = f"""
 import alder, os

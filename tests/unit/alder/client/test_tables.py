@@ -42,6 +42,7 @@ def texts(rows: object) -> list[str]:
     return [record.value.decode() for message in messages for record in records_of(message)]
 
 
+@pytest.mark.slow
 def test_a_data_frame_is_appended_whole(connection: Connection, server: tuple[str, Model]) -> None:
     frame = pandas.DataFrame({"n": range(120_000), "s": "x"}, index=range(5, 120_005))
     token = connection.append("gh", frame)
@@ -83,6 +84,7 @@ def test_values_of_pandas() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("column", "text"),
     [

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -40,6 +41,7 @@ def test_no_record_older_than_the_lag_is_missing(
     assert lag_us(10**9, looks(ends, float(now)), 0, 0) == pause_s * 1_000_000
 
 
+@pytest.mark.slow
 def test_lag_stays_accurate_with_a_bounded_history() -> None:
     ends = EndsSeen()
     for second in range(10_000):

@@ -264,6 +264,7 @@ def test_an_unauthenticated_caller_is_rejected_before_the_request_is_read():
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tls", [None, NODE], ids=["plain", "TLS"])
 def test_silent_and_half_open_connections_are_closed_and_harm_nobody(tls, monkeypatch):
     monkeypatch.setattr("alder.rpc.server.HANDSHAKE_MS_MAX", 1_000)

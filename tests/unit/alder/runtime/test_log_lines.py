@@ -97,6 +97,7 @@ def test_suppression_hides_neither_other_causes_nor_state_changes() -> None:
     assert all(repeats.filter(record("it is back", **ALWAYS)) for _ in range(3))
 
 
+@pytest.mark.slow
 def test_threads_futures_and_workers_write_json_too(tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(PROGRAM)
     command = [sys.executable, tmp_path / "program.py"]

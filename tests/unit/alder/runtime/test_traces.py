@@ -23,6 +23,7 @@ def provider(monkeypatch):
     return provider
 
 
+@pytest.mark.slow
 def test_by_default_nothing_is_loaded():
     program = """
 import sys, alder_server.commands.serve

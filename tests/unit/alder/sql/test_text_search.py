@@ -29,6 +29,7 @@ def test_the_words_of_a_text(text: str, expected: list[str]) -> None:
     assert words_of(text) == expected
 
 
+@pytest.mark.slow
 def test_the_words_of_every_character_are_those_of_the_stored_version() -> None:
     """If DuckDB's Unicode tables change, stored indexes change meaning: increase VERSION."""
     characters = [chr(code) for code in range(1, 0x20000) if not 0xD800 <= code < 0xE000]

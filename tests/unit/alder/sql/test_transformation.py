@@ -78,6 +78,7 @@ def test_a_single_doc_column_becomes_the_document() -> None:
     assert "NULL" in failed[1]
 
 
+@pytest.mark.slow
 def test_a_bad_record_does_not_affect_the_others() -> None:
     sql = "SELECT CAST(_doc->>'$.n' AS INTEGER) AS n FROM _input"
     texts = [json.dumps({"n": "x" if n % 37 == 5 else n}) for n in range(500)]
@@ -87,6 +88,7 @@ def test_a_bad_record_does_not_affect_the_others() -> None:
     assert applied("SELECT repeat('x', 20000000) AS n FROM _input", ["{}"])[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sql", "reason", "says"),
     [
@@ -193,6 +195,7 @@ def test_lists_in_the_select_list_are_unnested_side_by_side() -> None:
         assert made.get(n, []) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("records_at_once", [1, 7, 300])
 def test_lists_in_from_are_nested_loops(records_at_once: int) -> None:
     sql = (

@@ -36,6 +36,7 @@ def zstd(data: bytes) -> bytes:
     return packed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "packed",
     [
@@ -267,6 +268,7 @@ def test_wrong_files(server: tuple[str, Model], model: Model, tmp_path: Path) ->
     assert model.appends == []
 
 
+@pytest.mark.slow
 def test_an_error_says_how_much_was_stored(
     server: tuple[str, Model], model: Model, tmp_path: Path
 ) -> None:
@@ -281,6 +283,7 @@ def test_an_error_says_how_much_was_stored(
     assert result.stderr.startswith("alder: the disk is full; make room (")
 
 
+@pytest.mark.slow
 def test_lines_from_a_live_pipe_are_sent_at_once(server: tuple[str, Model], model: Model) -> None:
     command = [sys.executable, "-m", "alder.cli.main", "ingest", "gh", "-", "--server", server[0]]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:

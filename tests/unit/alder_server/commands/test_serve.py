@@ -23,6 +23,7 @@ def refusal(data: Path, *arguments: str) -> str:
     return line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("address", ["127.0.0.1:80000", "17722"])
 def test_a_wrong_address_is_refused_before_anything_is_written(address, tmp_path: Path) -> None:
     data = tmp_path / "data"
@@ -30,6 +31,7 @@ def test_a_wrong_address_is_refused_before_anything_is_written(address, tmp_path
     assert not data.exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["127.0.0.1:{}", "127.0.0.1:0 --metrics-port {}"])
 def test_a_taken_port_leaves_no_directory(options: str, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -39,6 +41,7 @@ def test_a_taken_port_leaves_no_directory(options: str, tmp_path: Path) -> None:
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.slow
 def test_a_server_beside_modules_with_the_names_of_its_tiers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

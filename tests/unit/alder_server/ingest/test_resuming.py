@@ -115,6 +115,7 @@ def test_stdin_and_older_servers_cannot_resume(run: Run, model: Model) -> None:
     assert model.documents("gh") == A * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGTERM])
 def test_a_run_is_resumed_only_once_it_has_ended(
     run: Run, server: tuple[str, Model], model: Model, ending: int

@@ -115,6 +115,7 @@ def ignore(offsets: int) -> None:
     """A progress callback that does nothing."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("coverage", "rows"),
     [
@@ -133,6 +134,7 @@ def test_a_truncated_or_sampled_log_yields_the_same_rows(
     assert any(proof.conditions for proof in proofs)
 
 
+@pytest.mark.slow
 def test_without_the_start_of_the_log_documents_are_compared_but_deletions_are_not(
     tmp_path: Path,
 ) -> None:
@@ -144,6 +146,7 @@ def test_without_the_start_of_the_log_documents_are_compared_but_deletions_are_n
     assert all(proof.conditions == 0 for proof in proofs)
 
 
+@pytest.mark.slow
 def test_one_altered_document_shows_in_the_total_too(tmp_path: Path) -> None:
     proofs = compared(tmp_path, Log(altered=8_999), Log(), covered())
     kinds = [one.kind for proof in proofs for one in proof.findings if one.kind is not Kind.ANSWER]

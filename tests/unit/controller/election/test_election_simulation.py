@@ -156,6 +156,7 @@ def simulate(scenario):
         return runner.run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clocks", ["sound", "wild"])
 def test_nothing_acknowledged_is_lost(request, monkeypatch, caplog, clocks):
     async def scenario(seed):

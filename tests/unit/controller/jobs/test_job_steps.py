@@ -249,6 +249,7 @@ def check_whole(cluster: ModelCluster, slots: dict[int, tuple[int, int]]) -> Non
         assert slots.setdefault(one.shard, own := (one.slot_begin, one.slot_end)) == own
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_whatever_happens_all_slots_are_served_and_nothing_is_left(seed: int) -> None:
     rng = random.Random(seed)

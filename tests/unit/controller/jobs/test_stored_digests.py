@@ -37,6 +37,7 @@ def compared(world: World, old: Fed, new: Sequence[Fed]) -> str:
     return asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_halves_add_up_despite_expired_and_newer_rows(tmp_path: Path) -> None:
     with World(tmp_path, SHORT) as world:
         world.append(0, records(0, 100))
@@ -53,6 +54,7 @@ def test_halves_add_up_despite_expired_and_newer_rows(tmp_path: Path) -> None:
             compared(world, parent, [low, high])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("one", "other", "what"),
     [

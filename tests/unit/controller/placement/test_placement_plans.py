@@ -67,6 +67,7 @@ def test_a_new_collection_uses_all_leaves_and_the_emptiest_most() -> None:
         ModelCluster().create(1)
 
 
+@pytest.mark.slow
 def test_among_1000_leaves_only_the_necessary_replicas_move() -> None:
     cluster = ModelCluster(*(f"{'abcd'[n % 4]}{n}" for n in range(1000)))
     for name in "tu":

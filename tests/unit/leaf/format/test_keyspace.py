@@ -124,6 +124,7 @@ DECODERS: dict[str, tuple[Callable[[bytes], object], bytes]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DECODERS)
 @settings(max_examples=volume.cases(150))
 @given(data=st.data())

@@ -91,6 +91,7 @@ def test_a_box_becomes_a_few_disjoint_cell_ranges(box: tuple[float, float, float
     assert all(after > before + 1 for (_, before), (after, _) in pairwise(ranges))
 
 
+@pytest.mark.slow
 def test_few_points_outside_the_box_are_read() -> None:
     random_points = np.random.default_rng(5).uniform([-180, -90], [180, 90], (100_000, 2))
     column = pa.array(random_points.tolist(), FLOATS)
@@ -176,6 +177,7 @@ class Planned:
         return read.fragment
 
 
+@pytest.mark.slow
 def test_shapes_find_the_points_of_all_segments(tmp_path: Path, planned: Planned) -> None:
     chance, means = random.Random(6), fragment_tools()
     kept = CollectionSettings(indexes=(IndexSetting("p", "geo"),))

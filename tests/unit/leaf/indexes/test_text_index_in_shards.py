@@ -56,6 +56,7 @@ def fragment(wanted: Sequence[str], counted: bool) -> leaf_pb2.Fragment:
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 def test_a_search_finds_the_matching_live_documents(tmp_path: Path, keyed: bool) -> None:
     chance, means = random.Random(4), fragment_tools()

@@ -108,6 +108,7 @@ def same(left: list[tuple[object, ...]], right: list[tuple[object, ...]], ordere
     return sorted(first, key=repr) == sorted(second, key=repr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_kernels_and_engine_give_the_same_rows(
     tmp_path: Path, layout: str, monkeypatch: pytest.MonkeyPatch

@@ -31,6 +31,7 @@ QUERIES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("seed", range(2))
 def test_what_is_repeated_while_rows_come_is_what_is_computed_anew(

@@ -57,6 +57,7 @@ def totals(rows: list[Document], keys: tuple[str, ...], summed: str) -> dict[tup
     return {key: sum(values) if values else None for key, values in found.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("descending", [True, False])
 @pytest.mark.parametrize("summed", ["n", "*"])
 @pytest.mark.parametrize("keys", [("word",), ("word", "few")])
@@ -140,6 +141,7 @@ def test_no_group_is_said_to_be_left_out_where_all_are_sent(tmp_path: Path) -> N
     with_rows(tmp_path, [rows], body, seal_rows=10_000)
 
 
+@pytest.mark.slow
 def test_groups_of_sealed_segments_come_apart_under_the_name_of_their_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

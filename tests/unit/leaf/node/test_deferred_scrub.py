@@ -78,6 +78,7 @@ async def test_with_sources_that_hang_the_scrub_comes_first(leaves: Leaves) -> N
         assert await scrubbed_folders(leaves) == ["checkpoints"]
 
 
+@pytest.mark.slow
 @with_leaves("ab")
 async def test_with_a_short_log_damage_is_not_copied_and_the_lost_leaf_can_help(
     leaves: Leaves,
@@ -92,6 +93,7 @@ async def test_with_a_short_log_damage_is_not_copied_and_the_lost_leaf_can_help(
     assert await leaves.has_all("c")
 
 
+@pytest.mark.slow
 @with_leaves("ab")
 async def test_copied_damage_is_found_without_a_query_and_repaired(leaves: Leaves) -> None:
     flip_a_byte(leaves.path("a"))

@@ -176,6 +176,7 @@ async def test_a_record_is_dropped_from_a_joining_replica_too(leaves: Leaves) ->
     assert (await leaves.leaf("b").drop_quarantined(drop)).records == drop.records
 
 
+@pytest.mark.slow
 @with_leaves()
 async def test_a_new_shard_is_made_once_and_then_copied(leaves: Leaves) -> None:
     leaves.begin = leaves.end

@@ -289,6 +289,7 @@ def test_a_damaged_shard_is_rebuilt_while_others_serve(tmp_path: Path) -> None:
     with_leaf(tmp_path, body, shards=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["check", "apply", "describe"])
 def test_damage_is_repaired_whichever_operation_finds_it(
     tmp_path: Path, by: str, monkeypatch: pytest.MonkeyPatch

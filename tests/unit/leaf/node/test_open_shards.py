@@ -37,6 +37,7 @@ def can_mount(path: Path) -> bool:
         return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("used_up", ["files", "disk"])
 def test_a_replica_that_can_not_be_opened_is_kept_and_retried(tmp_path: Path, used_up: str) -> None:
     if used_up == "disk" and not can_mount(tmp_path):
@@ -59,6 +60,7 @@ async def position(leaf: Leaf) -> int:
     return PositionVector.from_proto(response.shards[0].positions)["log", 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["*.sst", "*.blob"])
 def test_a_replica_with_flipped_bytes_is_rebuilt(tmp_path: Path, pattern: str) -> None:
     async def filled() -> None:

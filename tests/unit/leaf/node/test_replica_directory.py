@@ -72,6 +72,7 @@ def replicas(path: Path) -> list[str]:
     return sorted(str(found.relative_to(path)) for found in path.glob("*-*/*"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("origins", [OTHER, OLDER_COPY, UNKNOWN])
 def test_a_catalog_that_never_knew_a_replica_leaves_it_alone(
     tmp_path: Path, origins: Origins, caplog: pytest.LogCaptureFixture
@@ -91,6 +92,7 @@ def test_a_replica_that_its_catalog_dropped_is_deleted(tmp_path: Path) -> None:
     assert replicas(tmp_path) == ["1-c/0"]
 
 
+@pytest.mark.slow
 def test_a_replica_is_not_mistaken_for_one_of_another_catalog(tmp_path: Path) -> None:
     """Ids and names may be equal while keys or transformations differ."""
     life(tmp_path, catalog_of(FIRST, C, D), fill)
@@ -124,6 +126,7 @@ def test_a_running_leaf_notices_another_catalog(tmp_path: Path) -> None:
     life(tmp_path, catalog_of(FIRST, C, D), both_are_whole)
 
 
+@pytest.mark.slow
 def test_replicas_of_an_earlier_release_adopt_the_first_catalog_that_places_them(
     tmp_path: Path,
 ) -> None:

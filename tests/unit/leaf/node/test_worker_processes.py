@@ -9,6 +9,7 @@ from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+import pytest
 from fork_server import FRESH_VARIABLE
 from waiting import until
 
@@ -57,6 +58,7 @@ def test_a_background_process_is_killed_when_its_caller_is_cancelled(tmp_path: P
     assert set(multiprocessing.active_children()) <= others
 
 
+@pytest.mark.slow
 def test_no_worker_imports_pandas(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv(FRESH_VARIABLE, "1")
     assert find_spec("pandas")

@@ -44,6 +44,7 @@ def statements(seed: int) -> list[str]:
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True], ids=["unkeyed", "keyed"])
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_the_first_rows_are_those_of_all_in_order(

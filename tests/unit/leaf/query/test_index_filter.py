@@ -97,6 +97,7 @@ def kind_of(path: str) -> tuple[type, ...]:
     return {"VARCHAR": (str,), "BOOLEAN": (bool,)}.get(PATHS[path][0], (int, float))
 
 
+@pytest.mark.slow
 def test_narrowing_keeps_every_match(sealed: ShardView, engine: duckdb.DuckDBPyConnection) -> None:
     chance = random.Random(4)
     (segment,) = sealed.segments

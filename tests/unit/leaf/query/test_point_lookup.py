@@ -72,6 +72,7 @@ def statements(seed: int) -> list[str]:
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True], ids=["unkeyed", "keyed"])
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_a_lookup_equals_the_engine(tmp_path: Path, layout: str, keyed: bool) -> None:
@@ -100,6 +101,7 @@ def test_a_lookup_equals_the_engine(tmp_path: Path, layout: str, keyed: bool) ->
     with_rows(tmp_path, batches, body, seal_rows=seal_rows, shards=shards, keyed=keyed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_counts_with_conditions_of_their_own_equal_the_engine(tmp_path: Path, layout: str) -> None:
     seal_rows, shards = LAYOUTS[layout]
@@ -126,6 +128,7 @@ def test_counts_with_conditions_of_their_own_equal_the_engine(tmp_path: Path, la
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", ["tail", "both"])
 def test_a_limit_without_an_order_takes_any_of_the_rows(tmp_path: Path, layout: str) -> None:
     rows = documents(450)
@@ -208,6 +211,7 @@ def test_dead_rows_are_not_found(tmp_path: Path) -> None:
     with_rows(tmp_path, [rows], body, seal_rows=150, keyed=True)
 
 
+@pytest.mark.slow
 def test_what_an_engine_must_decide_is_left_to_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -244,6 +248,7 @@ def test_what_an_engine_must_decide_is_left_to_it(
     with_rows(tmp_path, [rows], body, seal_rows=1)
 
 
+@pytest.mark.slow
 def test_rows_are_finished_as_the_engine_would(tmp_path: Path) -> None:
     async def body(leaf: Leaf, _: object) -> None:
         asker = Asker(leaf, 1)

@@ -55,6 +55,7 @@ def warm(shard: AskedShard) -> None:
         check(shard, EQUALITIES)
 
 
+@pytest.mark.slow
 def test_no_segment_is_asked_even_for_a_new_term(
     shard: AskedShard, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -71,6 +72,7 @@ def test_no_segment_is_asked_even_for_a_new_term(
     assert "postings(kind)" not in shard.scan.access_paths
 
 
+@pytest.mark.slow
 def test_answers_follow_cuts_seals_and_merges(shard: AskedShard) -> None:
     warm(shard)
     shard.push(documents(90, 7), seal=True)
@@ -92,6 +94,7 @@ def test_each_query_builds_a_part(shard: AskedShard, monkeypatch: pytest.MonkeyP
         assert len(read) == min(max(0, query - QUERIES_MIN + 1), SEGMENTS)
 
 
+@pytest.mark.slow
 def test_later_segments_are_taken_in(shard: AskedShard, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(postings_cache, "_REBUILD_FACTOR", 1)
     warm(shard)
@@ -105,6 +108,7 @@ def test_later_segments_are_taken_in(shard: AskedShard, monkeypatch: pytest.Monk
     check(shard, {"kind = 'a' and few = 1": lambda row: (row["kind"], row["few"]) == ("a", 1)})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limit", "value"),
     [("shard_postings._CONTAINER_BYTES", 1 << 30), ("postings_cache._TERMS_BYTES_MAX", 1)],

@@ -123,6 +123,7 @@ def some_cut(chance: Random, *shards: Fed) -> PositionVector:
     return PositionVector({k: chance.randint(max(f[k] for f in floors), ends[k]) for k in ends})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_split_and_merged_shards_equal_shards_fed_from_the_start(
     tmp_path: Path, kind: str, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -168,6 +169,7 @@ def refusal(world: World, slots: range, *parents: Fed) -> AlderError:
     return raised.value
 
 
+@pytest.mark.slow
 def test_typed_values_keep_their_types_and_slots_across_zones(tmp_path: Path) -> None:
     numbers = range(9_000)
     days = [date(2026, 1, 1 + n % 28) for n in numbers]
@@ -230,7 +232,7 @@ def test_a_parent_is_not_rolled_back_beyond_its_history(tmp_path: Path) -> None:
         low = world.from_start(LOW)
         world.append(0, [put_at(n, HIGH_KEY) for n in range(20)])
         error = refusal(world, ALL, low, world.from_start(HIGH))
-        assert (error.reason, "history" in error.message) == (Reason.UNAVAILABLE, True)
+        assert (error.reason, "be rolled back" in error.message) == (Reason.UNAVAILABLE, True)
 
 
 def test_an_expired_document_is_not_mistaken_for_a_deleted_one(tmp_path: Path) -> None:

@@ -33,6 +33,7 @@ def check(replica: Fed, model: Model, chance: random.Random) -> None:
     assert len(records) == model.refused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("seed", range(2))
 def test_replicas_match_the_model_and_each_other(tmp_path: Path, kind: str, seed: int) -> None:
@@ -51,6 +52,7 @@ def test_replicas_match_the_model_and_each_other(tmp_path: Path, kind: str, seed
     assert len(digests) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["versions", "patches with versions"])
 def test_a_killed_replica_resumes_with_the_same_result(tmp_path: Path, kind: str) -> None:
     chance = random.Random(kind)

@@ -127,6 +127,7 @@ def pushed(rows: list[Row], chance: random.Random) -> Replica:
     return replica
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("numbers_max", [0, 2, 20])
 @pytest.mark.parametrize("seed", range(volume.cases(40)))
 def test_every_interleaving_gives_the_same_state_at_every_cut(seed: int, numbers_max: int) -> None:
@@ -168,6 +169,7 @@ def test_a_deletion_without_a_version_deletes_what_its_partition_has() -> None:
         assert replica.alive_at(PositionVector({("log", 0): end})) == {rows[alive_row]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("numbers_max", [0, 2, 20])
 @pytest.mark.parametrize("seed", range(volume.cases(40)))
 def test_late_rows_give_the_same_state_as_rows_in_order(seed: int, numbers_max: int) -> None:

@@ -153,6 +153,7 @@ def opened(store: Store, number: int) -> Segment:
     return Segment(SegmentBlocks(store, "s", number, PageCache(CACHE_BYTES)))
 
 
+@pytest.mark.slow
 def test_any_document_survives_seal_merge_and_reopening(tmp_path: Path) -> None:
     with files_in(tmp_path / "s") as (files, store):
 
@@ -192,11 +193,13 @@ def kept_share(documents: Sequence[str]) -> float:
     return (len(found.texts) - found.texts.null_count) / len(documents)
 
 
+@pytest.mark.slow
 def test_firehose_documents_are_stored_without_text() -> None:
     documents = chunk(6_000, 1, 0, 6_000).decode().splitlines()
     assert kept_share(documents) < 0.01
 
 
+@pytest.mark.slow
 def test_events_of_a_hundred_shapes_need_little_stored_text() -> None:
     assert kept_share(github_events(800) * 3) < 0.1
 

@@ -75,6 +75,7 @@ def document(chance: random.Random) -> Document:
     return {"a": chance.choice([True, 3, 2.5, "x", "y", None]), "n": chance.randrange(1_000)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 def test_clustering_changes_no_result_at_any_cut(tmp_path: Path, keyed: bool) -> None:
     chance = random.Random(3)

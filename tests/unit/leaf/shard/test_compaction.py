@@ -247,6 +247,7 @@ def same_segment(merged: Segment, whole: Segment, table: pa.Table) -> None:
                 assert rows == found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("small", "cluster_by"),
     [(False, ()), (True, ()), (False, ("many", "f")), (False, ("few", "l", "b", "_time"))],
@@ -285,6 +286,7 @@ def test_merged_segments_equal_one_that_was_sealed_whole(
     check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 def test_merging_changes_no_result_at_any_cut(tmp_path: Path, keyed: bool) -> None:
     chance = random.Random(4)

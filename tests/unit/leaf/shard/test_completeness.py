@@ -121,6 +121,7 @@ def filled(directory: Path, copy: Path) -> Sources:
     return sources
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begin", [0, 4])
 def test_a_replaced_disk_serves_once_it_reaches_the_previous_positions(
     tmp_path: Path, begin: int
@@ -146,6 +147,7 @@ def test_a_replaced_disk_serves_once_it_reaches_the_previous_positions(
     life(directory, 3, sources, again)
 
 
+@pytest.mark.slow
 def test_records_that_the_sources_lost_are_reported_and_not_skipped(tmp_path: Path) -> None:
     directory = tmp_path / "leaf"
     sources = filled(directory, tmp_path / "copy")
@@ -153,7 +155,7 @@ def test_records_that_the_sources_lost_are_reported_and_not_skipped(tmp_path: Pa
     sources.gone = "the log begins at offset 7"
 
     async def hopeless(leaf: Leaf, _: StillCatalog) -> None:
-        await until_refused(leaf, "because the log begins at offset 7; put a sound copy")
+        await until_refused(leaf, "because the log begins at offset 7; replace ")
         await put(leaf, 0, 20)
         assert "begins at offset 7" in await refusal(leaf)
 
@@ -236,6 +238,7 @@ STEPS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize("ends", ["before", "after"])
 def test_an_emptied_replica_keeps_its_target_wherever_emptying_is_interrupted(

@@ -171,6 +171,7 @@ def test_a_seal_takes_one_segments_worth_of_rows(tmp_path: Path) -> None:
     shard.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_crash_at_any_moment_leaves_a_prefix(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)

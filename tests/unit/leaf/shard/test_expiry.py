@@ -31,6 +31,7 @@ def rows_stored(shard: Shard) -> int:
     return sum(part.rows for part in parts_of(shard.view))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kept", "keyed"),
     [(SETTINGS[0], True), (SETTINGS[1], False), (SETTINGS[1], True), (SETTINGS[2], True)],

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 from leaf_model import NODE, StillCatalog, ask, bound, collection_of, push, rows_bytes, snapshot_of
 from leaf_victim import KEPT
 from programs import command, environment
@@ -49,6 +50,7 @@ async def check(directory: Path, acknowledged: int) -> tuple[int, int]:
     return described.segments, position - described.rows_stored
 
 
+@pytest.mark.slow
 def test_kill_nine_loses_and_repeats_nothing(tmp_path: Path) -> None:
     chance = random.Random(8)
     segments = gone = 0

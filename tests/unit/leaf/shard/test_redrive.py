@@ -96,6 +96,7 @@ def state(shard: Shard) -> tuple[object, ...]:
     return sums, cut, counters.digest, counters.rows_born, counters.quarantined, marks
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("kept", [CollectionSettings(), CollectionSettings(history_us=40_000_000)])
 @pytest.mark.parametrize("seed", range(4))

@@ -25,6 +25,7 @@ CONDITIONS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sql", [COUNT, FILTERED, DISTINCT])
 def test_a_repeated_query_reads_only_the_live_tail(tmp_path: Path, sql: str) -> None:
     rows = documents(500)
@@ -48,6 +49,7 @@ def test_a_repeated_query_reads_only_the_live_tail(tmp_path: Path, sql: str) -> 
     with_rows(tmp_path, [rows[:300], rows[300:]], body, seal_rows=301)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sole", [True, False])
 def test_duckdb_combines_only_additive_partials(tmp_path: Path, sole: bool) -> None:
     rows = documents(400)
@@ -64,6 +66,7 @@ def test_duckdb_combines_only_additive_partials(tmp_path: Path, sole: bool) -> N
     with_rows(tmp_path, [rows[:200], rows[200:300], rows[300:]], body, seal_rows=150)
 
 
+@pytest.mark.slow
 def test_a_deleted_row_is_not_counted_from_the_cache(tmp_path: Path) -> None:
     rows = documents(300)
 

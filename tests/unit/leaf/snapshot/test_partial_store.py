@@ -117,6 +117,7 @@ def finished(partials: pa.Table) -> list[tuple[object, ...]]:
         ).fetchall()
 
 
+@pytest.mark.slow
 def test_results_are_the_same_before_during_and_after_acceleration_and_a_restart(
     tmp_path: Path,
 ) -> None:
@@ -149,6 +150,7 @@ def test_results_are_the_same_before_during_and_after_acceleration_and_a_restart
     assert [answers[0]] * 4 == answers
 
 
+@pytest.mark.slow
 def test_a_stored_partial_is_used_only_for_its_own_rows(tmp_path: Path) -> None:
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         await append(leaf, 0, 200, keys=150)
@@ -243,6 +245,7 @@ STATEMENTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sole", [True, False])
 def test_kernels_compute_what_is_not_on_disk(tmp_path: Path, sole: bool) -> None:
     rows = documents(700)

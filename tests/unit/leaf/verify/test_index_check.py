@@ -136,6 +136,7 @@ def replace_zones(shard: Shard, column: str, change: Callable[[Zone], Zone]) -> 
     shard._replica.store.write(batch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 12345])
 def test_an_intact_shard_passes_on_every_path(
     shard: Shard, tools: FragmentTools, seed: int
@@ -212,6 +213,7 @@ def other_posting(stored: TermPostings) -> TermPostings:
     return TermPostings(np.append(stored.offsets, stored.offsets[-1:]), stored.rows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "told"),
     [
@@ -254,6 +256,7 @@ def unsorted_hashes(data: bytes) -> bytes:
     return framed(bytes(payload))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [other_hash, unsorted_hashes])
 def test_a_fault_in_hash_pages_is_found(
     shard: Shard, tools: FragmentTools, change: Callable[[bytes], bytes]
@@ -265,6 +268,7 @@ def test_a_fault_in_hash_pages_is_found(
     assert {entry.verdict for path, entry in found.items() if path != "hash pages"} == {EQUAL}
 
 
+@pytest.mark.slow
 def test_a_fault_in_an_index_of_elements_is_found(shard: Shard, tools: FragmentTools) -> None:
     replace_postings(shard, "list<string>:tags", lost_posting)
     found = checked(shard, tools)
@@ -290,6 +294,7 @@ def unsorted_pairs(data: bytes) -> bytes:
     return encode_pairs(keys, rows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [lost_pair, moved_pair, unsorted_pairs])
 def test_a_fault_in_sorted_values_is_found(
     tmp_path: Path,
@@ -312,6 +317,7 @@ def test_a_fault_in_sorted_values_is_found(
         assert found["sorted values"].detail.startswith("f in segment 0: ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("column", "change"),
     [
@@ -334,6 +340,7 @@ def test_a_fault_in_a_zone_is_found(
     assert found["zone map"].detail.startswith(f"{path} in segment 0: ")
 
 
+@pytest.mark.slow
 def test_predicates_alone_find_a_row_that_is_left_out(
     shard: Shard, tools: FragmentTools, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -352,6 +359,7 @@ def test_predicates_alone_find_a_row_that_is_left_out(
     assert " leaves out log/0/" in found["postings"].detail
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("index", "operator", "path", "told"),
     [
@@ -395,6 +403,7 @@ def test_every_kind_of_condition_gets_a_predicate(
         assert " leaves out log/0/" in found[path].detail
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["narrowed scan", "partials", "kernels", "direct lookup"])
 def test_an_execution_path_with_a_wrong_count_is_found(
     shard: Shard, tools: FragmentTools, way: str, monkeypatch: pytest.MonkeyPatch
@@ -422,6 +431,7 @@ def test_an_execution_path_with_a_wrong_count_is_found(
     assert {entry.verdict for path, entry in found.items() if path != way} == {EQUAL}
 
 
+@pytest.mark.slow
 def test_a_damaged_block_is_named_and_the_rest_is_checked(
     shard: Shard, tools: FragmentTools
 ) -> None:
@@ -449,7 +459,9 @@ def test_the_check_stops_at_its_time_limit_and_reports_it(
     answers = iter([False, False, False] + [True] * 100)
     found = checked(shard, tools, stop=lambda: next(answers))
     assert {entry.verdict for entry in found.values()} == {UNFINISHED}
-    assert all("after 3 of 11 (segment, field) pairs" in entry.detail for entry in found.values())
+    assert all(
+        "after checking 3 of 11 (segment, field) pairs" in entry.detail for entry in found.values()
+    )
     (nothing,) = checked(shard, tools, stop=lambda: True).values()
     assert nothing.verdict == UNFINISHED
     cancellation = Cancellation()

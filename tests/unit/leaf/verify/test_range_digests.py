@@ -116,6 +116,7 @@ def test_range_digests_match_a_simple_model(
     shard.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", [*SETTINGS, CollectionSettings()])
 @pytest.mark.parametrize("keyed", [False, True])
 def test_a_replica_built_up_to_a_cut_matches_one_that_has_moved_past_it(

@@ -82,6 +82,7 @@ def test_lists_and_objects_are_converted_within_and_keep_their_order() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", range(RULES_NEWEST + 1))
 @pytest.mark.parametrize("wrapped", [True, False])
 def test_the_day_of_a_row_is_its_event_time(wrapped: bool, rules: int) -> None:

@@ -99,6 +99,7 @@ REJECTED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("document", "expected"), REJECTED)
 def test_only_bad_input_is_rejected_and_it_has_a_reason(
     document: bytes | str | None, expected: str
@@ -291,6 +292,7 @@ def test_paths_beyond_the_limit_have_no_column_and_their_documents_are_kept() ->
     assert decode('{"new":1}', decoder=decoder).overflow
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 500])
 def test_the_fields_admitted_depend_on_the_order_of_documents_only(size: int) -> None:
     documents = [f'{{"k{i * 7 % 90}":{i},"o":{{"k{i % 50}":1}}}}' for i in range(500)]
@@ -312,6 +314,7 @@ def test_known_paths_are_admitted_first() -> None:
     assert decoded.overflow
 
 
+@pytest.mark.slow
 def test_many_distinct_keys_keep_every_value() -> None:
     documents = [f'{{"k{i}":{i}}}' for i in range(3_000)]
     decoded = decode(*documents)
@@ -365,6 +368,7 @@ def test_duckdb_failing_on_a_row_rejects_that_row_only(monkeypatch: pytest.Monke
     assert found == [[f"\n{i}"] for i in range(20) if i != 7]
 
 
+@pytest.mark.slow
 def test_github_events_equal_the_model() -> None:
     documents = [event.encode() for event in github_events(800)]
     expected = {row: decode_model(document) for row, document in enumerate(documents)}

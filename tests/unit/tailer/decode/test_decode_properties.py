@@ -1,6 +1,7 @@
 """The decoder against the model, on documents of every legal and illegal shape."""
 
 import pyarrow as pa
+import pytest
 import volume
 from decode_model import check, comparable, decode_model
 from hypothesis import given, settings
@@ -52,6 +53,7 @@ def binary(batch: list[bytes]) -> pa.Array:
     return pa.array(batch, pa.binary())
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(50))
 @given(st.lists(ANY, min_size=1, max_size=12))
 def test_cold_and_warm_decoders_agree_with_the_model(batch: list[bytes]) -> None:
@@ -74,6 +76,7 @@ def test_a_rejected_document_whose_duckdb_error_splits_a_character() -> None:
 _SHARED = JsonDecoder(fast_rows_min=1)
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(50))
 @given(st.lists(ANY, min_size=1, max_size=12))
 def test_a_decoder_that_saw_other_documents_agrees_with_the_model(batch: list[bytes]) -> None:
@@ -81,6 +84,7 @@ def test_a_decoder_that_saw_other_documents_agrees_with_the_model(batch: list[by
     check(_SHARED.decode(binary(batch)), batch)
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(20))
 @given(st.lists(ANY, min_size=2, max_size=12), st.data())
 def test_batch_boundaries_change_nothing(batch: list[bytes], data: st.DataObject) -> None:

@@ -79,6 +79,7 @@ MANY, FEW = 1, 1000
 """The batch size from which rows are matched as a whole batch instead of one by one."""
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(80))
 @given(batches(), batches(), st.sampled_from([MANY, FEW]))
 def test_documents_of_known_shapes_agree_with_the_model(
@@ -187,6 +188,7 @@ def test_unsupported_documents_have_no_shape(document: bytes) -> None:
     assert shape_of(document, Structure(100, ["a", "b.c", "o", "e"]).root) is None
 
 
+@pytest.mark.slow
 def test_the_shapes_that_fit_least_are_forgotten() -> None:
     shapes = known(LEARNED, MANY)
     batch = [LEARNED] * 100

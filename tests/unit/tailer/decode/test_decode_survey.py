@@ -37,6 +37,7 @@ def simple(draw: st.DrawFn) -> bytes:
     return text.encode()
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(60))
 @given(st.lists(st.one_of(simple(), documents()), min_size=1, max_size=12))
 def test_plain_rows_are_counted_as_the_scan_counts_them(batch: list[bytes]) -> None:
@@ -80,6 +81,7 @@ def test_counting_does_not_depend_on_where_words_and_blocks_end(size: int) -> No
 _SHARED = JsonDecoder(fast_rows_min=1)
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(40))
 @given(st.lists(st.one_of(simple(), documents()), min_size=1, max_size=12))
 def test_paths_read_as_text_keep_the_types_of_other_values(batch: list[bytes]) -> None:
@@ -90,6 +92,7 @@ def test_paths_read_as_text_keep_the_types_of_other_values(batch: list[bytes]) -
     check(_SHARED.decode(pa.array(both, pa.binary())), both)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     ["5", "1.5", "true", "null", '["x"]', '["x","y"]', "[]", "{}", '{"c":"d"}', '"[x"', '"{"'],

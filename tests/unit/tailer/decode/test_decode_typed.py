@@ -126,6 +126,7 @@ def test_unsupported_columns_are_refused_with_advice() -> None:
         decode_table(twice)
 
 
+@pytest.mark.slow
 def test_a_row_whose_value_does_not_fit_is_rejected_and_the_others_are_kept() -> None:
     seconds = pa.array([5, 2**60, None, -(2**60), 7], pa.timestamp("s"))
     decoded = decode_table(pa.table({"t": seconds, "n": range(5)}))

@@ -65,6 +65,7 @@ def typed(documents: list[str], types: list[str | None]) -> pa.Table:
     return with_sent_types(decoded, pa.array(documents, pa.string()), told, ENGINE).batch
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("tag", "value", "expected"), CASES, ids=str)
 def test_a_value_that_fits_gets_its_declared_type(tag: str, value: str, expected: object) -> None:
     document = f'{{"o":{{"v":{value}}}}}'
@@ -89,6 +90,7 @@ def test_an_object_declared_as_json_has_no_member_columns() -> None:
     assert [(one.path, one.row) for one in decoded.first_seen] == [("n", 0), ("m", 0)]
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(30), deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(CASES), st.booleans()), min_size=1, max_size=12))
 def test_a_value_does_not_depend_on_the_records_beside_it(

@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tailer_world import FAST, World, contains
@@ -37,6 +38,7 @@ def add(world: World, begin: int, end: int) -> None:
     world.log.add(*(b'{"n": %d, "text": "%s"}' % (n, b"x" * 400) for n in range(begin, end)))
 
 
+@pytest.mark.slow
 def test_other_leaves_continue_without_a_stopped_leaf_which_resumes_at_its_position() -> None:
     async def main() -> None:
         world = World(shards=4, leaves=2, shard_by_path="n")

@@ -135,6 +135,7 @@ async def waiting_in(leaf: Leaf) -> set[int]:
     return {record.offset async for record in leaf.list_quarantine(request)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize("shards_reached", range(SHARDS + 1))
 def test_an_interrupted_redrive_is_completed_by_the_next(

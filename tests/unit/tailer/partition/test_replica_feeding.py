@@ -140,6 +140,7 @@ def test_a_failing_leaf_is_released_at_once_is_reported_and_catches_up() -> None
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_replica_does_not_skip_records_that_only_its_peer_has() -> None:
     async def main() -> None:
         async with replicated() as world:
@@ -147,7 +148,7 @@ def test_a_replica_does_not_skip_records_that_only_its_peer_has() -> None:
             await world.fill(410, "a")
             world.log.begin, world.leaves["b"].down = 300, False
             await world.tells(
-                lambda told: "only other" in told.replica_error or world.at("b") != {205}
+                lambda told: "another replica may" in told.replica_error or world.at("b") != {205}
             )
             await world.fill(450, "a")
             world.leaves["a"].down = True

@@ -94,6 +94,7 @@ SECOND = 1_357_016_400
 EXPECTED_US = SECOND * 1_000_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("value", "expected"),
     [

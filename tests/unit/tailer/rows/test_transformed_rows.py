@@ -95,6 +95,7 @@ def refused_of(parts: list[Rows]) -> list[dict[str, object]]:
     return [entry for part in parts for entry in part.quarantine.to_pylist()]
 
 
+@pytest.mark.slow
 def test_a_record_becomes_the_same_rows_in_any_batching() -> None:
     raw = raw_of(RECORDS)
     whole = built(raw, [])
@@ -212,6 +213,7 @@ def numbered(parts: list[Rows]) -> list[tuple[object, ...]]:
     ]
 
 
+@pytest.mark.slow
 def test_a_record_becomes_all_of_its_documents_or_none() -> None:
     expected, refused = [], []
     for offset, record in enumerate(LISTED):
@@ -232,6 +234,7 @@ def test_a_record_becomes_all_of_its_documents_or_none() -> None:
         assert len(rows.quarantine_slots) == rows.quarantine.num_rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["", "k"])
 def test_a_shard_has_the_same_documents_in_any_batching(tmp_path: Path, key: str) -> None:
     found = []

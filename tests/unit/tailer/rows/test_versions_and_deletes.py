@@ -138,6 +138,7 @@ def test_broken_envelopes_are_quarantined_with_advice() -> None:
         assert rows.quarantine.column("value").to_pylist()[offset - 1] == value
 
 
+@pytest.mark.slow
 def test_what_an_envelope_becomes_does_not_depend_on_its_batch() -> None:
     records = [(value, None) for value, _ in BROKEN.values()]
     records += [(text(envelope("c", after={"id": n, "v": n})), None) for n in range(5)]

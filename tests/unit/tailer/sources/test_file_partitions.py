@@ -162,6 +162,7 @@ def test_lines_do_not_depend_on_where_reading_begins(
     assert all(batch.begin <= offset for batch in list(subject.batches(offset))[:1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffix", [".gz", ".zst"])
 def test_a_truncated_file_returns_all_readable_rows(
     tmp_path: Path, executor: ThreadPoolExecutor, suffix: str
@@ -247,6 +248,7 @@ def test_no_csv_value_is_changed_by_its_type(
     assert [row["c"] for _, row in rows] == expected
 
 
+@pytest.mark.slow
 def test_csv_types_come_from_late_rows_too(tmp_path: Path, executor: ThreadPoolExecutor) -> None:
     lines = ["a;b", *(f"{n};{n}" for n in range(300_000)), "late;1.5"]
     path = compressed(tmp_path / "a.csv", "\n".join(lines).encode())
@@ -279,6 +281,7 @@ def test_duplicate_csv_header_names_are_made_unique(
     assert rows == [(0, {"x": 1, "x_1": 2, "column2": 3, "select": 4})]
 
 
+@pytest.mark.slow
 def test_a_truncated_csv_does_not_return_a_partial_value(
     tmp_path: Path, executor: ThreadPoolExecutor
 ) -> None:

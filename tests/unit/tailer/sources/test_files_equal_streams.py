@@ -112,6 +112,7 @@ def filled(row: dict[str, object]) -> dict[str, object]:
     return {name: value for name, value in row.items() if value is not None and name not in times}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_all_formats_give_the_same_rows_and_digests(
     tmp_path: Path, seed: int, pytestconfig: pytest.Config

@@ -42,6 +42,7 @@ def read(
     return found, refused
 
 
+@pytest.mark.slow
 @settings(max_examples=volume.cases(150), deadline=None)
 @given(
     st.lists(OBJECTS, min_size=1, max_size=3),

@@ -78,6 +78,7 @@ def test_folder_markers_are_not_files(bucket: Bucket) -> None:
     assert documents({f"{url}/e/sub": f"0:{LISTED_NS}:{tag_of(b'')}"}) == []
 
 
+@pytest.mark.slow
 def test_every_key_is_found_and_read(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tailer.sources.files.s3.objects._LISTED_AT_ONCE", 2)
     url, objects = bucket

@@ -6,6 +6,7 @@ import io
 from dataclasses import dataclass
 
 import pyarrow as pa
+import pytest
 import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -51,6 +52,7 @@ def rows_of(data: bytes, limits: ReadLimits) -> tuple[list[object], list[object]
     return rows, refused, subject.notes
 
 
+@pytest.mark.slow
 @EXAMPLES
 @given(st.binary(max_size=300))
 def test_any_bytes_are_read_or_refused(data: bytes) -> None:
@@ -59,6 +61,7 @@ def test_any_bytes_are_read_or_refused(data: bytes) -> None:
     rows_of(data, ReadLimits(1_000, 100, 1_000, 20))
 
 
+@pytest.mark.slow
 @EXAMPLES
 @given(st.lists(st.tuples(CELLS, CELLS, CELLS), min_size=1, max_size=8))
 def test_texts_come_back_as_they_were_written(table: list[tuple[str, ...]]) -> None:

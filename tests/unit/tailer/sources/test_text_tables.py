@@ -69,6 +69,7 @@ def read(path: Path, options: dict[str, str] | None = None) -> tuple[list[object
     return [row for batch in batches for row in batch.records.to_pylist()], subject.notes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ENCODINGS)
 @pytest.mark.parametrize("delimiter", [",", ";", "\t", "|"])
 def test_a_table_is_the_same_however_it_is_saved(

@@ -102,6 +102,7 @@ def executor() -> Iterator[ThreadPoolExecutor]:
         yield pool
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WRITERS)
 def test_every_format_gives_the_same_rows_from_any_offset(
     tmp_path: Path, executor: ThreadPoolExecutor, name: str
@@ -220,6 +221,7 @@ def attempt(file: FlakyFile) -> tuple[int | None, list[RawBatch]]:
     return None, batches
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WRITERS)
 def test_damaged_bytes_never_crash_the_process_and_are_never_skipped_silently(
     tmp_path: Path, executor: ThreadPoolExecutor, name: str
