@@ -178,6 +178,9 @@ def with_leaves(serving: str = "a", **settings: Any) -> Callable[..., Callable[[
                 for name in list(leaves.running):
                     await leaves.stop(name)
 
-        return lambda tmp_path: asyncio.run(main(Leaves(tmp_path, replace(SETTINGS, **settings))))
+        def test(tmp_path: Path) -> None:
+            asyncio.run(main(Leaves(tmp_path, replace(SETTINGS, **settings))))
+
+        return test
 
     return decorate
