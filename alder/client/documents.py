@@ -17,7 +17,9 @@ from alder.client.conversion import tables
 from alder.client.conversion.json_values import Record, encode, is_record
 from alder.client.conversion.tables import Table
 from alder.client.errors import DataError, invalid_argument
+from alder.client.errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
 from alder.contract import log_records
+from alder.errors import Reason as Reason  # Exported by 0.1.
 from alder.v1 import log_pb2
 
 DOCUMENT_BYTES_MAX: Final = 16 << 20

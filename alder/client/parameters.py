@@ -13,6 +13,7 @@ import numpy as np
 
 from alder.client.conversion.missing import is_missing
 from alder.client.errors import DataError, invalid_argument
+from alder.client.errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
 from alder.errors import Reason
 from alder.v1 import query_pb2
 

@@ -15,6 +15,10 @@ class _JsonType(pa.ExtensionType):  # type: ignore[misc]
     def __init__(self) -> None:
         super().__init__(pa.string(), _NAME)
 
+    def __hash__(self) -> int:
+        """SQLAlchemy uses the types in a cursor's description as dictionary keys."""
+        return hash(_NAME)
+
     def __arrow_ext_serialize__(self) -> bytes:
         return b""
 

@@ -48,6 +48,7 @@ from alder.cli.prompt.loop import exiting_on_signals
 
 with exiting_on_signals(), alder.connect(sys.argv[1]) as connection:
     print(connection.execute("SELECT 1").fetchall())
+    hash(connection.execute("SELECT 1").description[0][1])  # As SQLAlchemy does.
     connection.append("events", pyarrow.table({"n": [1], "tags": [["a"]]}))
     cli(["sql", "SELECT 1", "--format", "jsonl", "--server", sys.argv[1]], standalone_mode=False)
 """
