@@ -19,7 +19,7 @@ from alder.errors import AlderError
 
 
 def resolved(name: str, snapshot: Snapshot) -> str:
-    """Returns the name of a collection, view or saved query as the catalog spells it.
+    """Returns the name of a collection, view or saved query in the letter case of the catalog.
 
     Names in SQL ignore case, but grants are matched against the catalog's spelling. An unknown name
     is returned unchanged.
