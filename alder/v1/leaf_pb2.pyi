@@ -109,7 +109,7 @@ class ApplyResponse(_message.Message):
     def __init__(self, shards: _Optional[_Iterable[_Union[ShardApplied, _Mapping]]] = ...) -> None: ...
 
 class PositionsRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "shards", "min_positions", "wait_ms", "known_schema_version", "omit_schema")
+    __slots__ = ("collection", "collection_id", "shards", "min_positions", "wait_ms", "known_schema_version", "omit_schema", "spellings_of")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
@@ -117,6 +117,7 @@ class PositionsRequest(_message.Message):
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     KNOWN_SCHEMA_VERSION_FIELD_NUMBER: _ClassVar[int]
     OMIT_SCHEMA_FIELD_NUMBER: _ClassVar[int]
+    SPELLINGS_OF_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     shards: _containers.RepeatedScalarFieldContainer[int]
@@ -124,7 +125,8 @@ class PositionsRequest(_message.Message):
     wait_ms: int
     known_schema_version: int
     omit_schema: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., min_positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., wait_ms: _Optional[int] = ..., known_schema_version: _Optional[int] = ..., omit_schema: _Optional[bool] = ...) -> None: ...
+    spellings_of: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., min_positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., wait_ms: _Optional[int] = ..., known_schema_version: _Optional[int] = ..., omit_schema: _Optional[bool] = ..., spellings_of: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ShardPositions(_message.Message):
     __slots__ = ("shard", "positions", "rows_stored", "leader_epochs", "opening", "incomplete")
@@ -153,30 +155,42 @@ class LeaderEpoch(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., leader_epoch: _Optional[int] = ...) -> None: ...
 
 class PositionsResponse(_message.Message):
-    __slots__ = ("shards", "schema", "reached")
+    __slots__ = ("shards", "schema", "reached", "knows_spellings", "spellings")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_FIELD_NUMBER: _ClassVar[int]
     REACHED_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
+    SPELLINGS_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardPositions]
     schema: _common_pb2.Schema
     reached: bool
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ...) -> None: ...
+    knows_spellings: bool
+    spellings: _containers.RepeatedCompositeFieldContainer[Spellings]
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ...) -> None: ...
+
+class Spellings(_message.Message):
+    __slots__ = ("flags",)
+    FLAGS_FIELD_NUMBER: _ClassVar[int]
+    flags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, flags: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ColumnBinding(_message.Message):
-    __slots__ = ("name", "path", "sql_type", "types", "overflow", "other_types")
+    __slots__ = ("name", "path", "sql_type", "types", "overflow", "other_types", "spellings")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
     TYPES_FIELD_NUMBER: _ClassVar[int]
     OVERFLOW_FIELD_NUMBER: _ClassVar[int]
     OTHER_TYPES_FIELD_NUMBER: _ClassVar[int]
+    SPELLINGS_FIELD_NUMBER: _ClassVar[int]
     name: str
     path: str
     sql_type: str
     types: _containers.RepeatedScalarFieldContainer[str]
     overflow: bool
     other_types: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., path: _Optional[str] = ..., sql_type: _Optional[str] = ..., types: _Optional[_Iterable[str]] = ..., overflow: _Optional[bool] = ..., other_types: _Optional[_Iterable[str]] = ...) -> None: ...
+    spellings: Spellings
+    def __init__(self, name: _Optional[str] = ..., path: _Optional[str] = ..., sql_type: _Optional[str] = ..., types: _Optional[_Iterable[str]] = ..., overflow: _Optional[bool] = ..., other_types: _Optional[_Iterable[str]] = ..., spellings: _Optional[_Union[Spellings, _Mapping]] = ...) -> None: ...
 
 class Term(_message.Message):
     __slots__ = ("path", "operator", "values_json")
@@ -427,7 +441,7 @@ class ShardScan(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ...) -> None: ...
 
 class FragmentTrailer(_message.Message):
-    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known")
+    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "knows_spellings")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     ELAPSED_US_FIELD_NUMBER: _ClassVar[int]
     GROUPS_LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
@@ -436,6 +450,7 @@ class FragmentTrailer(_message.Message):
     SEALED_NAME_FIELD_NUMBER: _ClassVar[int]
     SEALED_ROWS_FIELD_NUMBER: _ClassVar[int]
     SEALED_KNOWN_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardScan]
     elapsed_us: int
     groups_left_out: bool
@@ -444,7 +459,8 @@ class FragmentTrailer(_message.Message):
     sealed_name: bytes
     sealed_rows: int
     sealed_known: bool
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ...) -> None: ...
+    knows_spellings: bool
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ...) -> None: ...
 
 class FragmentResponse(_message.Message):
     __slots__ = ("arrow", "trailer")
