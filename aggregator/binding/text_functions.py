@@ -33,7 +33,7 @@ K1: Final = 1.2
 B: Final = 0.75
 CLAUSES_MAX: Final = 16
 _SUBJECT: Final = "subject"
-_TEXTS: Final = frozenset({"VARCHAR", "JSON", ""})
+_SEARCHABLE: Final = frozenset({"VARCHAR", "VARCHAR[]", "JSON", "JSON[]", "VARIANT", ""})
 Typed = Callable[[tree.Node], tuple[tree.Node, str]]
 """Binds an expression; gives it with its SQL type, "" if that is not known."""
 Clause = tuple[Words, ...]
@@ -45,20 +45,18 @@ def matched(call: tree.Node, typed: Typed, parser: Parser) -> tree.Node:
 
     Raises AlderError: INVALID_ARGUMENT, SYNTAX, WRONG_TYPE.
     """
-    subject, query = _parsed(call, parser)
-    text, sql_type = typed(subject)
-    if sql_type not in _TEXTS:
+    subject, query = _parsed(call)
+    value, sql_type = typed(subject)
+    if sql_type not in _SEARCHABLE:
         raise AlderError(
             Reason.WRONG_TYPE,
-            f"match searches text, not {sql_type}; cast a value to VARCHAR, "
-            "or join a list with array_to_string(list, ' ')",
+            f"match searches text and JSON, not {sql_type}; cast the value to VARCHAR",
         )
-    if sql_type != "VARCHAR":
-        text = tree.cast(text, "VARCHAR")
-    return parser.expression(_condition(query), lambda _: text)
+    holds = text_search.holds_sql if sql_type == "VARCHAR" else text_search.value_holds_sql
+    return parser.expression(_condition(query, partial(holds, _SUBJECT)), lambda _: value)
 
 
-def _parsed(call: tree.Node, parser: Parser) -> tuple[tree.Node, Query]:
+def _parsed(call: tree.Node) -> tuple[tree.Node, Query]:
     """The text and the parsed query of a call of `match`."""
     arguments = tree.arguments(call)
     found = tree.literal(arguments[1]) if len(arguments) == 2 else None
@@ -67,19 +65,19 @@ def _parsed(call: tree.Node, parser: Parser) -> tuple[tree.Node, Query]:
             "match takes a text and a query, which is a literal or a parameter: "
             "match(message, 'timeout OR \"connection reset\"')"
         )
-    return arguments[0], parse(found[1], parser.words)
+    return arguments[0], parse(found[1])
 
 
-def _condition(query: Query) -> str:
+def _condition(query: Query, holds: Callable[[Sequence[str], bool], str]) -> str:
     match query:
         case Words(found, prefix):
-            return text_search.holds_sql(_SUBJECT, found, prefix)
+            return holds(found, prefix)
         case Not(part):
-            return f"NOT ({_condition(part)})"
+            return f"NOT ({_condition(part, holds)})"
         case Both(parts):
-            return " AND ".join(f"({_condition(part)})" for part in parts)
+            return " AND ".join(f"({_condition(part, holds)})" for part in parts)
         case Either(parts):
-            return " OR ".join(f"({_condition(part)})" for part in parts)
+            return " OR ".join(f"({_condition(part, holds)})" for part in parts)
 
 
 def searched(where: tree.Node | None) -> list[tree.Node]:
@@ -116,7 +114,7 @@ def scored(
 
 
 def _scored(call: tree.Node, typed: Typed, bindings: Bindings, parser: Parser) -> tree.Node:
-    subject, query = _parsed(call, parser)
+    subject, query = _parsed(call)
     text, sql_type = typed(subject)
     found = bindings.field_at(text)
     if found is not None and found[1].sql_type == NULL_TYPE:
@@ -192,7 +190,7 @@ def _clauses(node: tree.Node) -> Mapping[str, list[Clause]]:
                     if column in other and len(clauses) * len(other[column]) <= CLAUSES_MAX
                 }
             return first
-        case "FUNCTION":
+        case "CASE_EXPR":
             found = _search(node)
             if found is not None and found[0].get("type") == "COLUMN_REF":
                 return {str(found[0]["column_names"][-1]): [(found[1],)]}
@@ -204,57 +202,42 @@ def _either(left: list[Clause], right: list[Clause]) -> list[Clause]:
 
 
 def _search(node: tree.Node) -> tuple[tree.Node, Words] | None:
-    """The text and the words of a regular expression, if `match` made it."""
-    arguments = tree.arguments(node)
-    if node["function_name"] != "regexp_matches" or len(arguments) != 2:
+    """The text and the words of a condition, if `match` made it."""
+    if node.get("type") != "CASE_EXPR" or len(node["case_checks"]) != 1:
         return None
-    pattern = tree.literal(arguments[1])
+    ruled_out, search = node["case_checks"][0]["then_expr"], node["else_expr"]
+    text = _first_argument(search, "regexp_full_match", None)
+    if text is None or tree.literal(ruled_out) != ("BOOLEAN", "false"):
+        return None
+    pattern = tree.literal(tree.arguments(search)[1])
     found = text_search.of_pattern(pattern[1]) if pattern is not None else None
-    text = _normalised_text(arguments[0])
-    return (text, Words(*found)) if found is not None and text is not None else None
+    if found is None:
+        return None
+    for expansion in reversed(text_search.expansions(*found)):
+        text = text and _first_argument(text, "replace", *expansion)
+    text = text and _first_argument(text, "nfc_normalize")
+    text = text and _first_argument(text, "replace", None, " ")
+    return (text, Words(*found)) if text else None
 
 
-def _normalised_text(node: tree.Node) -> tree.Node | None:
-    """The text whose normalised form an expression is; None for other expressions."""
-    for name in ("lower", "strip_accents"):
-        if node.get("type") != "FUNCTION" or node["function_name"] != name:
-            return None
-        node = tree.arguments(node)[0]
-    return node
+def _first_argument(node: tree.Node, function: str, *others: str | None) -> tree.Node | None:
+    """The first argument, if the node calls this function with these other strings (None: any)."""
+    if tree.function_name(node) != function or len(tree.arguments(node)) != 1 + len(others):
+        return None
+    first, *rest = tree.arguments(node)
+    pairs = zip(rest, others, strict=True)
+    same = all(text is None or tree.literal(one) == ("STRING", text) for one, text in pairs)
+    return first if same else None
 
 
 def with_match_calls(node: tree.Node) -> tree.Node:
     """The tree with `match` in the place of its SQL, for people to read."""
-    found = tree.mapped(node, with_match_calls)
-    if node.get("type") == "FUNCTION":
-        search = _search(node)
-        if search is not None:
-            query = tree.constant("STRING", written(search[1]))
-            return tree.named(tree.function(MATCH, search[0], query), node.get("alias", ""))
-    if node.get("type") == "CONJUNCTION_AND":
-        needed = without_prefilters(node["children"])
-        pairs = zip(node["children"], found["children"], strict=True)
-        kept = [after for before, after in pairs if any(before is one for one in needed)]
-        return {**found, "children": kept} if len(kept) > 1 else kept[0]
-    return found
-
-
-def without_prefilters(conditions: Sequence[tree.Node]) -> list[tree.Node]:
-    """The conditions without those that only save work, since another one implies them."""
-    searches = [_search(one) for one in conditions if one.get("type") == "FUNCTION"]
-    spared = {
-        (tree.identity(search[0]), word)
-        for search in searches
-        if search is not None
-        for word in search[1].words
-    }
-    return [one for one in conditions if _prefilter(one) not in spared]
-
-
-def _prefilter(node: tree.Node) -> tuple[str, str] | None:
-    """The text and the word of a cheap search that was put before a costly one."""
-    if node.get("type") != "FUNCTION" or node["function_name"] != "contains":
-        return None
-    text, word = tree.arguments(node)
-    plain, found = _normalised_text(text), tree.literal(word)
-    return (tree.identity(plain), found[1]) if plain is not None and found is not None else None
+    search = _search(node)
+    if search is None:
+        return tree.mapped(node, with_match_calls)
+    text, words = search
+    of_any_type = node["case_checks"][0]["when_expr"]["type"] == "OPERATOR_NOT"
+    if of_any_type and text["type"] == "CASE_EXPR":
+        text = text["else_expr"]  # the value without the SQL that decodes it
+    call = tree.function(MATCH, with_match_calls(text), tree.constant("STRING", written(words)))
+    return tree.named(call, node.get("alias", ""))

@@ -14,6 +14,7 @@ import duckdb
 
 from aggregator.binding import text_functions
 from aggregator.execution.model import Answered, Prepared, Run
+from aggregator.functions.allowed import MATCH
 from aggregator.gather.answers import Gathered, LeafAnswer
 from aggregator.gather.coverage import Missing, share_of
 from aggregator.reads import pushdown
@@ -26,6 +27,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError
+from alder.sql import text_search
 from alder.v1 import leaf_pb2
 
 Ends = Mapping[int, Mapping[PartitionKey, int]]
@@ -250,10 +252,11 @@ def shard_line(scan: leaf_pb2.ShardScan) -> str:
 
 def _term(term: leaf_pb2.Term) -> str:
     values = [str(value) for value in term.values_json]
-    if len(values) == 1 and term.operator != "in":
-        return f"{term.path} {term.operator} {values[0]}"
+    operator = MATCH if term.operator == text_search.OPERATOR else term.operator
+    if len(values) == 1 and operator != "in":
+        return f"{term.path} {operator} {values[0]}"
     more = f", … {len(values) - VALUES_MAX} more" if len(values) > VALUES_MAX else ""
-    return f"{term.path} {term.operator} ({', '.join(values[:VALUES_MAX])}{more})"
+    return f"{term.path} {operator} ({', '.join(values[:VALUES_MAX])}{more})"
 
 
 class _Names:

@@ -6,18 +6,19 @@
     part    = ("-" | "NOT") part | "(" either ")" | words
     words   = word ["*"] | '"' anything but a quote '"' ["*"]
 
-Query text is tokenized, lowercased and stripped of accents in the same way as indexed text. A term
-that yields several words (`e-mail`, or a quoted phrase) matches those words in sequence. A trailing
+Query text is split into words and folded in the same way as indexed text. A term that yields
+several words (`e-mail`, or a quoted phrase) matches those words in sequence. A trailing
 `*` makes the last word a prefix. Operators are uppercase, so "and" is an ordinary word.
 """
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
+from alder.sql.text_search import query_words
 
 CHARACTERS_MAX: Final = 4_096
 PARTS_MAX: Final = 64
@@ -57,8 +58,6 @@ class Not:
 
 
 Query = Words | Both | Either | Not
-Tokeniser = Callable[[Sequence[str]], Sequence[Sequence[str]]]
-"""Splits each of the given strings into words."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +73,7 @@ class _Token:
     prefix: bool = False
 
 
-def parse(text: str, tokeniser: Tokeniser) -> Query:
+def parse(text: str) -> Query:
     """Parses a text query. Raises AlderError: SYNTAX, LIMIT."""
     if len(text) > CHARACTERS_MAX:
         raise over_limit(
@@ -86,7 +85,7 @@ def parse(text: str, tokeniser: Tokeniser) -> Query:
         raise over_limit(
             f"a text query may have at most {PARTS_MAX} words and phrases, not {len(texts)}"
         )
-    return _Parser(text, tokens, tokeniser(texts)).query()
+    return _Parser(text, tokens).query()
 
 
 def _tokens(text: str) -> Iterator[_Token]:
@@ -111,10 +110,9 @@ def _tokens(text: str) -> Iterator[_Token]:
 class _Parser:
     """A recursive descent parser that reads each token once."""
 
-    def __init__(self, text: str, tokens: list[_Token], words: Sequence[Sequence[str]]) -> None:
+    def __init__(self, text: str, tokens: list[_Token]) -> None:
         self._text = text
         self._tokens = tokens
-        self._words = iter(words)
         self._place = 0
 
     def query(self) -> Query:
@@ -159,7 +157,7 @@ class _Parser:
                 self._place += 1
                 return found
             case "words" if token is not None:
-                words = tuple(next(self._words))
+                words = tuple(query_words(token.text))
                 if not words:
                     raise _malformed(
                         self._text, f"{token.text!r} has no letter or digit to search for"

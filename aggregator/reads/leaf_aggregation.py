@@ -8,7 +8,6 @@ of over its rows. If any part can't be described, there is no description, and l
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from aggregator.binding.text_functions import without_prefilters
 from aggregator.reads.index_terms import exact
 from aggregator.statement import tree
 from aggregator.statement.names import Field
@@ -38,9 +37,7 @@ def described(
         return leaf_pb2.Aggregation(
             keys=[leaf_pb2.GroupKey(name=name, value=_value(node, parser)) for name, node in keys],
             aggregates=[_call(name, node, parser, field_of) for name, node in calls],
-            conditions=[
-                _condition(node, parser, field_of) for node in without_prefilters(conditions)
-            ],
+            conditions=[_condition(node, parser, field_of) for node in conditions],
         )
     except _NotSimple:
         return None

@@ -17,7 +17,6 @@ from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
-from alder.sql.text_search import words_sql
 
 SQL_BYTES_MAX: Final = 1 << 20
 NODES_MAX: Final = 50_000
@@ -130,12 +129,6 @@ class Parser:
             found: int | None = self._value(sql)
         except duckdb.ConversionException:
             return None
-        return found
-
-    def words(self, texts: Sequence[str]) -> list[list[str]]:
-        """Splits each string into words, by the rules of text search."""
-        sql = f"SELECT list_transform(?::VARCHAR[], lambda one: {words_sql('one')})"
-        found: list[list[str]] = self._value(sql, list(texts))
         return found
 
     def _value(self, sql: str, *parameters: object) -> Any:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from alder.catalog.index_settings import AUTO, NONE
-from leaf.format.segment_meta import Block, Index, IndexMeta
+from leaf.format.segment_meta import Block, Index, IndexMeta, SegmentMeta
 from leaf.indexes.base import (
     ALWAYS,
     NO_OPTIONS,
@@ -25,7 +25,7 @@ from leaf.indexes.geo import Geo
 from leaf.indexes.hashes import Hashes
 from leaf.indexes.sorted_values import Sorted
 from leaf.indexes.terms import Terms
-from leaf.indexes.text import Text
+from leaf.indexes.text import Text, is_outdated
 
 _HASHES: Final = Hashes()
 _ADDITIONAL: Final[Mapping[str, PartwiseKind]] = {kind.index: kind for kind in (Text(), Geo())}
@@ -65,6 +65,11 @@ def indexed(column: Column, wanted: str = AUTO) -> Indexed:
 def has_index(tag: str) -> bool:
     """True if columns of this type may get an index that can't be built incrementally."""
     return tag in _BY_TAG and tag != ROW_ID
+
+
+def needs_rebuild(meta: SegmentMeta) -> bool:
+    """True if a segment has an index that queries can't use, because its rules have changed."""
+    return any(is_outdated(index) for one in meta.columns.values() for index in one.indexes)
 
 
 def partwise(tag: str, wanted: str = AUTO) -> PartwiseKind | None:

@@ -3,7 +3,7 @@
 It supports ``match``. For a single word, the result is exact. For a prefix, all words with that
 prefix are looked up. For a phrase, the index finds the rows that contain all words of the phrase in
 any order, and the query then checks the text of those rows. The tokenization rules are in
-`alder/sql/text_search.py`.
+`alder/sql/text_search.py`. An index of earlier rules is not used; compaction rebuilds its segment.
 
 The index is stored as a sorted dictionary of words, plus pages of delta-encoded row numbers. The
 dictionary has the offset at which each word's rows end. The rows of one word are never split across
@@ -27,6 +27,7 @@ from alder.common_errors import corrupt
 from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.runtime import duckdb_engine
 from alder.sql import text_search
+from alder.sql.text_folding import folded
 from leaf.format import keyspace
 from leaf.format.frame import framed, unframed
 from leaf.format.segment_meta import TEXT_PAGE, TEXT_TOP, Block, Index, IndexMeta, suffix
@@ -48,10 +49,7 @@ _ROW_BYTES: Final = 4
 _ROW_BITS: Final = np.uint64(32)
 _NO_PAIR: Final = np.uint64((1 << 64) - 1)
 _TOP: Final = pa.schema([("words", pa.string()), ("ends", pa.uint32())])
-_SPLIT: Final = (
-    f"SELECT list_transform({text_search.words_sql('t')}, "
-    f"lambda word: left(word, {WORD_CHARACTERS_MAX})) FROM texts"
-)
+_SPLIT: Final = f"SELECT {text_search.words_sql('t')} FROM texts"
 Rows = NDArray[np.uint32]
 
 
@@ -113,6 +111,11 @@ class Text:
         The index reads its blocks lazily, when a lookup needs them.
         """
         return _TextIndex(blocks, details[_VERSION])
+
+
+def is_outdated(index: IndexMeta) -> bool:
+    """True for a text index that was built with earlier tokenization rules."""
+    return index.kind is Index.TEXT and index.details[_VERSION] < text_search.VERSION
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,7 +196,12 @@ class _TextIndex:
         return Candidates(PATH, found.count, exact or not found.count, 0, lambda: found)
 
     def check(self, column: pa.Array) -> Checked:
-        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
+        """Verifies every index entry against the column's values. Raises AlderError(CORRUPT).
+
+        An index of other tokenization rules has nothing to verify, because no query uses it.
+        """
+        if self._version != text_search.VERSION:
+            return Checked(0)
         top = self._top()
         rows = [top.ends[:0]]
         for page in top.pages(0, len(top.ends)):
@@ -217,12 +225,13 @@ class _TextIndex:
         Also returns whether the lookup is exact. It is exact if the phrase is a single word that is
         too short to have been truncated in the index.
         """
-        last = len(row) - 1
+        words = [one for word in row for one in text_search.indexed_words(word)]
+        last = len(words) - 1
         ranges = [
             _range(top.words, word[:WORD_CHARACTERS_MAX], prefix and place == last)
-            for place, word in enumerate(row)
+            for place, word in enumerate(words)
         ]
-        return ranges, not last and len(row[0]) < WORD_CHARACTERS_MAX
+        return ranges, not last and len(words[0]) < WORD_CHARACTERS_MAX
 
     def _holding_all(self, top: _Top, ranges: Sequence[tuple[int, int]]) -> RowSet:
         """Finds the rows that contain at least one word from each range of dictionary words.
@@ -304,13 +313,27 @@ def _split(texts: pa.Array, first_row: int) -> _Words:
         lists = cursor.sql(_SPLIT).to_arrow_table().column(0).combine_chunks()
     finally:
         cursor.close()
-    encoded = lists.flatten().dictionary_encode()
-    codes = np.asarray(encoded.indices).astype(np.uint64)
+    words, codes = _folded(lists.flatten())
     pairs = np.asarray(pc.list_parent_indices(lists)).astype(np.uint64) << _ROW_BITS | codes
     pairs.sort()
     pairs = pairs[np.diff(pairs, prepend=_NO_PAIR) != 0]
     rows = (pairs >> _ROW_BITS).astype(np.uint32) + np.uint32(first_row)
-    return _Words(encoded.dictionary, pairs.astype(np.uint32), rows)
+    return _Words(words, pairs.astype(np.uint32), rows)
+
+
+def _folded(words: pa.Array) -> tuple[pa.Array, NDArray[np.uint64]]:
+    """Folds and truncates words. Returns the distinct results, and each word's index in them."""
+    encoded = pc.ascii_lower(words).dictionary_encode()
+    distinct, codes = encoded.dictionary, np.asarray(encoded.indices)
+    others = pc.invert(pc.string_is_ascii(distinct))
+    if others.true_count:
+        text = folded(" ".join(distinct.filter(others).to_pylist()))
+        distinct = pc.replace_with_mask(distinct, others, pa.array(text.split(" "), distinct.type))
+    distinct = pc.utf8_slice_codeunits(distinct, 0, WORD_CHARACTERS_MAX)
+    if not distinct.equals(encoded.dictionary):
+        encoded = distinct.dictionary_encode()
+        distinct, codes = encoded.dictionary, np.asarray(encoded.indices)[codes]
+    return distinct, codes.astype(np.uint64)
 
 
 @cache

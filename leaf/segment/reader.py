@@ -14,6 +14,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder.sql.spellings import Spellings, spellings_of
 from leaf.format import keyspace
 from leaf.format.postings import TermPostings, term_postings
 from leaf.format.segment_meta import META_SUFFIX, TEMPLATES, Index, decode_meta
@@ -67,10 +68,13 @@ class Segment:
         self._meta = decode_meta(blocks.block(keyspace.COLUMNS, META_SUFFIX), what)
         self.rows: Final = self._meta.rows
         """The number of rows, including deleted and replaced ones."""
+        self.needs_rebuild: Final = registry.needs_rebuild(self._meta)
+        """True if the segment must be rewritten before queries can use all its indexes."""
         self._pages = ColumnPages(blocks, self._meta.columns)
         self._documents = DocumentReader(blocks, self._pages, self._meta)
         self._indexes: dict[str, Sequence[ColumnIndex]] = {}
         self._bounds: dict[str, Zone] = {}
+        self._spellings: dict[str, Spellings] = {}
 
     @cached_property
     def last_row_ids(self) -> Rows:
@@ -171,6 +175,21 @@ class Segment:
         if column not in self._bounds:
             self._bounds[column] = joined_zone(self.zones(column))
         return self._bounds[column]
+
+    def spellings(self, column: str) -> Spellings:
+        """The spellings of a string column. Raises AlderError(CORRUPT).
+
+        In a segment that an older release wrote, the first call reads the column.
+        """
+        if column not in self._spellings:
+            meta = self._meta.columns[column]
+            if meta.spellings is not None:
+                self._spellings[column] = frozenset(meta.spellings)
+            elif meta.coded:
+                self._spellings[column] = spellings_of(self.blocks.terms(column, meta))
+            else:
+                self._spellings[column] = spellings_of(self.column(column, None))
+        return self._spellings[column]
 
     def reopened(self, cache: PageCache) -> "Segment":
         """Opens the segment again with another cache, rereading its metadata. Raises CORRUPT."""

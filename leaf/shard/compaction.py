@@ -1,5 +1,7 @@
 """Compaction of a shard: merges its segments, and purges data that no query can see.
 
+A segment with an outdated index is rewritten alone, when no merge is needed.
+
 A merge or a purge takes effect with a single commit of the new segment list. Queries that are
 already running keep reading the old segments. The blocks of an old segment are deleted when its
 last reader has finished.
@@ -151,7 +153,9 @@ class Compaction:
 
     def _chosen(self) -> list[tuple[SegmentEntry, ...]]:
         segments, droppable = self._replica.manifest.segments, self._expiry.droppable
-        return choose_merges(segments, self._policy, droppable, self._is_at_rest())
+        chosen = choose_merges(segments, self._policy, droppable, self._is_at_rest())
+        outdated = {one.number for one in self._replica.view.segments if one.needs_rebuild}
+        return chosen or [(entry,) for entry in segments if entry.segment in outdated]
 
     def _is_at_rest(self) -> bool:
         """True if the shard is idle, meaning that it has received no rows for a while.

@@ -3,13 +3,19 @@
 import math
 from collections.abc import Mapping, Sequence
 
-import duckdb
 from hypothesis import strategies as st
 
 from aggregator.functions.text_query import Both, Either, Not, Query, Words, wanted
 from alder.sql import text_search
 
-VOCABULARY = ["a", "b", "ab", "abc", "école", "Ab", "x1", "AND", "日本", "é"]
+VOCABULARY = [
+    *["a", "b", "ab", "abc", "école", "Ab", "x1", "AND", "é", "e\u0301", "\u00ad", "ß", "S", "Æ"],
+    *["日本", "日", "本", "ハ", "パ", "ﾊﾟ", "ก", "กิ"],
+]
+QUERY_WORDS = [
+    *["a", "b", "ab", "abc", "ecole", "x1", "and", "e", "ec", "s", "ss", "sss", "ae"],
+    *["日本", "日", "本日", "ハ", "ハ\u309a", "ก", "กิก"],
+]
 SEPARATORS = [" ", "  ", ", ", "-", "\n", "!", "…", "\u00a0", "\0", "'", '"', "*", "("]
 
 
@@ -21,8 +27,7 @@ def texts() -> st.SearchStrategy[str]:
 
 def queries() -> st.SearchStrategy[Query]:
     """Queries over plain words, each in the form that parsing gives."""
-    word = st.sampled_from(["a", "b", "ab", "abc", "ecole", "x1", "and", "日本", "e", "ec"])
-    row = st.lists(word, min_size=1, max_size=3).map(tuple)
+    row = st.lists(st.sampled_from(QUERY_WORDS), min_size=1, max_size=3).map(tuple)
     leaf = st.builds(Words, row, st.booleans())
 
     def grown(inner: st.SearchStrategy[Query]) -> st.SearchStrategy[Query]:
@@ -45,17 +50,39 @@ def joined(kind: type[Both] | type[Either], parts: Sequence[Query]) -> Query:
     return kind(tuple(flat))
 
 
+class Attached(str):
+    """A character of a script without spaces that directly follows another one."""
+
+    __slots__ = ()
+
+
+def characters_apart(words: Sequence[str]) -> list[str]:
+    return [
+        Attached(one) if place else one
+        for word in words
+        for place, one in enumerate(text_search.indexed_words(word))
+    ]
+
+
+def words_of(text: str) -> list[str]:
+    """The folded words of a text, found without DuckDB."""
+    return characters_apart(text_search.query_words(text))
+
+
 def places(text: Sequence[str], one: Words) -> list[int]:
     """The start positions of the non-overlapping occurrences of a phrase in a text."""
+    phrase = characters_apart(one.words)
     found: list[int] = []
     free = 0
-    for begin in range(len(text) - len(one.words) + 1):
-        *before, last = text[begin : begin + len(one.words)]
-        *first, end = one.words
+    for begin in range(len(text) - len(phrase) + 1):
+        *before, last = here = text[begin : begin + len(phrase)]
+        *first, end = phrase
         fits = last.startswith(end) if one.prefix else last == end
-        if before == first and fits and begin >= free:
+        pairs = zip(here, phrase, strict=True)
+        attached = all(isinstance(a, Attached) for a, b in pairs if isinstance(b, Attached))
+        if before == first and fits and attached and begin >= free:
             found.append(begin)
-            free = begin + len(one.words)
+            free = begin + len(phrase)
     return found
 
 
@@ -83,13 +110,4 @@ def scores(corpus: Mapping[int, Sequence[str]], query: Query) -> dict[int, float
         for number, count in times.items():
             norm = 1.2 * (0.25 + 0.75 * len(corpus[number]) / mean)
             found[number] += idf * 2.2 * count / (count + norm)
-    return found
-
-
-ENGINE = duckdb.connect(":memory:", config={"threads": 1})
-
-
-def words_of(text: str) -> list[str]:
-    sql = f"SELECT {text_search.words_sql('t')} FROM (SELECT ?::VARCHAR t)"
-    found: list[str] = ENGINE.execute(sql, [text]).fetchall()[0][0]
     return found

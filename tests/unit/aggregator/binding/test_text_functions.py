@@ -84,6 +84,36 @@ def test_what_matches(
     assert [n for (n,) in rows] == expected
 
 
+def test_json_values_and_lists_are_searched_as_decoded_text() -> None:
+    cluster = Cluster(
+        {
+            "ev": [
+                {"n": n, "u": {"m": text}, "items": [{"m": text}], "tags": [text], "mixed": text}
+                for n, text in enumerate(["failed:\ntimeout", "C:\\ntimeout"])
+            ]
+            + [{"n": 2, "mixed": 5}]
+        }
+    )
+    subjects = ["_doc", "u", "items", "items[1]", "items[1].m", "u.m", "_doc -> 'u'", "tags"]
+    for subject in [*subjects, "tags[1]", "mixed", "_doc ->> '$.u.m'"]:
+        found = f"match({subject}, 'timeout'), match({subject}, 'ntimeout')"
+        rows = cluster.rows(f"SELECT {found} FROM ev WHERE n < 2 ORDER BY n")
+        assert rows == [(True, False), (False, True)], subject
+    explained = str(cluster.rows("EXPLAIN SELECT n FROM ev WHERE match(_doc, 'straße')"))
+    assert "strasse" in explained
+    assert "replace" not in explained
+    cluster.close()
+
+
+def test_indexes_get_folded_words_that_leaves_of_earlier_rules_ignore(cluster: Cluster) -> None:
+    cluster.rows("SELECT n FROM ev WHERE match(text, 'Straße 東京')")
+    terms = next(iter(cluster.leaves.values())).requests[-1].fragment.terms
+    assert [(term.operator, *term.values_json) for term in terms] == [
+        ("match v2", '"strasse"'),
+        ("match v2", '"東京"'),
+    ]
+
+
 def test_a_query_may_be_a_parameter(cluster: Cluster) -> None:
     parameter = query_pb2.Parameter(string_value="kitty")
     assert cluster.rows("SELECT n FROM ev WHERE match(text, ?)", parameters=[parameter]) == [(3,)]
@@ -98,7 +128,6 @@ def test_a_column_is_named_as_it_is_written(cluster: Cluster) -> None:
     ("sql", "reason"),
     [
         ("SELECT match(n, 'a') FROM ev", Reason.WRONG_TYPE),
-        ("SELECT match(tags, 'a') FROM ev", Reason.WRONG_TYPE),
         ("SELECT match(text) FROM ev", Reason.INVALID_ARGUMENT),
         ("SELECT match(text, note) FROM ev", Reason.INVALID_ARGUMENT),
         ("SELECT match(text, 1) FROM ev", Reason.INVALID_ARGUMENT),

@@ -1,7 +1,6 @@
 """The text query parser accepts every valid query and rejects all other text with a clear error."""
 
 import re
-from collections.abc import Sequence
 
 import pytest
 from hypothesis import given
@@ -12,10 +11,6 @@ from aggregator.functions.text_query import Both, Either, Not, Query, Words, par
 from alder.errors import AlderError, Reason
 
 A, B, C = Words(("a",)), Words(("b",)), Words(("c",))
-
-
-def split(texts: Sequence[str]) -> list[list[str]]:
-    return [[word.lower() for word in re.findall(r"\w+", text)] for text in texts]
 
 
 @pytest.mark.parametrize(
@@ -40,11 +35,13 @@ def split(texts: Sequence[str]) -> list[list[str]]:
         ('-"a b" c*', Both((Not(Words(("a", "b"))), Words(("c",), True)))),
         ("((a))", A),
         ("(a b) c", Both((A, B, C))),
+        ("Straße", Words(("strasse",))),
+        ("iPhone用の本", Words(("iphone", "用の本"))),
         ('"OR"', Words(("or",))),
     ],
 )
 def test_valid_queries_are_parsed(text: str, expected: Query) -> None:
-    assert parse(text, split) == expected
+    assert parse(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -69,30 +66,30 @@ def test_valid_queries_are_parsed(text: str, expected: Query) -> None:
 )
 def test_a_malformed_query_says_where(text: str, why: str) -> None:
     with pytest.raises(AlderError, match=re.escape(why)) as caught:
-        parse(text, split)
+        parse(text)
     assert caught.value.reason is Reason.SYNTAX
 
 
 @pytest.mark.parametrize("text", ["a" * 4097, "a " * 65, "(" * 17 + "a" + ")" * 17, "-" * 17 + "a"])
 def test_the_size_of_a_query_is_limited(text: str) -> None:
     with pytest.raises(AlderError) as caught:
-        parse(text, split)
+        parse(text)
     assert caught.value.reason is Reason.LIMIT
 
 
 @given(queries())
 def test_formatting_and_parsing_round_trip(query: Query) -> None:
-    assert parse(written(query), split) == query
+    assert parse(written(query)) == query
 
 
 @given(st.text(alphabet='ab -"()*ORANDT!', max_size=30))
 def test_any_text_is_a_query_or_a_clear_error(text: str) -> None:
     try:
-        query = parse(text, split)
+        query = parse(text)
     except AlderError:
         return
-    assert parse(written(query), split) == query
+    assert parse(written(query)) == query
 
 
 def test_negated_words_are_not_search_terms() -> None:
-    assert wanted(parse("a -b (c OR a)", split)) == (A, C)
+    assert wanted(parse("a -b (c OR a)")) == (A, C)

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from index_model import fast, found_rows, opened
-from text_model import places, texts, words_of
+from text_model import QUERY_WORDS, places, texts, words_of
 
 from aggregator.functions.text_query import Words
 from alder.errors import AlderError, Reason
@@ -23,9 +23,7 @@ from leaf.indexes.text import Text
 KIND = Text()
 NAMES = "it refers to rows that do not exist or have no value"
 FEWER = "its number of entries differs from the number of values in the column"
-ROWS = st.lists(
-    st.sampled_from(["a", "b", "ab", "abc", "ecole", "x1", "日本", "é"]), min_size=1, max_size=2
-)
+ROWS = st.lists(st.sampled_from(QUERY_WORDS), min_size=1, max_size=2)
 SEARCHES = st.lists(st.builds(text_search.written, ROWS, st.booleans()), min_size=1, max_size=3)
 COLUMNS = st.lists(st.none() | texts(), min_size=1, max_size=30).filter(any)
 
@@ -65,7 +63,7 @@ def test_a_search_finds_at_least_the_rows_that_match(
     assert expected <= rows
     answer = index.find(text_search.OPERATOR, wanted)
     assert answer is not None
-    if answer.exact or not any(" " in one for one in wanted):
+    if answer.exact or all(len(words_of(one)) == 1 for one in wanted):
         assert rows == expected
     checked = index.check(pa.array(values, pa.string()))
     assert checked.fault == ""
@@ -94,6 +92,13 @@ def test_a_dictionary_encoded_column_has_the_same_index(values: list[str | None]
     assert KIND.build(Column(0, "string", encoded), NO_OPTIONS) == built(values)
 
 
+def test_the_index_narrows_a_search_inside_sentences() -> None:
+    values = ["我住在東京都", "京都へ行く", "ฉันกินข้าว", "อ่านข่าว", "ﾊﾟﾝ", "バン"]
+    index = opened(built(values), "string", len(values))
+    for query, rows in (("東京", {0}), ("京都", {0, 1}), ("ข้าว", {2}), ("パン", {4})):
+        assert found_rows(index, text_search.OPERATOR, text_search.query_words(query)) == rows
+
+
 def test_long_words_are_found_by_their_prefix() -> None:
     long = "x" * text.WORD_CHARACTERS_MAX
     values = [f"{long}1 a", f"{long}2", long, "a"]
@@ -106,7 +111,7 @@ def test_long_words_are_found_by_their_prefix() -> None:
         assert answer.rows().rows().tolist() == [0, 1, 2]
 
 
-@pytest.mark.parametrize("operator", ["=", "in", "<", "prefix", "has", "null"])
+@pytest.mark.parametrize("operator", ["=", "in", "<", "prefix", "has", "null", "match"])
 def test_the_text_index_does_not_support_other_conditions(operator: str) -> None:
     assert opened(built(["a"]), "string", 1).find(operator, ["a"]) is None
 

@@ -16,6 +16,7 @@ from alder.catalog.model import CollectionSettings
 from alder.sql import text_search
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
+from leaf.indexes import text as text_index
 from leaf.indexes.text import PATH
 from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentMode
@@ -54,6 +55,36 @@ def fragment(wanted: Sequence[str], counted: bool) -> leaf_pb2.Fragment:
         value = leaf_pb2.RowValue(columns=["c0"], sql=condition)
         made.aggregation.conditions.append(leaf_pb2.RowCondition(value=value))
     return made
+
+
+def test_indexes_of_earlier_rules_are_ignored_and_rebuilt(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    means, kept = fragment_tools(), CollectionSettings(indexes=(IndexSetting("t", "text"),))
+    with monkeypatch.context() as earlier:
+        earlier.setattr(text_search, "VERSION", 1)
+        earlier.setattr(text_index, "folded", str.lower)
+        shard = shard_at(tmp_path, False, kept, merge_factor=0)
+        for begin in (0, 3):
+            add(
+                shard, {begin + n: {"t": t} for n, t in enumerate(["Łódź", "a", "b"])}, begin, False
+            )
+            assert seal_now(shard)
+        shard.close()
+    shard = shard_at(tmp_path, False, kept, merge_factor=0)
+    for rebuilt in range(3):
+        arguments = (None, False, means, Cancellation(), FragmentMode(memoise=False))
+        found = run_fragment({0: shard.view}, fragment(["lodz"], False), *arguments)
+        assert sorted(found.table.column("n").to_pylist()) == [0, 3]
+        assert (f"{PATH}(t)" in found.scans[0].access_paths) == (rebuilt > 0)
+        context = CheckContext(means, Cancellation(), lambda: False, 1, 1)
+        if not rebuilt:
+            verdicts = {check.verdict for check in check_shard(0, shard.view, False, context)}
+            assert verdicts == {leaf_pb2.INDEX_VERDICT_EQUAL}
+        assert shard.compaction.due == (rebuilt < 2)
+        assert merge_now(shard) == (rebuilt < 2)
+    shard.close()
+    means.engine.close()
 
 
 @pytest.mark.slow

@@ -18,6 +18,7 @@ from waiting import WAIT_S_MAX, until
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import CollectionSettings
 from alder.errors import AlderError, Reason
+from alder.sql import text_search
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.format import keyspace
@@ -368,7 +369,7 @@ def test_predicates_alone_find_a_row_that_is_left_out(
         (ZoneMap, "prefix", "zone map", "kind in segment 0: starts with 'k"),
         (ZoneMap, "null", "zone map", "f in segment 0: is null "),
         (ZoneMap, "not null", "zone map", "f in segment 0: is not null "),
-        (_TextIndex, "match", "text index", "user in segment 0: match "),
+        (_TextIndex, text_search.OPERATOR, "text index", "user in segment 0: match "),
     ],
 )
 def test_every_kind_of_condition_gets_a_predicate(
