@@ -17,6 +17,7 @@ from aggregator.binding.from_clause import Sources, renamed
 from aggregator.binding.select_list import Item, default_name, expand, unnested
 from aggregator.functions.text_statistics import Statistics
 from aggregator.statement import barriers, tables_read, tree
+from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.names import Names
 from aggregator.statement.scope import Bindings, Ctes, Scope
 from aggregator.statement.security import reads_clock
@@ -41,12 +42,13 @@ def bind(
     collections: Mapping[str, Names],
     parser: Parser,
     statistics: Statistics = MappingProxyType({}),
+    assumptions: Assumptions | None = None,
 ) -> Bound:
     """Binds a statement. ``collections`` are by name as written.
 
     Raises AlderError: UNKNOWN_COLUMN, UNSUPPORTED, and the errors of Alder's own functions.
     """
-    bindings = Bindings(sql, collections, statistics)
+    bindings = Bindings(sql, collections, statistics, assumptions)
     node, columns = Binder(bindings, parser).query(query, None, {})
     _check_tables(node, bindings)
     return Bound(node, bindings, columns)

@@ -86,13 +86,16 @@ class Attempts:
     async def _refreshed(
         self, error: AlderError, by_id: Mapping[int, Collection], coverage: Coverage, number: int
     ) -> bool:
-        """True if a stale schema or shard map may have caused the error, so that a retry can help.
+        """True if a stale schema, spellings or shard map may have caused the error.
 
         May wait briefly for a newer catalog.
         """
         if number >= decisions.ATTEMPTS_MAX or error.reason is Reason.DEADLINE:
             return False
         if error.reason is Reason.SCHEMA_CHANGED:
+            self.scatter.spellings.expire(by_id)
+            if "spellings" in error.metadata:
+                return True
             self.scatter.schemas.keep(set())
             self.plans.forget()
             await self.metadata.newer(CATALOG_WAIT_S * number)

@@ -96,7 +96,7 @@ class Queries:
         )
         self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
         self._attempts = Attempts(self._metadata, self.scatter, self._plans, self.poison_statements)
-        self._subqueries = Subqueries(self._plans, self._run_plan)
+        self._subqueries = Subqueries(self._plans, self._run_plan, self.scatter, self.left_s)
 
     async def start(self) -> None:
         """Warms up the engines, so that the first query is not slower than later ones."""
@@ -116,7 +116,7 @@ class Queries:
         async def nothing_more(prepared: Prepared) -> Prepared:
             return prepared
 
-        return await self._with_retries(run, nothing_more)
+        return await self._with_retries(run, nothing_more, runs=False)
 
     async def answer(self, run: Run) -> Answered:
         """Runs a query."""
@@ -284,10 +284,13 @@ class Queries:
                 "to get NULL instead of this error",
             ) from None
 
-    async def _with_retries(self, run: Run, step: Callable[[Prepared], Awaitable[T]]) -> T:
+    async def _with_retries(
+        self, run: Run, step: Callable[[Prepared], Awaitable[T]], runs: bool = True
+    ) -> T:
         """Prepares a query and calls ``step`` with the prepared query.
 
-        After an error, repeats the preparation and the step if another attempt can help.
+        After an error, repeats the preparation and the step if another attempt can help. ``runs``:
+        the step runs the plan.
         """
         begin = time.monotonic()
         run.progress.stage = Stage.PLANNING
@@ -299,7 +302,7 @@ class Queries:
         async def attempt(collections: Mapping[str, Collection]) -> T:
             allowed.check(collections.values())
             at = await self._cut_selector.select(run, collections)
-            run.prepared = await self._subqueries.prepare(run, statement, at)
+            run.prepared = await self._subqueries.prepare(run, statement, at, runs)
             return await step(run.prepared)
 
         is_trial = self.poison_statements.check(run.sql, time.monotonic())

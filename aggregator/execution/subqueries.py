@@ -2,17 +2,21 @@
 
 Helper queries compute the text statistics for the function `score`, and find the values of a PIVOT
 that has no IN list. They run at the statement's cut, so they see the same data as the statement.
+The spellings of strings that the planner needs are fetched here too.
 """
 
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Set
+from dataclasses import replace
 
 from aggregator.execution.model import Answered, Cut, Prepared, Run, since_us
 from aggregator.functions.text_statistics import MissingStatistics, Statistic, Statistics
 from aggregator.gather.leaf_calls import gather
-from aggregator.planning.plan_cache import ParsedStatement, PlanCache
+from aggregator.gather.scatter import Scatter
+from aggregator.planning.plan_cache import Missing, ParsedStatement, PlanCache
 from aggregator.reads.plan import Plan
 from aggregator.statement import parameters
+from aggregator.statement.assumptions import StringPath
 from aggregator.statement.open_pivots import OpenPivot
 from alder.contract.switches import copy_switches
 from alder.v1 import query_pb2
@@ -24,15 +28,19 @@ RunPlan = Callable[[Run, Prepared], Awaitable[Answered]]
 class Subqueries:
     """Runs a statement's helper queries and then plans it. Use from one event loop only."""
 
-    def __init__(self, plans: PlanCache, run: RunPlan) -> None:
+    def __init__(
+        self, plans: PlanCache, run: RunPlan, scatter: Scatter, left_s: Callable[[Run], float]
+    ) -> None:
+        self._scatter = scatter
+        self._left_s = left_s
         self._plans = plans
         self._run_plan = run
 
-    async def prepare(self, run: Run, statement: ParsedStatement, at: Cut) -> Prepared:
-        """Plans a statement for a cut. Raises AlderError."""
+    async def prepare(self, run: Run, statement: ParsedStatement, at: Cut, runs: bool) -> Prepared:
+        """Plans a statement for a cut. ``runs``: the plan will be run. Raises AlderError."""
         while statement.open_pivot is not None:
             statement = await self._with_values(run, statement, statement.open_pivot, at)
-        return Prepared(await self._plan(run, statement, at), at)
+        return Prepared(await self._plan(run, statement, at, runs), at)
 
     async def _with_values(
         self,
@@ -60,18 +68,45 @@ class Subqueries:
         run.scatter_us += inner.scatter_us + inner.finish_us
         return await self._plans.with_values(pivot, statement, answered.result[0].to_pylist())
 
-    async def _plan(self, run: Run, statement: ParsedStatement, at: Cut) -> Plan:
-        """Plans a statement. If the statement needs text statistics, they are fetched first."""
-        plan = await self._planned(run, statement, at, {})
-        if not isinstance(plan, Plan):
-            plan = await self._planned(run, statement, at, await self._statistics(run, plan, at))
-        if not isinstance(plan, Plan):
-            raise AssertionError("text statistics were fetched, but the planner still lacks some")
-        return plan
+    async def _plan(self, run: Run, statement: ParsedStatement, at: Cut, runs: bool = True) -> Plan:
+        """Plans a statement, after fetching the spellings and text statistics that it needs."""
+        texts: Statistics = {}
+        fetched: frozenset[StringPath] = frozenset()
+        while True:
+            plan = await self._planned(run, statement, at, texts)
+            if isinstance(plan, Plan):
+                # Leaves check remembered spellings only when they run a fragment.
+                if (runs and plan.reads) or plan.assumed <= fetched:
+                    return plan
+                plan = Missing(spellings=plan.assumed)
+            if not plan.spellings <= fetched:
+                fetched |= plan.spellings
+                at = await self._with_spellings(run, fetched, at)
+            elif plan.error is not None:
+                raise plan.error
+            elif wanted := tuple(one for one in plan.statistics if one not in texts):
+                texts = {**texts, **await self._statistics(run, wanted, at)}
+            else:
+                raise AssertionError("the planner still lacks something that was fetched")
+
+    async def _with_spellings(self, run: Run, wanted: Set[StringPath], at: Cut) -> Cut:
+        """Returns the cut with the current spellings of some paths, in one call for each leaf."""
+        paths: dict[int, set[str]] = {}
+        for name, path in wanted:
+            paths.setdefault(at.collections[name].collection_id, set()).add(path)
+        begin, left_s = time.monotonic(), self._left_s(run)
+        answers = await gather(
+            [self._scatter.spellings_of(at.routes[key], list(paths[key]), left_s) for key in paths]
+        )
+        run.scatter_us += since_us(begin)
+        states = dict(at.states)
+        for key, known in zip(paths, answers, strict=True):
+            states[key] = replace(states[key], spellings=known)
+        return replace(at, states=states)
 
     async def _planned(
         self, run: Run, statement: ParsedStatement, at: Cut, texts: Statistics
-    ) -> Plan | MissingStatistics:
+    ) -> Plan | Missing:
         begin = time.monotonic()
         plan = await self._plans.plan(statement, run.request, at.collections, at.states, texts)
         run.plan_us += since_us(begin)
@@ -88,9 +123,7 @@ class Subqueries:
             inner = Run(run.query_id, request, one.sql, run.deadline_s, coverage=run.coverage)
             statement = await self._plans.statement(one.sql)
             asked = at.of([one.collection])
-            plan = await self._planned(inner, statement, asked, {})
-            if not isinstance(plan, Plan):
-                raise AssertionError("a query for text statistics must not need statistics itself")
+            plan = await self._plan(inner, statement, asked)
             answered = await self._run_plan(inner, Prepared(plan, asked))
             texts, words = (column[0].as_py() for column in answered.result.columns)
             return int(texts), int(words or 0)

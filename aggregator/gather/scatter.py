@@ -20,17 +20,20 @@ from aggregator.gather.leaf_calls import LeafCall, gather
 from aggregator.gather.routing import Route, Router
 from aggregator.gather.schemas import LeafSchema, Schemas, schema_in
 from aggregator.gather.served import Served
+from aggregator.gather.spellings import SpellingsMemory
 from aggregator.gather.survey import Surveyor
 from aggregator.protection.circuits import Circuits
 from aggregator.protection.hedge_budget import HedgeBudget, HedgeSettings
 from aggregator.protection.running import Progress
 from aggregator.reads.plan import State
+from aggregator.statement.assumptions import KnownSpellings
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.common_errors import over_limit, unavailable
 from alder.contract.fragment_answer import Take
 from alder.contract.interfaces import NodeDirectory
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
+from alder.sql.spellings import NONE, merged
 from alder.v1 import leaf_pb2
 
 LATE_SHARE: Final = 1 / 3
@@ -81,6 +84,7 @@ class Scatter:
     ) -> None:
         self._directory = directory
         self.schemas = Schemas()
+        self.spellings = SpellingsMemory()
         self.served: defaultdict[int, Served] = defaultdict(Served)
         self.circuits = Circuits()
         self.router = Router(snapshot, time.monotonic)
@@ -89,7 +93,7 @@ class Scatter:
 
     def keep(self, collection_ids: Set[int]) -> None:
         """Drops the cached state of all collections except the given ones."""
-        for part in (self.schemas, self.router, self.surveyor):
+        for part in (self.schemas, self.spellings, self.router, self.surveyor):
             part.keep(collection_ids)
         for key in self.served.keys() - collection_ids:
             del self.served[key]
@@ -130,6 +134,7 @@ class Scatter:
                 {own.shard: one.leaf for one in reported for own in one.answer.shards}
             )
             route = replace(route, reported=positions)
+        checked = all(one.answer.knows_spellings for one in reported)
         return route, State(
             positions,
             self.schemas.union(collection.collection_id, [one.schema for one in reported]),
@@ -137,7 +142,40 @@ class Scatter:
             sum(entry.rows_stored for entry in entries),
             {entry.shard: entry.opening for entry in entries},
             {entry.shard: entry.incomplete for entry in entries if entry.incomplete},
+            self.spellings.of(collection.collection_id) if checked else None,
         )
+
+    async def spellings_of(
+        self, route: Route, paths: Sequence[str], timeout_s: float
+    ) -> KnownSpellings | None:
+        """Fetches the spellings of some paths, and returns them with those that are remembered.
+
+        Returns None if a leaf is too old to report spellings. Raises AlderError.
+        """
+        collection = route.collection
+
+        async def ask(leaf: str, shards: list[int]) -> leaf_pb2.PositionsResponse:
+            request = leaf_pb2.PositionsRequest(
+                collection=collection.name,
+                collection_id=collection.collection_id,
+                shards=shards,
+                omit_schema=True,
+                spellings_of=paths,
+            )
+            async with LeafCall(self.circuits, collection, leaf, shards, runs=True):
+                return await self._directory.leaf(leaf_of(leaf)).positions(
+                    request, timeout_s=timeout_s
+                )
+
+        kind = collection.collection_id, "spellings"
+        call = Call(ask, kind, delay_s_max=timeout_s * LATE_SHARE)
+        found = dict.fromkeys(paths, NONE)
+        for answer in await self._hedger.ask_all(route, call):
+            if not answer.knows_spellings:
+                return None
+            for path, own in zip(paths, answer.spellings, strict=True):
+                found[path] = merged(found[path], frozenset(own.flags))
+        return self.spellings.learn(collection.collection_id, found)
 
     async def _positions(
         self, leaf: str, request: leaf_pb2.PositionsRequest, timeout_s: float
@@ -206,6 +244,11 @@ class Scatter:
             async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
                 client = self._directory.leaf(leaf_of(leaf))
                 answer = await client.answer(own, take, timeout_s, unfinished)
+            if not answer.trailer.knows_spellings and _assumes_spellings(request):
+                raise AlderError(
+                    Reason.UNAVAILABLE if hedge else Reason.SCHEMA_CHANGED,
+                    f"{leaf_of(leaf)} runs an older release than the plan needs; try again",
+                )
             if hedge and request.latest:
                 _check_freshness(answer.trailer.shards, route.reported)
             budget.progress.rows_gathered += answer.rows.num_rows
@@ -281,6 +324,11 @@ def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
     fragment = request.fragment
     shape = _LITERAL.sub("?", fragment.sql[:_KIND_CHARACTERS_MAX])
     return request.collection_id, shape, tuple(one.path for one in fragment.columns)
+
+
+def _assumes_spellings(request: leaf_pb2.FragmentRequest) -> bool:
+    columns = (*request.fragment.columns, *request.joined.columns)
+    return any(one.HasField("spellings") for one in columns)
 
 
 def _check_freshness(

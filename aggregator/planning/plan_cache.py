@@ -2,8 +2,8 @@
 
 A parsed statement is cached by its text. A plan is cached by the shape of its statement
 (:mod:`aggregator.planning.statement_shapes`) and by everything else that it depends on: the
-schemas, the distribution of collections over leaves, and the requested plan class. The cache is
-used on the event loop; the parser and planner run in their own thread.
+schemas, the spellings of strings, the distribution of collections over leaves, and the requested
+plan class. The cache is used on the event loop; the parser and planner run in their own thread.
 """
 
 import asyncio
@@ -33,6 +33,7 @@ from aggregator.statement import (
     tree,
     views,
 )
+from aggregator.statement.assumptions import Assumptions, KnownSpellings, StringPath
 from aggregator.statement.names import Names
 from aggregator.statement.open_pivots import OpenPivot
 from aggregator.statement.syntax import Parser, Statement, too_deep
@@ -43,6 +44,7 @@ from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
 from alder.common_errors import unsupported
 from alder.contract.plan_classes import PlanClass
+from alder.errors import AlderError
 from alder.runtime.lru import LruCache
 from alder.v1 import query_pb2
 
@@ -80,6 +82,19 @@ class ParsedStatement:
 
 
 @dataclass(frozen=True, slots=True)
+class Missing:
+    """What must be fetched from the leaves before a statement can be planned.
+
+    If ``error`` is set, planning failed, perhaps only because the ``spellings`` of these paths were
+    unknown or outdated.
+    """
+
+    statistics: MissingStatistics = ()
+    spellings: frozenset[StringPath] = frozenset()
+    error: AlderError | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class _PlanRequest:
     """The inputs for building one plan.
 
@@ -96,6 +111,14 @@ class _PlanRequest:
     values: Sequence[tree.Node | statement_shapes.Literal]
     nodes: Mapping[str, tree.Node]
 
+    def known_spellings(self) -> dict[str, KnownSpellings]:
+        """The remembered spellings, by table name."""
+        return {
+            name: known
+            for name, one in self.collections.items()
+            if (known := self.states[one.collection_id].spellings) is not None
+        }
+
 
 class PlanCache:
     """Parses and plans statements, with caching. Use it on one event loop only."""
@@ -109,9 +132,7 @@ class PlanCache:
         self._planner = Planner(self._parser, self._functions)
         self._statements: LruCache[str, ParsedStatement] = LruCache(PLANS_MAX)
         self._expanded: LruCache[Hashable, ParsedStatement] = LruCache(PLANS_MAX)
-        self._plans: LruCache[Hashable, Plan | Template | MissingStatistics | str] = LruCache(
-            PLANS_MAX
-        )
+        self._plans: LruCache[Hashable, Plan | Template | Missing | str] = LruCache(PLANS_MAX)
         self._names: LruCache[tuple[int, bool], tuple[Schema, Names]] = LruCache(_NAMES_MAX)
 
     async def close(self) -> None:
@@ -215,11 +236,11 @@ class PlanCache:
         collections: Mapping[str, Collection],
         states: Mapping[int, State],
         texts: Statistics,
-    ) -> Plan | MissingStatistics:
+    ) -> Plan | Missing:
         """Plans a statement for the collections' current schemas. Raises AlderError.
 
-        If the plan needs text statistics that are not in ``texts``, returns the list of missing
-        statistics instead of a plan.
+        If the plan needs text statistics that are not in ``texts``, or spellings that are not in
+        ``states``, returns what is missing instead of a plan.
         """
         given = parameters.literals(parsed.statement, request.parameters)
         if any(isinstance(value, dict) and memberships.is_list(value) for value in given.values()):
@@ -233,7 +254,7 @@ class PlanCache:
         left_in = sorted(parsed.shape.parameters)
         others = {name: parameters.as_node(given[name]) for name in left_in}
         versions = tuple(
-            (name, one.collection_id, states[one.collection_id].schema.version)
+            (name, one.collection_id, *_versions(states[one.collection_id]))
             for name, one in collections.items()
         )
         distributions = {name: _distribution(name, one) for name, one in collections.items()}
@@ -261,20 +282,21 @@ class PlanCache:
             found = self._plans.get(key)
             if found is None:
                 found = await self._in_thread(lambda: self._template(spec, free))
-                self._plans.put(key, found)
+                if not _lacks_spellings(found):
+                    self._plans.put(key, found)
             if isinstance(found, Template):
                 return found.filled(free)
-            if isinstance(found, tuple):
+            if isinstance(found, Missing):
                 return found
         return await self._plan_for_values(spec, (parsed.shape.text, json.dumps(values), rest))
 
-    async def _plan_for_values(self, spec: _PlanRequest, key: object) -> Plan | MissingStatistics:
+    async def _plan_for_values(self, spec: _PlanRequest, key: object) -> Plan | Missing:
         """Returns a plan that is valid only for the request's own values. Uses the cache."""
         found = self._plans.get(key)
-        if isinstance(found, (Plan, tuple)):
+        if isinstance(found, (Plan, Missing)):
             return found
         plan, timeless = await self._in_thread(lambda: self._uncached_plan(spec))
-        if timeless:
+        if timeless and not _lacks_spellings(plan):
             self._plans.put(key, plan)
         return plan
 
@@ -302,38 +324,56 @@ class PlanCache:
 
     def _template(
         self, spec: _PlanRequest, values: Sequence[statement_shapes.Literal]
-    ) -> Template | MissingStatistics | str:
+    ) -> Template | Missing | str:
         """Builds a plan with placeholders, valid for any values of the same kinds as ``values``.
 
-        If the statement needs text statistics that are not known yet, returns the list of these
-        statistics instead. Returns _NO_TEMPLATE if the plan depends on the values or on the current
-        time.
+        Returns _NO_TEMPLATE if the plan depends on the values or on the current time.
         """
-        bound = self._bound(spec, statement_shapes.with_placeholders(spec.parsed.shape, values))
-        if bound.bindings.missing_statistics:
-            return _missing_statistics(bound)
-        if security.reads_clock(bound.node) or not statement_shapes.fits_any_value(bound):
-            return _NO_TEMPLATE
-        return Template(self._planned(spec, bound))
 
-    def _uncached_plan(self, spec: _PlanRequest) -> tuple[Plan | MissingStatistics, bool]:
+        def build(bound: Bound) -> Template | str:
+            if security.reads_clock(bound.node) or not statement_shapes.fits_any_value(bound):
+                return _NO_TEMPLATE
+            return Template(self._planned(spec, bound))
+
+        node = statement_shapes.with_placeholders(spec.parsed.shape, values)
+        return self._built(spec, node, build)
+
+    def _uncached_plan(self, spec: _PlanRequest) -> tuple[Plan | Missing, bool]:
         """Builds a plan, and also returns whether it may be cached.
 
         A plan must not be cached if its statement uses the current time.
         """
-        bound = self._bound(spec, statement_shapes.whole(spec.parsed.shape, spec.values))
-        if bound.bindings.missing_statistics:
-            return _missing_statistics(bound), True
-        return self._planned(spec, bound), not security.reads_clock(bound.node)
 
-    def _bound(self, spec: _PlanRequest, node: tree.Node) -> Bound:
+        def build(bound: Bound) -> tuple[Plan, bool]:
+            return self._planned(spec, bound), not security.reads_clock(bound.node)
+
+        built = self._built(spec, statement_shapes.whole(spec.parsed.shape, spec.values), build)
+        return (built, True) if isinstance(built, Missing) else built
+
+    def _built(
+        self, spec: _PlanRequest, node: tree.Node, build: Callable[[Bound], T]
+    ) -> T | Missing:
+        """Binds a statement and calls ``build``, unless something must be fetched first."""
+        assumptions = Assumptions(spec.known_spellings())
+        try:
+            bound = self._bound(spec, node, assumptions)
+            statistics = tuple(dict.fromkeys(bound.bindings.missing_statistics))
+            if statistics or assumptions.missing:
+                return Missing(statistics, frozenset(assumptions.missing))
+            return build(bound)
+        except AlderError as error:
+            if paths := frozenset({*assumptions.used, *assumptions.missing}):
+                return Missing(spellings=paths, error=error)
+            raise
+
+    def _bound(self, spec: _PlanRequest, node: tree.Node, assumptions: Assumptions) -> Bound:
         node = parameters.bound(node, spec.nodes)
         sql = spec.parsed.statement.sql
         names = {
             name: self._names_of(spec.states[one.collection_id].schema, _reads_changes(name))
             for name, one in spec.collections.items()
         }
-        bound = self._reader.read(bind(node, sql, names, self._parser, spec.texts))
+        bound = self._reader.read(bind(node, sql, names, self._parser, spec.texts, assumptions))
         if spec.plan_class == PlanClass.GATHER:
             return bound
         below_groups = not spec.parsed.accelerated
@@ -354,7 +394,8 @@ class PlanCache:
     def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
         fixed = security.with_fixed_clock(bound.node, self._wall_clock_us())
         fixed = with_bounds(fixed, self._parser)
-        return self._planner.plan(replace(bound, node=fixed), spec.plan_class, spec.distributions)
+        plan = self._planner.plan(replace(bound, node=fixed), spec.plan_class, spec.distributions)
+        return replace(plan, assumed=frozenset(bound.bindings.assumptions.used))
 
     async def _in_thread(self, call: Callable[[], T]) -> T:
         try:
@@ -398,5 +439,10 @@ def _reads_changes(name: str) -> bool:
     return as_of is not None and as_of.except_at is not None
 
 
-def _missing_statistics(bound: Bound) -> MissingStatistics:
-    return tuple(dict.fromkeys(bound.bindings.missing_statistics))
+def _versions(state: State) -> tuple[int, int | None]:
+    return state.schema.version, None if state.spellings is None else state.spellings.version
+
+
+def _lacks_spellings(result: object) -> bool:
+    """True for a result that must not be cached, because fetching spellings may keep its key."""
+    return isinstance(result, Missing) and bool(result.spellings)

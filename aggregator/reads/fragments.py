@@ -14,6 +14,7 @@ from aggregator.reads.index_terms import exact, terms
 from aggregator.reads.leaf_aggregation import described
 from aggregator.reads.plan import COUNT_COLUMN, Read
 from aggregator.statement import barriers, tree
+from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
 from alder.catalog.field_types import ROW_COLUMN
@@ -96,6 +97,7 @@ def fragment(
                 types=entry.types,
                 overflow=entry.overflow,
                 other_types=entry.others,
+                spellings=_assumed(bindings, reference, entry),
             )
             for entry, name in reference.columns.items()
             if read is None or name in read
@@ -107,3 +109,11 @@ def fragment(
         ],
         terms_exact=all(exact(one, bindings.field_of) for one in conditions),
     )
+
+
+def _assumed(bindings: Bindings, reference: Reference, entry: Field) -> leaf_pb2.Spellings | None:
+    """The spellings that the plan assumes for a column's strings, if it assumes any."""
+    assumed = bindings.assumptions.used.get((reference.collection, entry.path))
+    if assumed is None or "string" not in entry.types:
+        return None
+    return leaf_pb2.Spellings(flags=sorted(assumed))

@@ -7,6 +7,7 @@ from typing import Final
 from aggregator.reads.direct_finish import DirectFinish
 from aggregator.reads.distribution import TopSearch
 from aggregator.reads.join_reduction import Reduction
+from aggregator.statement.assumptions import KnownSpellings, StringPath
 from aggregator.statement.table_name import TableName
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
@@ -58,7 +59,7 @@ class Plan:
 
     ``reductions``: the possible semi-joins. ``broadcasts`` and ``colocated``: alternative plans,
     keyed by the table whose leaves run the join. In a colocated plan those leaves also read a
-    second collection locally.
+    second collection locally. ``assumed``: the paths on whose spellings the plan depends.
     """
 
     plan_class: PlanClass
@@ -70,6 +71,7 @@ class Plan:
     reductions: tuple[Reduction, ...] = ()
     broadcasts: tuple[tuple[str, "Plan"], ...] = ()
     colocated: tuple[tuple[str, "Plan"], ...] = ()
+    assumed: frozenset[StringPath] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +80,8 @@ class State:
 
     ``missing``: shards that the query skips. ``rows_stored``: an upper bound for the number of rows
     at any cut. ``openings``: by shard, a number that changes each time the replica is opened.
-    ``incomplete``: by shard, why the replica can't serve queries yet.
+    ``incomplete``: by shard, why the replica can't serve queries yet. ``spellings``: what is
+    remembered of the collection's strings; None if a leaf is too old to check spellings.
     """
 
     positions: Mapping[int, PositionVector]
@@ -87,3 +90,4 @@ class State:
     rows_stored: int = 0
     openings: Mapping[int, int] = field(default_factory=dict)
     incomplete: Mapping[int, str] = field(default_factory=dict)
+    spellings: KnownSpellings | None = None

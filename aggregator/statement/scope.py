@@ -17,9 +17,11 @@ from typing import Final
 
 from aggregator.functions.text_statistics import Statistic, Statistics
 from aggregator.statement import tree
+from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.names import Field, Names, did_you_mean
 from aggregator.statement.table_name import TableName, is_default_schema
 from alder.errors import AlderError, Reason
+from alder.sql.spellings import Spellings
 
 Ctes = Mapping[str, list[str] | None]
 """Maps the lowercase name of each visible CTE to its columns.
@@ -87,7 +89,14 @@ class Bindings:
     not in ``statistics``.
     """
 
-    def __init__(self, sql: str, collections: Mapping[str, Names], statistics: Statistics) -> None:
+    def __init__(
+        self,
+        sql: str,
+        collections: Mapping[str, Names],
+        statistics: Statistics,
+        assumptions: Assumptions | None = None,
+    ) -> None:
+        self.assumptions = assumptions or Assumptions()
         self.statistics = statistics
         self.missing_statistics: list[Statistic] = []
         self.references: list[Reference] = []
@@ -114,6 +123,13 @@ class Bindings:
             self._fields[name] = wanted
             reference.columns[wanted] = name
         return reference.columns[wanted]
+
+    def spellings(self, collection: str, path: str) -> Spellings:
+        """The spellings of the strings at a path, which leaves then check for the plan.
+
+        ``collection`` is that of a Reference. Strings inside lists and JSON values don't count.
+        """
+        return self.assumptions.spellings(collection, path)
 
     def field_of(self, name: str) -> Field | None:
         """The field that a generated column name stands for; None for any other name."""

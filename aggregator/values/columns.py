@@ -9,6 +9,7 @@ from aggregator.statement.scope import Bindings, Reference
 from aggregator.values.families import Family, family_of
 from aggregator.values.value import Parts, Readings, Value
 from alder.catalog.field_types import single_sql_type
+from alder.sql.text_times import sorts_as_bytes
 
 _TIMES: Final = frozenset({"timestamp", "timestamp_ns", "date"})
 
@@ -36,6 +37,14 @@ class Columns:
             document = self._column(reference, Field(entry.path, "JSON"))
             return replace(self._readings.whole(document, Family.JSON), node=node)
         return self._by_type(node, family, reference, entry)
+
+    def sort_key(self, node: tree.Node) -> tree.Node | None:
+        """What a column of strings is ordered by; None if that is the column itself."""
+        found = self._bindings.field_at(node)
+        if found is None or found[1].types != ("string",):
+            return None
+        spellings = self._bindings.spellings(found[0].collection, found[1].path)
+        return None if sorts_as_bytes(spellings) else self._readings.sort_key(node, spellings)
 
     def _equal(self, column: tree.Node, types: tuple[str, ...]) -> tree.Node | None:
         match types:

@@ -110,7 +110,8 @@ class Expressions:
             meant = explicit(term, list(items)) if items else term
             value = None if meant is None else self.value(meant, scope)
             if value is None or not value.mixed or value.parts is None:
-                found.append({**order, "expression": self.node(term, scope)})
+                key = self._columns.sort_key(value.node) if value and items else None
+                found.append({**order, "expression": key or self.node(term, scope)})
                 continue
             if order["null_order"] == "NULLS FIRST":
                 absent = self._read.is_null(value)

@@ -23,5 +23,6 @@ class Templates:
         return tree.replaced(
             self._parsed[sql],
             "COLUMN_REF",
-            lambda one: tree.named(by_name[one["column_names"][0]], ""),
+            # Any other name is the parameter of a lambda.
+            lambda one: tree.named(by_name.get(one["column_names"][0], one), ""),
         )

@@ -11,6 +11,7 @@ from typing import Final
 from aggregator.statement import tree
 from aggregator.values.families import Family
 from aggregator.values.templates import Templates
+from alder.sql.text_times import Spellings, key_sql
 
 _NUMBER_OF_TEXT: Final = (
     "CASE WHEN isfinite(try_cast(a0 AS DOUBLE)) AND NOT contains(a0, '_') "
@@ -144,6 +145,10 @@ class Readings:
             self.number(value),
             *(one for one in (parts.string, parts.rest) if one is not None),
         ]
+
+    def sort_key(self, text: tree.Node, spellings: Spellings) -> tree.Node:
+        """What a string is ordered by: the canonical form of a time, or else the string."""
+        return self._fill(f"coalesce({key_sql('a0', spellings)}, a0)", text)
 
     def is_null(self, value: Value) -> tree.Node:
         """True where there is no value."""

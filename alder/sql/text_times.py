@@ -112,7 +112,7 @@ def _nanosecond_digits(text: str, spellings: Spellings) -> str:
     return (
         f"CASE WHEN strlen({text}) >= {_NANOSECONDS_BYTES_MIN} "
         f"AND regexp_matches({text}, '{_NANOSECONDS}') "
-        f"THEN rpad(regexp_extract({text}, '{_NANOSECONDS}', 1), 3, '0') ELSE '000' END"
+        f"THEN left(regexp_extract({text}, '{_NANOSECONDS}', 1) || '00', 3) ELSE '000' END"
     )
 
 

@@ -118,14 +118,15 @@ def iso_sql(text: str) -> str:
     text = f"upper({text})"
     for pattern, replacement in _REORDERINGS:
         text = f"regexp_replace({text}, '{pattern}', '{replacement}')"
+    # With a dot, a field would look like a column of a table to code that rewrites the SQL.
+    year, month, day, hour, minute, second, fraction, zone = (f"__lt['{n}']" for n in "ymdhisfz")
     return (
-        f"list_transform([regexp_extract({text}, '{_FIELDS}', "
-        "['y', 'm', 'd', 'h', 'i', 's', 'f', 'z'])], lambda __lt: concat("
-        "CASE WHEN strlen(__lt.y) = 4 THEN '' WHEN __lt.y < '50' THEN '20' ELSE '19' END, "
-        "__lt.y, '-', CASE WHEN __lt.m < 'A' THEN __lt.m "
-        f"ELSE CAST(instr('   {_MONTH_NAMES}', __lt.m) // 4 AS VARCHAR) END, '-', "
-        "CASE __lt.d WHEN '' THEN '1' ELSE __lt.d END, 'T', lpad(__lt.h, 2, '0'), ':', "
-        "lpad(__lt.i, 2, '0'), ':', lpad(__lt.s, 2, '0'), '.', __lt.f, "
-        "CASE WHEN __lt.z = '' THEN 'Z' WHEN __lt.z < 'A' THEN __lt.z "
-        f"ELSE left(string_split('{_ZONE_OFFSETS}', __lt.z)[2], 3) END))[1]"
+        f"list_transform([regexp_extract({text}, '{_FIELDS}', {list('ymdhisfz')})], "
+        f"lambda __lt: concat(CASE WHEN strlen({year}) = 4 THEN '' WHEN {year} < '50' THEN '20' "
+        f"ELSE '19' END, {year}, '-', CASE WHEN {month} < 'A' THEN {month} "
+        f"ELSE CAST(instr('   {_MONTH_NAMES}', {month}) // 4 AS VARCHAR) END, '-', "
+        f"CASE WHEN {day} = '' THEN '1' ELSE {day} END, 'T0', {hour}, ':', "
+        f"right('0' || {minute}, 2), ':', right('0' || {second}, 2), '.', {fraction}, "
+        f"CASE WHEN {zone} = '' THEN 'Z' WHEN {zone} < 'A' THEN {zone} "
+        f"ELSE left(string_split('{_ZONE_OFFSETS}', {zone})[2], 3) END))[1]"
     )

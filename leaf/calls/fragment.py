@@ -13,7 +13,7 @@ import logging
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
 
@@ -40,6 +40,7 @@ from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, JoinedCollection
 from leaf.settings import LeafSettings
 from leaf.snapshot.partial_cache import PartialCache
+from leaf.snapshot.spellings import StoredSpellings
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -72,6 +73,7 @@ class FragmentCalls:
     tools: FragmentTools
     activity: Activity
     settings: LeafSettings
+    _spellings: StoredSpellings = field(default_factory=StoredSpellings, init=False)
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None
@@ -89,7 +91,27 @@ class FragmentCalls:
         shards = {key: shard for key in keys if (shard := self.shards.get(key))}
         if len(shards) < len(keys):
             raise self.readiness.refusal(request.collection, keys)
-        return positions_response(shards, request, reached)
+        response = positions_response(shards, request, reached)
+        if request.spellings_of:
+            response.spellings.extend(await self._spellings_of(request, keys, timeout_s))
+        return response
+
+    async def _spellings_of(
+        self, request: leaf_pb2.PositionsRequest, keys: Sequence[ShardKey], timeout_s: float | None
+    ) -> list[leaf_pb2.Spellings]:
+        with self.shards.using(keys) as shards:
+            if len(shards) < len(keys):
+                raise self.readiness.refusal(request.collection, keys)
+            views = [shard.view for shard in shards.values()]
+
+            def find(_: Cancellation) -> list[leaf_pb2.Spellings]:
+                found = (self._spellings.of(views, path) for path in request.spellings_of)
+                return [leaf_pb2.Spellings(flags=sorted(one)) for one in found]
+
+            try:
+                return await in_turn(self.workers, find, timeout_s)
+            except AlderError as error:
+                raise self.on_error(error, keys) from error
 
     async def answer(
         self,
@@ -210,6 +232,9 @@ class FragmentCalls:
         def answer(cancellation: Cancellation) -> T:
             requested = RequestedGroups.from_proto(request.groups)
             with self.activity.working_on(shards):
+                self._spellings.check(views.values(), fragment.columns)
+                if joined is not None:
+                    self._spellings.check(joined.views.values(), joined.message.columns)
                 result = run_fragment(
                     views,
                     fragment,

@@ -44,6 +44,7 @@ def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrail
         shards=result.scans,
         elapsed_us=round((time.monotonic() - started_s) * 1e6),
         joined=result.joined,
+        knows_spellings=True,
     )
     if result.omitted is not None:
         trailer.groups_left_out = True
@@ -89,6 +90,7 @@ def positions_response(
         ],
         schema=schema,
         reached=reached,
+        knows_spellings=True,
     )
 
 

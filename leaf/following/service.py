@@ -122,7 +122,11 @@ class _FollowingLeaf:
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
         if request.shards and self._here.has(request.collection_id, request.shards):
-            return await self._here.calls.positions(request, timeout_s)
+            try:
+                return await self._here.calls.positions(request, timeout_s)
+            except AlderError as error:
+                if error.reason is not Reason.CORRUPT:
+                    raise
         return await self._writer_leaf.positions(request, timeout_s)
 
     async def answer(

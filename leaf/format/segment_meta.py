@@ -67,7 +67,8 @@ class ColumnMeta:
     The column is stored in pages of ``page_rows`` rows. A zone, the unit of the zone map, consists
     of one or more whole pages and has ``zone_rows`` rows. The last page and the last zone may be
     shorter. The pages of an all-null zone are not stored. ``coded`` is True if the column is
-    dictionary-encoded.
+    dictionary-encoded. ``spellings`` are those of a string column (:mod:`alder.sql.spellings`),
+    ascending; older releases neither write nor read them.
     """
 
     number: int
@@ -76,6 +77,7 @@ class ColumnMeta:
     coded: bool
     indexes: tuple[IndexMeta, ...]
     zones: tuple[Zone, ...]
+    spellings: tuple[str, ...] | None = None
 
     @property
     def rows(self) -> int:
@@ -187,6 +189,7 @@ def _column(entry: Mapping[str, Any]) -> ColumnMeta:
         coded=bool(entry["coded"]),
         indexes=tuple(_index(index) for index in entry["indexes"]),
         zones=tuple(_zone(zone) for zone in entry["zones"]),
+        spellings=None if entry.get("spellings") is None else tuple(map(str, entry["spellings"])),
     )
 
 

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
 from alder.catalog.index_settings import AUTO, IndexSetting, wanted_kind
+from alder.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
 from leaf.format.buffers import single_array, validity
 from leaf.format.document_templates import are_typed
@@ -141,7 +142,7 @@ def coded_column(
         number, encoded.codes, PAGE_ROWS, 0, lambda zone: zone_of_codes(zone, terms)
     )
     indexes, blocks = indexed(Column(number, "string", encoded), wanted)
-    meta = ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, True, indexes, zones)
+    meta = ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, True, indexes, zones, _spellings(terms))
     return meta, (_terms_block(number, dictionary.encode_terms(terms)), *blocks, *pages)
 
 
@@ -172,7 +173,13 @@ def plain_column(
     page_rows = page_rows_of(values)
     zones, pages = plain_pages(number, tag, values, page_rows)
     indexes, blocks = indexed(Column(number, tag, values, hashes), wanted)
-    return ColumnMeta(number, page_rows, PAGE_ROWS, False, indexes, zones), (*blocks, *pages)
+    spellings = _spellings(values) if tag == "string" else None
+    meta = ColumnMeta(number, page_rows, PAGE_ROWS, False, indexes, zones, spellings)
+    return meta, (*blocks, *pages)
+
+
+def _spellings(strings: pa.Array) -> tuple[str, ...]:
+    return tuple(sorted(spellings_of(strings)))
 
 
 def plain_pages(

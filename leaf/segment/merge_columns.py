@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.sql.spellings import NONE, Spellings, spellings_of
 from leaf.format import dictionary
 from leaf.format.pages import decode_page
 from leaf.format.segment_meta import TEMPLATES, Block, ColumnMeta
@@ -73,10 +74,11 @@ class MergedRowIds:
 
 @dataclass(frozen=True, slots=True)
 class MergedPages:
-    """A range of pages of the merged column, and the index data for these rows."""
+    """A range of pages of the merged column, and the index data and spellings of these rows."""
 
     pages: Pages
     part: Part | None
+    spellings: Spellings
 
 
 def merge_row_ids(
@@ -156,7 +158,7 @@ def merge_pages(
     values = _values(name, parts, order, what)
     pages = plain_pages(number, tag_of(name), values, page_rows, first_row)
     part = None if kind is None else kind.part(values, first_row)
-    return MergedPages(pages, part)
+    return MergedPages(pages, part, spellings_of(values) if tag_of(name) == "string" else NONE)
 
 
 def _values(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:

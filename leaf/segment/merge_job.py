@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from alder.catalog.index_settings import IndexSetting
 from alder.common_errors import corrupt
 from alder.runtime.store.rocksdb import Store
+from alder.sql import spellings
 from leaf.format import keyspace
 from leaf.format.frame import payload_bytes
 from leaf.format.keyspace import SegmentEntry
@@ -166,6 +167,7 @@ class _Merge:
         kind = partwise(tag, index_of(name, self._indexes))
         zones: list[Zone] = []
         parts_of_index = []
+        spelled = spellings.NONE
         while (first := len(zones)) * zone_rows < len(order):
             parts, end = self._run(name, order, first, zone_rows)
             merged = self._compute(
@@ -181,6 +183,7 @@ class _Merge:
             )
             zones.extend(merged.pages[0])
             self._writer.put(merged.pages[1])
+            spelled = spellings.merged(spelled, merged.spellings)
             if merged.part is not None:
                 parts_of_index.append(merged.part)
         if all(zone.empty for zone in zones):
@@ -190,7 +193,8 @@ class _Merge:
             built = self._compute(kind.joined, number, parts_of_index)
             indexes = (built.meta,)
             self._writer.put(built.blocks)
-        return ColumnMeta(number, page_rows, zone_rows, False, indexes, tuple(zones))
+        noted = tuple(sorted(spelled)) if tag == "string" else None
+        return ColumnMeta(number, page_rows, zone_rows, False, indexes, tuple(zones), noted)
 
     def _run(
         self, name: str, order: Order, first: int, zone_rows: int

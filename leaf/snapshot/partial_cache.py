@@ -6,6 +6,7 @@ conditions), the opened segment, and the set of visible rows. So entries never n
 invalidated; the least recently used entries are evicted.
 """
 
+import copy
 import hashlib
 from collections.abc import Hashable
 from typing import Final
@@ -52,7 +53,15 @@ class PartialCache(PageCache):
 
 
 def fingerprint(fragment: leaf_pb2.Fragment, keyed: bool) -> bytes:
-    """A hash that identifies what a fragment computes over a shard's rows."""
+    """A hash that identifies what a fragment computes over a shard's rows.
+
+    Assumed spellings are left out. They don't change the result, and a query over an accelerated
+    view may assume more of them than the view does.
+    """
+    if any(binding.HasField("spellings") for binding in fragment.columns):
+        fragment = copy.deepcopy(fragment)
+        for binding in fragment.columns:
+            binding.ClearField("spellings")
     data = fragment.SerializeToString(deterministic=True)
     return hashlib.blake2b(data + bytes([keyed]), digest_size=_DIGEST_BYTES).digest()
 

@@ -7,6 +7,7 @@ aggregator's plans see the same types as on a real leaf.
 import asyncio
 import json
 import math
+import re
 from collections.abc import (
     AsyncIterator,
     Callable,
@@ -18,6 +19,7 @@ from collections.abc import (
 )
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import cache
 from typing import TypeVar
 
 import duckdb
@@ -43,7 +45,9 @@ from alder.contract.arrow_ipc import from_bytes, join_chunks, to_bytes
 from alder.contract.fragment_answer import FragmentAnswer, Take, joined
 from alder.contract.interfaces import LeafClient, TailerClient
 from alder.errors import AlderError, Reason
+from alder.runtime.lru import LruCache
 from alder.sql.size_bounds import TOO_LARGE
+from alder.sql.text_times import ANY, Spellings, covers, spellings_of
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, log_pb2, quarantine_pb2, query_pb2
 from controller.changes import CatalogState, Change
 from controller.collections import definitions
@@ -53,6 +57,9 @@ from leaf.engine.input_tables import engine_inputs, filtered_sql
 T = TypeVar("T")
 Document = Mapping[str, object]
 NOW_US = 1_600_000_000_000_000
+_VOLATILE = re.compile(rb"random|uuid|now|today|current_|sample", re.IGNORECASE)
+_RESULTS: LruCache[object, tuple[pa.Table, object]] = LruCache(256)
+"""Results of fragments, since tests run the same ones over the same rows many times."""
 
 
 def flattened(document: Document) -> dict[tuple[str, str], object]:
@@ -103,6 +110,12 @@ def _tag(value: object) -> str:
     return "json"
 
 
+@cache
+def _database() -> duckdb.DuckDBPyConnection:
+    """The database of all model leaves. Opening one costs more than most queries of a test."""
+    return duckdb.connect(":memory:", config={"threads": 1})
+
+
 @dataclass
 class ShardModel:
     """The rows of one shard as (offset, document). Its position may be ahead of other shards."""
@@ -149,30 +162,40 @@ class LeafModel(Streaming):
         self.silent_shards: frozenset[int] = frozenset()
         self.damaged_shards: frozenset[int] = frozenset()
         self.breaks_off = False
+        self.knows_spellings = True
+        self.spellings_asked: list[list[str]] = []
         self._flattened: dict[int, dict[tuple[str, str], object]] = {}
-        self.engine = duckdb.connect(":memory:", config={"threads": 1})
+        self._schemas: dict[object, tuple[Schema, list[tuple[int, Document]]]] = {}
 
     def schema(self, numbers: Iterable[int] | None = None) -> Schema:
         """The schema of the rows in these shards, or in all shards of this leaf."""
         shards = [self.shards[n] for n in (self.shards if numbers is None else numbers)]
-        columns = [
-            column_name(*key)
-            for shard in shards
-            for _, document in shard.rows
-            for key in self._physical(document)
-            if key[1] not in self.hidden
-        ]
+        rows = [row for shard in shards for row in shard.rows]
+        state = (tuple(map(id, rows)), self.changes, frozenset(self.hidden), self.overflow)
+        if state not in self._schemas:
+            # Keeping the rows keeps their ids from being reused.
+            self._schemas[state] = self._schema_of(rows), rows
+        return self._schemas[state][0]
+
+    def _schema_of(self, rows: list[tuple[int, Document]]) -> Schema:
+        keys = dict.fromkeys(key for _, document in rows for key in self._physical(document))
+        columns = [column_name(*key) for key in keys if key[1] not in self.hidden]
         seen = {
             path: FirstSeen(offset, LOG_SOURCE, 0, offset, place)
-            for offset, document in sorted(
-                (row for shard in shards for row in shard.rows), key=lambda row: -row[0]
-            )
+            for offset, document in sorted(rows, key=lambda row: -row[0])
             for place, path in enumerate(paths_of(document))
             if path not in self.hidden
         }
-        version = self.changes + sum(len(shard.rows) for shard in shards)
-        schema = Schema(version).with_first_seen(seen)
+        schema = Schema(self.changes + len(rows)).with_first_seen(seen)
         return schema.with_columns(columns, self.overflow)
+
+    def spellings(self, numbers: Iterable[int], path: str) -> Spellings:
+        """The spellings of the strings at a path in these shards."""
+        if self.overflow:
+            return ANY
+        rows = (row for number in numbers for row in self.shards[number].rows)
+        strings = [self._physical(document).get(("string", path)) for _, document in rows]
+        return spellings_of(pa.array(strings, pa.string()))
 
     async def apply(
         self, request: leaf_pb2.ApplyRequest, timeout_s: float | None = None
@@ -187,7 +210,14 @@ class LeafModel(Streaming):
         vectors = {n: self._vector(self.shards[n]) for n in request.shards}
         schema = self.schema(request.shards)
         known = request.known_schema_version == schema.version
+        asked = list(request.spellings_of) if self.knows_spellings else []
+        self.spellings_asked += [sorted(asked)] if asked else []
         return leaf_pb2.PositionsResponse(
+            knows_spellings=self.knows_spellings,
+            spellings=[
+                leaf_pb2.Spellings(flags=sorted(self.spellings(request.shards, path)))
+                for path in asked
+            ],
             shards=[
                 leaf_pb2.ShardPositions(
                     shard=n, positions=vector.to_proto(), rows_stored=len(self.shards[n].rows)
@@ -208,6 +238,11 @@ class LeafModel(Streaming):
             raise self.failures.pop(0)
         if self.damaged_shards & set(request.shards):
             raise AlderError(Reason.CORRUPT, "page 3 is damaged")
+        for binding in request.fragment.columns:
+            if self.knows_spellings and binding.HasField("spellings"):
+                found = self.spellings(request.shards, binding.path)
+                if not covers(frozenset(binding.spellings.flags), found):
+                    raise AlderError(Reason.SCHEMA_CHANGED, "plan again", spellings=",".join(found))
         cut = PositionVector.from_proto(request.at)
         rows = [
             row
@@ -219,7 +254,7 @@ class LeafModel(Streaming):
         left_out = None
         if request.fragment.aggregation.HasField("top") and not request.groups.all:
             table, left_out = first_groups(request, table)
-        trailer = leaf_pb2.FragmentTrailer()
+        trailer = leaf_pb2.FragmentTrailer(knows_spellings=self.knows_spellings)
         if request.groups.apart and self.sealed_below:
             table = self._apart(request, rows, trailer)
         self.rows_returned += table.num_rows
@@ -317,7 +352,7 @@ class LeafModel(Streaming):
         trailer.sealed_name = f"{min(self.shards)} {self.sealed_below} {len(sealed)}".encode()
         trailer.sealed_known = trailer.sealed_name in request.groups.known
         trailer.sealed_rows = 0 if trailer.sealed_known else own.num_rows
-        others = self._run(request.fragment, [row for row in rows if row not in sealed])
+        others = self._run(request.fragment, [row for row in rows if row[0] >= self.sealed_below])
         return others if trailer.sealed_known else pa.concat_tables([own, others])
 
     def _physical(self, document: Document) -> dict[tuple[str, str], object]:
@@ -329,9 +364,18 @@ class LeafModel(Streaming):
         return PositionVector({(LOG_SOURCE, 0): shard.next_offset})
 
     def _run(self, fragment: leaf_pb2.Fragment, rows: list[tuple[int, Document]]) -> pa.Table:
+        text = fragment.SerializeToString()
+        key = text, tuple((offset, id(document)) for offset, document in rows)
+        known = _RESULTS.get(key)
+        if known is None or _VOLATILE.search(text):
+            # Keeping the documents keeps their ids from being reused.
+            known = self._computed(fragment, rows), rows
+            _RESULTS.put(key, known)
+        return known[0]
+
+    def _computed(self, fragment: leaf_pb2.Fragment, rows: list[tuple[int, Document]]) -> pa.Table:
         physical = [self._physical(document) for _, document in rows]
         columns: dict[str, pa.Array] = {
-            "_doc": pa.array([json.dumps(document) for _, document in rows], pa.string()),
             "_offset": pa.array([offset for offset, _ in rows], pa.int64()),
         }
         expressions = []
@@ -346,7 +390,9 @@ class LeafModel(Streaming):
             for tag, name in zip(reversed(present), reversed(list(columns)), strict=False):
                 expression = expression.replace(quote(column_name(tag, binding.path)), name)
             expressions.append(f"{expression} AS {binding.name}")
-        with self.engine.cursor() as connection:
+        if any('"_doc"' in expression for expression in expressions):
+            columns["_doc"] = pa.array([json.dumps(document) for _, document in rows], pa.string())
+        with _database().cursor() as connection:
             connection.register("physical", pa.table(columns))
             projection = f"SELECT {', '.join(expressions) or '1 AS n'} FROM physical"
             for entry in engine_inputs(fragment, 1 << 30):
@@ -612,5 +658,3 @@ class Cluster:
         """Closes the aggregator."""
         self.run(self.aggregator.close())
         self._runner.close()
-        for leaf in self.leaves.values():
-            leaf.engine.close()

@@ -1,0 +1,81 @@
+"""Finds the spellings of a shard's strings (:mod:`alder.sql.spellings`), and checks assumed ones.
+
+The spellings are those of all stored rows, whatever the cut of a query, so they are cheap to keep.
+"""
+
+from collections.abc import Collection, Iterable
+from functools import reduce
+from math import inf
+from typing import Final, NamedTuple
+
+from alder.catalog.field_types import column_name
+from alder.errors import AlderError, Reason
+from alder.runtime.lru import LruCache
+from alder.sql.spellings import ANY, NONE, Spellings, covers, merged, spellings_of
+from alder.v1 import leaf_pb2
+from leaf.snapshot.view import ShardView
+
+_TAILS_MAX: Final = 16_384
+"""For how many pairs of a replica and a column the spellings of the live tail are cached."""
+
+
+class _Examined(NamedTuple):
+    """The spellings of one column in a chunk of a live tail."""
+
+    first_block: int
+    rows: int
+    spellings: Spellings
+
+
+class StoredSpellings:
+    """The spellings in the shards of a leaf. Thread-safe; calls may block on I/O."""
+
+    def __init__(self) -> None:
+        self._tails: LruCache[tuple[int, str], list[_Examined]] = LruCache(_TAILS_MAX)
+
+    def of(self, views: Iterable[ShardView], path: str) -> Spellings:
+        """The spellings of the strings at a path. Raises AlderError(CORRUPT)."""
+        column = column_name("string", path)
+        found: set[Spellings] = set()
+        for view in views:
+            if view.schema.overflow:
+                return ANY  # Some strings may be only in the documents.
+            found.update(one.spellings(column) for one in view.segments if one.has(column))
+            found.update(one.spellings for one in self._of_tail(view, column))
+        return reduce(merged, found, NONE)
+
+    def check(
+        self, views: Collection[ShardView], columns: Iterable[leaf_pb2.ColumnBinding]
+    ) -> None:
+        """Raises AlderError(SCHEMA_CHANGED) if a column has spellings that its plan excludes."""
+        for binding in columns:
+            if not binding.HasField("spellings"):
+                continue
+            assumed = frozenset(binding.spellings.flags)
+            if assumed != ANY and not covers(assumed, found := self.of(views, binding.path)):
+                raise AlderError(
+                    Reason.SCHEMA_CHANGED,
+                    f"the strings in {binding.path!r} include times or numbers in a format that "
+                    "the plan does not know; run the query again",
+                    spellings=",".join(sorted(found)),
+                )
+
+    def _of_tail(self, view: ShardView, column: str) -> list[_Examined]:
+        """Examines only the rows that arrived since the last call.
+
+        Chunks are concatenated but never split, so a chunk begins with the rows of earlier chunks.
+        """
+        earlier = self._tails.get((view.replica, column)) or []
+        ends = [*(chunk.first_block for chunk in view.tail[1:]), inf]
+        examined = []
+        for chunk, end in zip(view.tail, ends, strict=False):
+            parts = [one for one in earlier if chunk.first_block <= one.first_block < end]
+            if parts and parts[0].first_block != chunk.first_block:
+                parts = []  # Another query has examined a newer snapshot.
+            found = reduce(merged, (one.spellings for one in parts), NONE)
+            rows = sum(one.rows for one in parts)
+            if rows < chunk.rows and chunk.has(column):
+                found = merged(found, spellings_of(chunk.table.column(column).slice(rows)))
+            examined.append(_Examined(chunk.first_block, chunk.rows, found))
+        self._tails.put((view.replica, column), examined)
+        return examined

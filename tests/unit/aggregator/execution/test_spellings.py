@@ -1,0 +1,124 @@
+"""The aggregator fetches, remembers and corrects the spellings that its plans assume."""
+
+from contextlib import closing
+
+import pytest
+from aggregator_model import Cluster
+
+from aggregator.gather import spellings as spellings_memory
+from aggregator.gather.spellings import SpellingsMemory
+from aggregator.statement.scope import Bindings
+from alder.common_errors import unsupported
+from alder.errors import AlderError
+from alder.sql.text_times import has_times, merged, spellings_of_text
+
+TIMES = ["2024-05-20T09:00:00Z", "2024-05-20T10:00:00Z", "2024-05-20T11:00:00Z"]
+EARLIEST = "2024-05-20T12:00:00+05:00"
+ORDERED = "SELECT t FROM c WHERE n >= 0 ORDER BY t, word LIMIT 9"
+
+
+@pytest.fixture
+def cluster():
+    documents = [{"t": time, "word": "x", "n": 1} for time in TIMES]
+    with closing(Cluster({"c": documents})) as made:
+        yield made
+
+
+def append(cluster, time, word="x"):
+    cluster.append("c", {"t": time, "word": word, "n": 1})
+
+
+def ordered(cluster, plan_class=""):
+    return [time for (time,) in cluster.rows(ORDERED, plan_class)]
+
+
+def test_spellings_are_fetched_once_and_only_if_needed(cluster):
+    leaf = cluster.leaves["c-leaf-0"]
+    cluster.rows("SELECT t FROM c")
+    assert not leaf.spellings_asked
+    assert not leaf.requests[-1].fragment.columns[0].HasField("spellings")
+    assert ordered(cluster) == ordered(cluster) == ordered(cluster, "e") == TIMES
+    assert leaf.spellings_asked == [["t", "word"]]
+    fragment = leaf.requests[-2].fragment
+    assert fragment.selection.orders, "one layout is ordered by its bytes"
+    assert {
+        one.path: set(one.spellings.flags) for one in fragment.columns if one.HasField("spellings")
+    } == {"t": spellings_of_text(TIMES[0]), "word": set()}
+
+
+@pytest.mark.parametrize("plan_class", ["", "e"])
+def test_a_query_is_planned_again_when_spellings_widen(cluster, plan_class):
+    assert ordered(cluster, plan_class) == TIMES
+    append(cluster, EARLIEST, "7")
+    assert ordered(cluster, plan_class) == [EARLIEST, *TIMES]
+    append(cluster, "Mon, 20 May 2024 01:00:00 GMT")
+    append(cluster, "unknown")
+    wanted = ["Mon, 20 May 2024 01:00:00 GMT", EARLIEST, *TIMES, "unknown"]
+    assert ordered(cluster, plan_class) == wanted
+    leaf = cluster.leaves["c-leaf-0"]
+    calls = len(leaf.requests), len(leaf.spellings_asked)
+    assert ordered(cluster, plan_class) == wanted
+    assert (len(leaf.requests) - 1, len(leaf.spellings_asked)) == calls
+
+
+def test_nothing_is_assumed_or_remembered_while_a_leaf_is_of_an_older_release(cluster):
+    leaf = cluster.leaves["c-leaf-0"]
+    assert ordered(cluster) == TIMES
+    leaf.knows_spellings = False
+    append(cluster, EARLIEST)
+    assert ordered(cluster) == [EARLIEST, *TIMES]
+    cluster.undo_appends()
+    leaf.knows_spellings = True
+    assert ordered(cluster) == TIMES
+    assert leaf.requests[-1].fragment.selection.orders
+
+
+def test_a_result_that_an_older_leaf_did_not_check_is_not_used(cluster, monkeypatch):
+    leaf = cluster.leaves["c-leaf-0"]
+    assert ordered(cluster) == TIMES
+    append(cluster, EARLIEST)
+    execute = leaf.execute
+
+    def downgraded(request, timeout_s):
+        leaf.knows_spellings = False
+        return execute(request, timeout_s)
+
+    monkeypatch.setattr(leaf, "execute", downgraded)
+    assert ordered(cluster) == [EARLIEST, *TIMES]
+
+
+def test_a_statement_that_is_not_run_gets_the_current_spellings(cluster):
+    assert "strftime" not in str(cluster.rows(f"EXPLAIN {ORDERED}"))
+    append(cluster, EARLIEST)
+    assert "strftime" in str(cluster.rows(f"EXPLAIN {ORDERED}"))
+
+
+def test_an_error_of_the_planner_counts_only_with_the_current_spellings(cluster, monkeypatch):
+    spellings = Bindings.spellings
+
+    def needs_words_without_numbers_but_with_times(self, collection, path):
+        found = spellings(self, collection, path)
+        if "number" in found or not has_times(found):
+            raise unsupported(f"{path} has no times")
+        return found
+
+    monkeypatch.setattr(Bindings, "spellings", needs_words_without_numbers_but_with_times)
+    assert len(cluster.rows("SELECT t FROM c ORDER BY t")) == 3
+    with pytest.raises(AlderError, match="word has no times"):
+        ordered(cluster)
+    append(cluster, EARLIEST, EARLIEST)
+    assert ordered(cluster) == [EARLIEST, *TIMES]
+
+
+def test_remembered_spellings_only_grow_and_are_bounded(monkeypatch):
+    monkeypatch.setattr(spellings_memory, "PATHS_MAX", 2)
+    memory, time, number = SpellingsMemory(), spellings_of_text(EARLIEST), spellings_of_text("1")
+    first = memory.learn(1, {"a": time})
+    assert memory.learn(1, {"b": time}).version == first.version, "cached plans stay valid"
+    assert memory.learn(1, {"a": number}).version != first.version
+    memory.expire([1])
+    assert not memory.of(1).paths
+    assert memory.learn(1, {"a": frozenset()}).paths == {"a": merged(time, number)}
+    assert memory.learn(1, {"c": time}).paths == {"c": time}
+    memory.keep(set())
+    assert not memory.of(1).paths
