@@ -218,7 +218,6 @@ def test_a_plan_for_all_shards_is_not_reused_for_a_subset(cluster: Cluster) -> N
     del cluster.directory.leaves["ev-leaf-2"]
     after, _ = cluster.ask("select * from ev", policy=coverage(0.5))
     assert set(after.column_names) - set(before.column_names) == {"extra"}
-    third.engine.close()
 
 
 def test_explain_analyze_says_what_is_missing(cluster: Cluster) -> None:

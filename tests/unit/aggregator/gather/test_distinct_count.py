@@ -35,11 +35,16 @@ def event(rng: random.Random) -> dict[str, object]:
     }
 
 
-@pytest.fixture(params=[0, 1 << 20])
-def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+@pytest.fixture(scope="module")
+def events() -> list[dict[str, object]]:
     rng = random.Random(6)
+    return [event(rng) for _ in range(900)]
+
+
+@pytest.fixture(params=[0, 1 << 20])
+def cluster(request: pytest.FixtureRequest, events: list[dict[str, object]]) -> Iterator[Cluster]:
     settings = AggregatorSettings(catalog_wait_s=0.0, known_values_bytes=request.param)
-    made = Cluster({"ev": [event(rng) for _ in range(900)]}, shards=5, leaves=4, settings=settings)
+    made = Cluster({"ev": events}, shards=5, leaves=4, settings=settings)
     yield made
     made.close()
 
@@ -92,10 +97,9 @@ def test_values_that_cannot_be_hashed_are_fetched_again(cluster: Cluster) -> Non
     sent(cluster, sql)
     [changed] = [leaf for leaf in cluster.leaves.values() if 899 in _offsets(leaf)]
     for shard in changed.shards.values():
-        for offset, document in shard.rows:
+        for index, (offset, document) in enumerate(shard.rows):
             if offset == 899:
-                document["word"] = "y" * 100
-    changed._flattened.clear()
+                shard.rows[index] = offset, {**document, "word": "y" * 100}
     sent(cluster, sql)
     assert sent(cluster, sql) > 400
 
