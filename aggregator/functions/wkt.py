@@ -3,8 +3,8 @@
     POLYGON((lon lat, lon lat, ...), (a hole), ...)
     MULTIPOLYGON(((...)), ((...)), ...)
 
-The result is a list of rings. A point is inside if an odd number of rings enclose it. The length of
-the text is checked before GEOS parses it, because a longer text needs more memory to parse.
+The length of the text is checked before GEOS parses it, because a longer text needs more memory to
+parse.
 """
 
 import math
@@ -23,10 +23,12 @@ Corner = tuple[float, float]
 """Longitude and latitude."""
 Ring = tuple[Corner, ...]
 """The vertices of a closed ring. The last one equals the first."""
+Polygon = tuple[Ring, ...]
+"""The outer ring, followed by the holes."""
 
 
-def rings(text: str) -> list[Ring]:
-    """Returns the rings of a polygon or multipolygon. Raises AlderError: SYNTAX, LIMIT."""
+def polygons(text: str) -> list[Polygon]:
+    """Returns a polygon, or the parts of a multipolygon. Raises AlderError: SYNTAX, LIMIT."""
     if len(text) > CHARACTERS_MAX:
         raise over_limit(
             f"a WKT shape may have at most {CHARACTERS_MAX} characters; simplify the shape"
@@ -37,8 +39,8 @@ def rings(text: str) -> list[Ring]:
         raise _malformed(text, "it is not of the form POLYGON((lon lat, lon lat, ...))")
     if shapely.get_num_coordinates(shape) > CORNERS_MAX:
         raise over_limit(f"a polygon may have at most {CORNERS_MAX} corners; simplify it")
-    polygons = shape.geoms if isinstance(shape, shapely.MultiPolygon) else (shape,)
-    return [_ring(text, ring) for one in polygons for ring in (one.exterior, *one.interiors)]
+    parts = shape.geoms if isinstance(shape, shapely.MultiPolygon) else (shape,)
+    return [tuple(_ring(text, ring) for ring in (one.exterior, *one.interiors)) for one in parts]
 
 
 def _ring(text: str, ring: shapely.LinearRing) -> Ring:

@@ -43,6 +43,3 @@ class Box:
             Box(self.south, self.west, self.north, LONGITUDE_MAX),
             Box(self.south, -LONGITUDE_MAX, self.north, self.east),
         )
-
-
-EARTH: Final = Box(-LATITUDE_MAX, -LONGITUDE_MAX, LATITUDE_MAX, LONGITUDE_MAX)

@@ -217,9 +217,10 @@ def _box_predicate(binding: leaf_pb2.ColumnBinding, box: Box) -> Predicate:
     south, west, north, east = (f"{one!r}::DOUBLE" for one in corners)
     lon, lat = (f"{binding.name}[{place}]" for place in (LONGITUDE_PLACE, LATITUDE_PLACE))
     joiner = "AND" if box.west <= box.east else "OR"
+    lons = f"abs({lon}::DOUBLE) <= {LONGITUDE_MAX} AND ({lon} >= {west} {joiner} {lon} <= {east})"
     return Predicate(
         _term(binding, OPERATOR, corners),
-        f"({lat} BETWEEN {south} AND {north} AND ({lon} >= {west} {joiner} {lon} <= {east}))",
+        f"({lat} BETWEEN {south} AND {north} AND {lons})",
         _shortened(f"{OPERATOR} {corners}"),
         exact=False,
     )

@@ -6,12 +6,15 @@ from collections.abc import Iterator
 import pytest
 import volume
 from aggregator_model import Cluster, Document
-from geo_model import POINTS, Point, distance_m, in_box, in_rings
+from geo_model import POINTS, SPELLINGS, Point, distance_m, in_box, in_polygons, wkt_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from aggregator.binding.geo_functions import RADIUS_M, box_around
+from aggregator.binding.geo_functions import expanded
 from aggregator.functions import wkt
+from aggregator.functions.geo_shapes import RADIUS_M, box_around
+from aggregator.statement import access, tree
+from aggregator.statement.syntax import Parser
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
 
@@ -35,6 +38,28 @@ RINGS = [
 CLASSES = ["", "b", "e"]
 
 
+SOME = PLACES[:20]
+NO_POINTS = [
+    {"lat": 1.0}, {"lat": True, "lon": True}, {"lat": "north", "lon": 8.0}, {"lat": 10, "lon": 999},
+    {"lat": 1.0, "longitude": 1.0}, {"type": "LineString", "coordinates": [[8, 47], [9, 48]]},
+    "Zurich", 5, [999.0, 10.0], None,
+]  # fmt: skip
+
+
+def spelled() -> list[Document]:
+    """Each spelling of a point in a field of its own, and fields that mix spellings."""
+    documents = []
+    for n, (lat, lon) in enumerate(SOME):
+        own = {name: spell(lat, lon) for name, spell in SPELLINGS.items()}
+        mixed = list(own.values())[n % len(own)]
+        members = own["lon" if n % 2 else "string_members"]
+        documents.append({"n": n, **own, "mixed": mixed, "members": members, "stops": [mixed, {}]})
+    for n, value in enumerate(NO_POINTS, len(SOME)):
+        members = value if isinstance(value, dict) else None
+        documents.append({"n": n, "mixed": value, "members": members, "stops": [value, {}]})
+    return documents
+
+
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     documents: list[Document] = [
@@ -42,7 +67,7 @@ def cluster() -> Iterator[Cluster]:
         for n, (lat, lon) in enumerate(PLACES)
     ]
     odd = [{"n": len(PLACES) + n, **document} for n, document in enumerate(ODD)]
-    made = Cluster({"ev": [*documents, *odd]})
+    made = Cluster({"ev": [*documents, *odd], "spelled": spelled()})
     yield made
     made.close()
 
@@ -65,11 +90,89 @@ def test_what_is_within(cluster: Cluster, point: str, plan_class: str) -> None:
         expected = [n for n, place in enumerate(PLACES) if distance_m(place, center) <= metres]
         asked = f"geo_within_radius({point}, {center[0]}, {center[1]}, {metres})"
         assert found(cluster, asked, plan_class) == expected
-    expected = [n for n, place in enumerate(PLACES) if in_rings(place, RINGS)]
+    expected = [n for n, place in enumerate(PLACES) if in_polygons(place, [RINGS])]
     assert 5 < len(expected) < 60
     assert found(cluster, f"geo_within_polygon({point}, '{SQUARE}')", plan_class) == [
         n for n in expected if PLACES[n] not in RINGS[0]
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("point", "table"),
+    [
+        *((name, "spelled") for name in [*SPELLINGS, "mixed", "members", "stops[1]"]),
+        ("members.lat, members.lon", "spelled"),
+        ("{latitude: lon.lat, longitude: lon.lon}", "spelled"),
+        ("mixed", "(SELECT n, mixed FROM spelled LIMIT 1000)"),
+        ("list", "(SELECT n, list FROM spelled LIMIT 1000)"),
+    ],
+)
+def test_every_spelling_of_a_point(cluster: Cluster, point: str, table: str) -> None:
+    distance = f"geo_distance({point}, (SELECT 1), 2)"
+    sql = f"SELECT n, {distance} FROM {table} WHERE geo_within_box({point}, -60, 1, 60, -100)"
+    expected = {
+        n: distance_m(at, (1, 2)) for n, at in enumerate(SOME) if in_box(at, -60, 1, 60, -100)
+    }
+    assert dict(cluster.rows(sql)) == pytest.approx(expected)
+
+
+@pytest.mark.parametrize(
+    ("members", "coordinate"),
+    [({"lat": "DOUBLE", "lng": "DOUBLE"}, "lat"), ({"coordinates": "DOUBLE[]"}, "coordinates[2]")],
+)
+def test_a_value_that_is_always_an_object_is_read_from_its_columns(members, coordinate) -> None:
+    def typed(node):
+        if node["type"] == "COLUMN_REF":
+            return node, "JSON"
+        if (key := access.key_of(node)) not in members:
+            raise AlderError(Reason.UNKNOWN_COLUMN, "never stored")
+        return tree.column(key), members[key]
+
+    parser = Parser()
+    call = parser.expression("geo_within_box(p, 1, 2, 3, 4)", tree.column)
+    condition = expanded(call, typed, parser)
+    assert tree.last_names(condition) == members.keys()
+    texts = [parser.expression_text(one) for one in tree.conjuncts(condition)]
+    assert f"({coordinate} BETWEEN 1.0 AND 3.0)" in texts
+
+
+def test_a_longitude_out_of_range_is_not_across_the_antimeridian(cluster: Cluster) -> None:
+    for point in ("p", "spot", "spot.lat, spot.lon"):
+        assert found(cluster, f"geo_within_box({point}, 46, 179, 48, -179)") == []
+
+
+def square(south: float, west: float, north: float, east: float) -> list[Point]:
+    return [(south, west), (south, east), (north, east), (north, west)]
+
+
+def random_polygons(seed: int) -> list[list[list[Point]]]:
+    """Polygons with holes, which often overlap, cross themselves and cross the antimeridian."""
+    chance = random.Random(seed)
+
+    def ring() -> list[Point]:
+        middle, corners = chance.uniform(-240, 240), range(chance.randint(3, 6))
+        return [(chance.uniform(-90, 90), middle + chance.uniform(-120, 120)) for _ in corners]
+
+    return [[ring() for _ in range(chance.randint(1, 3))] for _ in range(chance.randint(1, 3))]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "polygons",
+    [
+        [[square(-20, 170, 20, 190)]],
+        [[square(-20, -190, 20, -170), square(5, 179, 15, 179.9)]],
+        [[square(-60, 181, 60, 359)]],
+        [[square(-89, -200, 89, 200)]],
+        [[square(45.1, 6.1, 47.6, 8.6)], [square(46.1, 7.1, 49.1, 9.1)]],
+        [[square(40, 1, 55, 15), square(45.1, 6.1, 47.6, 8.6), square(46.1, 7.1, 49.1, 9.1)]],
+        *(random_polygons(seed) for seed in range(100 if volume.IS_LONG else 2)),
+    ],
+)
+def test_polygons_that_overlap_or_cross_the_antimeridian(cluster: Cluster, polygons) -> None:
+    expected = [n for n, place in enumerate(PLACES) if in_polygons(place, polygons)]
+    assert found(cluster, f"geo_within_polygon(spot, '{wkt_of(polygons)}')") == expected
 
 
 def test_a_row_without_a_point_is_outside(cluster: Cluster) -> None:
@@ -123,7 +226,7 @@ def test_distances_known_elsewhere(cluster: Cluster) -> None:
         ("geo_within_box(p, 0, 0, 5, 181)", Reason.INVALID_ARGUMENT),
         ("geo_within_polygon(p, n)", Reason.INVALID_ARGUMENT),
         ("geo_within_polygon(p, 'POLYGON((0 0, 1 1))')", Reason.SYNTAX),
-        ("geo_within_polygon(p, 'POLYGON((170 0, 190 0, 190 5))')", Reason.INVALID_ARGUMENT),
+        ("geo_within_polygon(p, 'POLYGON((170 0, 361 0, 190 5))')", Reason.INVALID_ARGUMENT),
     ],
 )
 def test_what_is_no_shape_is_refused(cluster: Cluster, call: str, reason: Reason) -> None:
@@ -150,9 +253,9 @@ def test_a_polygon_is_read_as_written(drawn: list[list[tuple[int, int]]]) -> Non
     for rings in (drawn, closed):
         texts = [", ".join(f"{lon} {lat}.0" for lon, lat in ring) for ring in rings]
         shape = ", ".join(f"({text})" for text in texts)
-        assert [list(ring) for ring in wkt.rings(f"Polygon ({shape})")] == closed
+        assert wkt.polygons(f"Polygon ({shape})") == [tuple(map(tuple, closed))]
         parts = ", ".join(f"(({text}))" for text in texts)
-        assert [list(ring) for ring in wkt.rings(f"MULTIPOLYGON({parts})")] == closed
+        assert wkt.polygons(f"MULTIPOLYGON({parts})") == [(tuple(ring),) for ring in closed]
 
 
 @pytest.mark.slow
@@ -165,7 +268,7 @@ def test_a_hostile_shape_is_refused_or_read(text: str) -> None:
 
 def read_or_refused(shape: str) -> list[wkt.Ring]:
     try:
-        return wkt.rings(shape)
+        return [ring for polygon in wkt.polygons(shape) for ring in polygon]
     except AlderError as error:
         if error.reason not in {Reason.SYNTAX, Reason.LIMIT}:
             raise
@@ -180,10 +283,10 @@ def read_or_refused(shape: str) -> list[wkt.Ring]:
 )  # fmt: skip
 def test_what_is_no_polygon_is_told(text: str) -> None:
     with pytest.raises(AlderError, match="invalid shape"):
-        wkt.rings(text)
+        wkt.polygons(text)
 
 
 def test_a_polygon_has_a_limit() -> None:
     corners = ", ".join(f"{n / 10} {n % 7}" for n in range(wkt.CORNERS_MAX + 1))
     with pytest.raises(AlderError, match=f"at most {wkt.CORNERS_MAX} corners"):
-        wkt.rings(f"POLYGON(({corners}))")
+        wkt.polygons(f"POLYGON(({corners}))")

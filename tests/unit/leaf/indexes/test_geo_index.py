@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 import volume
-from geo_model import POINTS, Point, distance_m, in_box, in_rings
+from geo_model import POINTS, Point, distance_m, in_box, in_polygons, wkt_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from index_model import found_rows, opened
@@ -127,12 +127,17 @@ def test_a_check_finds_where_column_and_index_differ(
 
 TRIANGLE = "POLYGON((7.1 46.1, 9.6 47.05, 7.1 48.1))"
 RING = [(46.1, 7.1), (47.05, 9.6), (48.1, 7.1)]
+PACIFIC = [
+    [[(-15.1, 170.1), (-15.2, 200.1), (18.3, 183.1)]],
+    [[(-9.1, 173.1), (-9.2, 185.1), (12.3, 174.1)]],
+]
 SHAPES = {
     "geo_within_box(p, 46.5, 7.5, 48, 9)": lambda at: in_box(at, 46.5, 7.5, 48, 9),
     "geo_within_box(p, -20, 175, 20, -170)": lambda at: in_box(at, -20, 175, 20, -170),
     "geo_within_radius(p, 47, 8, 80000)": lambda at: distance_m(at, (47, 8)) <= 80_000,
     "geo_within_radius(p, -89.5, 0, 400000)": lambda at: distance_m(at, (-89.5, 0)) <= 400_000,
-    f"geo_within_polygon(p, '{TRIANGLE}')": lambda at: in_rings(at, [RING]),
+    f"geo_within_polygon(p, '{TRIANGLE}')": lambda at: in_polygons(at, [[RING]]),
+    f"geo_within_polygon(p, '{wkt_of(PACIFIC)}')": lambda at: in_polygons(at, PACIFIC),
     "geo_within_box(p, -90, -180, 90, 180)": lambda at: True,
 }
 
@@ -149,7 +154,7 @@ def place(chance: random.Random) -> Point:
 
 def document(chance: random.Random, at: Point, number: int) -> Document:
     if number % 9 == 0:
-        return {"n": number}
+        return {"n": number} if number % 2 else {"n": number, "p": [999.5, at[0]]}
     lat, lon = at
     whole = lat.is_integer() and lon.is_integer()
     return {"n": number, "p": [int(lon), int(lat)] if whole else [lon, lat]}
@@ -190,7 +195,7 @@ def test_shapes_find_the_points_of_all_segments(tmp_path: Path, planned: Planned
         for number in range(begin, begin + 40):
             at = place(chance)
             rows[number] = document(chance, at, number)
-            places.append(at if "p" in rows[number] else None)
+            places.append(at if number % 9 else None)
         add(shard, rows, begin)
         if step == 11:
             break
@@ -240,6 +245,22 @@ def checked_and_broken(shard: Shard, means: CheckContext) -> None:
         found = {one.path: one for one in check_shard(0, shard.view, False, means)}
     assert found[PATH].verdict == leaf_pb2.INDEX_VERDICT_DIFFERENT
     assert found[PATH].detail.startswith("p in segment ")
+
+
+@pytest.mark.parametrize(
+    ("condition", "boxes"),
+    [
+        ("geo_within_box(p, 1, 179, 2, -179)", [[1, 179, 2, -179]]),
+        ("geo_within_polygon(p, 'POLYGON((170 1, 190.1 1, 180 2))')", [[1, 170, 2, -169.9]]),
+        ("p[2] BETWEEN 1 AND 2 AND p[1] BETWEEN 3 AND 4", [[1, 3, 2, 4]]),
+        ("p[2] BETWEEN 1 AND 2 AND (p[1] >= 179 OR p[1] <= -179)", []),
+        ("(p::INTEGER[])[2] BETWEEN 1 AND 2 AND p[1] BETWEEN 3 AND 4", []),
+        ("p[2] BETWEEN NULL AND 2 AND p[1] BETWEEN 3 AND 4", []),
+    ],
+)
+def test_a_box_is_looked_up_only_if_it_has_every_matching_row(planned, condition, boxes) -> None:
+    terms = planned.fragment(condition, False).terms
+    assert [list(map(float, one.values_json)) for one in terms if one.operator == "within"] == boxes
 
 
 def test_separate_coordinate_fields_are_narrowed_by_their_own_indexes(planned: Planned) -> None:
