@@ -34,6 +34,11 @@ def is_string(kind: pa.DataType) -> bool:
     return bool(types.is_string(kind) or types.is_large_string(kind) or types.is_string_view(kind))
 
 
+def is_json(kind: pa.DataType) -> bool:
+    """True for Arrow's JSON type."""
+    return getattr(kind, "extension_name", None) == "arrow.json"
+
+
 def is_list(kind: pa.DataType) -> bool:
     """True for each of Arrow's list types."""
     types = pa.types

@@ -20,7 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog import paths
-from alder.catalog.arrow_types import is_list, plain, scalar_tag
+from alder.catalog.arrow_types import is_json, is_list, plain, scalar_tag
 
 SIZE_BYTES_MAX: Final = 256 << 10
 """The maximum size of a type declaration. It is enough for all columns of a collection."""
@@ -110,6 +110,8 @@ def _list_tag(lists: pa.Array, binary: str) -> str | None:
     A column with empty lists needs a tag, because an empty JSON list does not show its element
     type.
     """
+    if is_json(lists.type.value_type):
+        return None
     values = plain(lists.flatten())
     tag = None if pa.types.is_map(values.type) else _scalar_tag(values, binary)
     if tag is None:

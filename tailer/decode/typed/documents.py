@@ -48,11 +48,11 @@ def _struct(
     names: Sequence[str], columns: Sequence[pa.Array], absent: pa.Array | None = None
 ) -> pa.Array:
     return pa.StructArray.from_arrays(
-        [_plain_throughout(column) for column in columns], names=names, mask=absent
+        [plain_throughout(column) for column in columns], names=names, mask=absent
     )
 
 
-def _plain_throughout(column: pa.Array) -> pa.Array:
+def plain_throughout(column: pa.Array) -> pa.Array:
     """Removes Arrow extension types from a column, including those nested in structs.
 
     DuckDB would serialize an extension type differently from its underlying type.

@@ -27,12 +27,14 @@ from tailer.sources.files.typed.typed_files import Runs, TableRows
 from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
-RULES: Final = 2
+RULES: Final = 3
 """The version of the reading rules for newly registered files.
 
 Version 0 reads all JSON line by line, and only plain machine-written CSV. Before version 2, ORC and
-Avro reading stops at a time that is out of range, and NaN in an Avro union becomes null.
+Avro reading stops at a time that is out of range, and NaN in an Avro union becomes null. Before
+version 3, the JSON columns of Parquet and Arrow files are strings.
 """
+_JSON_COLUMNS_SINCE: Final = 3
 _HEAD_BYTES: Final = 1 << 16
 _RUNS: Final[dict[str, Runs]] = {
     "parquet": parquet_runs,
@@ -130,7 +132,8 @@ def choose_format(
         chosen = chosen or _found_format(head)
     if chosen in _RUNS:
         since, earlier = _EARLIER_RUNS.get(chosen, (0, _RUNS[chosen]))
-        return TableRows(earlier if rules < since else _RUNS[chosen], file, log_time_us, limits)
+        runs = earlier if rules < since else _RUNS[chosen]
+        return TableRows(runs, file, log_time_us, limits, rules >= _JSON_COLUMNS_SINCE)
     if chosen == "xlsx" and rules:
         return SpreadsheetRows(file, log_time_us, limits, options)
     if chosen == "csv":

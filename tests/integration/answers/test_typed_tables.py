@@ -198,3 +198,31 @@ def test_min_and_max_work_on_times_alongside_strings(
                 found = connection.execute(settings + sql).fetchall()
                 assert sorted(found, key=repr) == sorted(gathered, key=repr)
                 connection.execute("RESET ALL")
+
+
+def test_an_export_keeps_objects_and_mixed_columns(
+    deployment: Deployment, is_sealed: bool, tmp_path: Path
+) -> None:
+    documents = [
+        {"n": 1, "u": {"name": "ann", "age": 9}, "items": [{"price": 1.5}], "mixed": 12},
+        {"n": 2, "u": {"name": "bob", "tags": ["x"]}, "items": [], "mixed": "12"},
+        {"n": 3, "items": [{"price": "free"}, {}], "mixed": 0.5, "text": '{"a":1}'},
+    ]
+    file = tmp_path / "exported.parquet"
+    select = "SELECT *, DATE '2020-02-29' AS day, items::JSON[] AS listed FROM original ORDER BY n"
+    with deployment.connect() as connection:
+        connection.create_collection("original")
+        connection.append("original", documents)
+        eventually(lambda: len(connection.execute("FROM original").fetchall()) == 3, "all rows")
+        exported = deployment.alder("sql", select, "--output", str(file))
+        assert exported.returncode == 0, exported.stderr
+        names = load(deployment, connection, is_sealed, file, pq.read_table(file))
+        check_equal(connection, names, "n")
+        read_back = columns(connection, names[0])
+        assert all(column in read_back for column in columns(connection, "original"))
+        query = "SELECT u.name, u.age, u.tags, items, mixed, text, {} FROM {} ORDER BY n"
+        expected = connection.execute(query.format("DATE '2020-02-29', items", "original"))
+        assert (
+            expected.fetchall()
+            == connection.execute(query.format("day, listed", names[0])).fetchall()
+        )

@@ -1,0 +1,132 @@
+"""Converts tables that have JSON columns to documents, in which that JSON is no longer a string.
+
+A JSON column has Arrow's extension type ``arrow.json``, which is how Arrow reads Parquet's logical
+type JSON. A query result of Alder may show it only by the SQL type in the column's metadata.
+
+The paths and types inside JSON differ from row to row. So these rows are decoded like any other
+JSON documents, and their other columns keep their types through a declaration.
+"""
+
+import re
+from collections.abc import Iterator
+from json.encoder import encode_basestring
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from alder.catalog.arrow_types import is_json, is_list, plain
+from alder.contract.arrow_ipc import SQL_TYPE_KEY
+from alder.contract.sent_types import types_of
+from tailer.decode.engine import Engine
+from tailer.decode.typed.documents import plain_throughout
+from tailer.decode.typed.json_text import json_texts
+
+_QUOTED: Final = re.compile(r"""(?:"[^"]*")+|(?:'[^']*')+""")
+_PARAMETERS: Final = re.compile(r"\([\d, ]*\)")
+_INNERMOST: Final = re.compile(r"\w+(?=[,)\[]|$)")
+"""Finds the innermost types in a SQL type from which quoted names and parameters were removed."""
+_VALID_OR_STRING: Final = "CASE WHEN json_valid(v) THEN v ELSE to_json(v)::VARCHAR END"
+
+
+def typed_documents(batch: pa.RecordBatch, engine: Engine) -> tuple[pa.Array, str | None] | None:
+    """Returns the rows as JSON texts (binary), with the declaration of the types that JSON lacks.
+
+    Returns None if no column contains JSON. A value that is not valid JSON stays a string.
+    """
+    kinds = [_marked(field) for field in batch.schema]
+    if not any(map(_has_json, kinds)):
+        return None
+    columns = list(map(_retyped, batch.columns, kinds))
+    texts = _objects(batch.schema.names, columns, engine)
+    return texts.cast(pa.binary()), types_of(batch.schema.names, columns, "binary")
+
+
+def _marked(field: pa.Field) -> pa.DataType:
+    """The type of a column, with ``arrow.json`` wherever its SQL type has JSON."""
+    sql_type = (field.metadata or {}).get(SQL_TYPE_KEY, b"").decode(errors="replace")
+    if "JSON" not in sql_type:
+        return field.type
+    names = _INNERMOST.findall(_PARAMETERS.sub("", _QUOTED.sub("0", sql_type)))
+    if len(names) != len(list(_innermost(field.type))):
+        return field.type
+    return _with_json(field.type, iter(names))
+
+
+def _with_json(kind: pa.DataType, sql_types: Iterator[str]) -> pa.DataType:
+    if pa.types.is_struct(kind):
+        return pa.struct([one.with_type(_with_json(one.type, sql_types)) for one in kind])
+    if pa.types.is_map(kind):
+        return pa.map_(_with_json(kind.key_type, sql_types), _with_json(kind.item_type, sql_types))
+    if pa.types.is_list(kind) or pa.types.is_fixed_size_list(kind):
+        return pa.list_(_with_json(kind.value_type, sql_types), getattr(kind, "list_size", -1))
+    names = [next(sql_types) for _ in _innermost(kind)]
+    return pa.json_() if names == ["JSON"] and pa.types.is_string(kind) else kind
+
+
+def _retyped(column: pa.Array, kind: pa.DataType) -> pa.Array:
+    """The same data under a type with the same layout. ``view`` breaks nested all-null columns."""
+    if column.type == kind:
+        return column
+    if is_json(kind):
+        return pa.ExtensionArray.from_storage(kind, column)
+    if pa.types.is_struct(kind):
+        members = [_retyped(column.field(index), one.type) for index, one in enumerate(kind)]
+        absent = column.is_null() if column.null_count else None
+        return pa.StructArray.from_arrays(members, fields=list(kind), mask=absent)
+    items = _retyped(column.values, kind.field(0).type)
+    buffers = column.buffers()[: kind.num_buffers]
+    return pa.Array.from_buffers(kind, len(column), buffers, -1, column.offset, [items])
+
+
+def _innermost(kind: pa.DataType) -> Iterator[pa.DataType]:
+    if pa.types.is_dictionary(kind):
+        yield from _innermost(kind.value_type)
+    elif pa.types.is_nested(kind):
+        for index in range(kind.num_fields):
+            yield from _innermost(kind.field(index).type)
+    else:
+        yield kind
+
+
+def _has_json(kind: pa.DataType) -> bool:
+    return any(map(is_json, _innermost(kind)))
+
+
+def _texts(column: pa.Array, engine: Engine) -> pa.Array:
+    """The JSON text of each value. JSON is copied, so its numbers keep all their digits."""
+    kind = column.type
+    if is_json(kind):
+        texts = engine.map(_VALID_OR_STRING, column.storage).cast(pa.string())
+    elif not _has_json(kind):
+        texts = json_texts(plain_throughout(column), engine)
+    elif pa.types.is_dictionary(kind):
+        texts = _texts(column.dictionary, engine).take(column.indices)
+    elif pa.types.is_struct(kind):
+        texts = pc.if_else(column.is_valid(), _objects(kind.names, column.flatten(), engine), None)
+    elif pa.types.is_map(kind):
+        entries = _retyped(column, pa.list_(kind.field(0)))
+        keys, values = (_texts(one, engine) for one in entries.flatten().flatten())
+        names = pc.if_else(pc.starts_with(keys, '"'), keys, json_texts(keys, engine))
+        texts = _enclosed("{", entries, pc.binary_join_element_wise(names, values, ":"), "}")
+    elif is_list(kind):
+        texts = _enclosed("[", column, _texts(column.flatten(), engine), "]")
+    else:
+        texts = json_texts(plain(column), engine)
+    return texts.fill_null("null")
+
+
+def _objects(names: list[str], columns: list[pa.Array], engine: Engine) -> pa.Array:
+    pieces: list[str | pa.Array] = []
+    for name, column in zip(names, columns, strict=True):
+        pieces += [("," if pieces else "{") + encode_basestring(name) + ":", _texts(column, engine)]
+    return pc.binary_join_element_wise(*pieces, "}", "")
+
+
+def _enclosed(opening: str, lists: pa.Array, items: pa.Array, closing: str) -> pa.Array:
+    """Joins the items of each list by commas. ``items`` has the texts of the flattened lists."""
+    lengths = pc.list_value_length(lists).fill_null(0).to_numpy()
+    offsets = pa.array(np.concatenate([[0], np.cumsum(lengths)]), pa.int32())
+    grouped = pa.ListArray.from_arrays(offsets, items, mask=lists.is_null())
+    return pc.binary_join_element_wise(opening, pc.binary_join(grouped, ","), closing, "")
