@@ -226,6 +226,18 @@ def test_shapes_find_the_points_of_all_segments(tmp_path: Path, planned: Planned
     means.engine.close()
 
 
+def test_a_check_expects_no_entry_for_a_longitude_out_of_range(tmp_path: Path) -> None:
+    means = fragment_tools()
+    shard = shard_at(tmp_path, kept=CollectionSettings(indexes=(IndexSetting("p", "geo"),)))
+    add(shard, {n: {"p": [999.5 if n % 3 else 180.0, 1.0]} for n in range(12)}, 0)
+    assert seal_now(shard)
+    context = CheckContext(means, Cancellation(), lambda: False, 8, 1)
+    found = {one.path: one.verdict for one in check_shard(0, shard.view, False, context)}
+    assert found[PATH] == leaf_pb2.INDEX_VERDICT_EQUAL
+    shard.close()
+    means.engine.close()
+
+
 def checked_and_broken(shard: Shard, means: CheckContext) -> None:
     """Checks that CHECK INDEX passes, and that it fails once the index omits a row."""
     found = {one.path: one for one in check_shard(0, shard.view, False, means)}
