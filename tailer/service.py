@@ -243,6 +243,7 @@ class Tailer:
             self._executor,
             lambda: len(self._workload.busy),
             self._kafka,
+            collection,
         )
 
     async def _follow(self) -> None:

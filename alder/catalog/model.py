@@ -24,7 +24,7 @@ from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
-RULES_NEWEST: Final = 2
+RULES_NEWEST: Final = 3
 """The rules version that new collections get; see :attr:`Collection.rules`."""
 PROTOCOL: Final = 1
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
@@ -170,6 +170,11 @@ class Collection:
         settings = self.settings
         of_database = bool(settings.envelope) or settings.deleted_path == _DEBEZIUM_DELETED
         return settings.merge or (of_database and self.rules > 0)
+
+    @property
+    def exact_changes(self) -> bool:
+        """True if database changes are read by rules 3 or later, which keep decimals exact."""
+        return self.rules >= 3
 
     @property
     def log_topic(self) -> str:

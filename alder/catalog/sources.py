@@ -66,6 +66,8 @@ class Source:
     - ``added_us``: when a Kafka source was added.
     - ``listed``: True once the source's topics have been listed by the brokers. Together with
       ``added_us``, this flag determines where ``start=latest`` begins.
+    - ``first_partitions``: how many partitions a log or topic had when the collection began to read
+      it; 0 if that is unknown.
 
     A source whose URL is a topic pattern has no partitions. Instead, each matching topic becomes a
     separate source. Its ``found_by`` field is the name of the source with the pattern.
@@ -79,6 +81,7 @@ class Source:
     added_us: int = 0
     listed: bool = False
     found_by: str = ""
+    first_partitions: int = 0
 
     @property
     def is_kafka(self) -> bool:
@@ -94,6 +97,13 @@ class Source:
     def shown_url(self) -> str:
         """The URL for display, without the credentials that an earlier release may have stored."""
         return without_login(self.url) if self.is_kafka else self.url
+
+    def is_sole(self, partition: int) -> bool:
+        """True if this was the source's only partition when the collection began to read it.
+
+        The result never changes, so a replica that is refilled after a topic grew stays the same.
+        """
+        return self.first_partitions == 1 and partition == 0
 
     @property
     def current_partitions(self) -> tuple[SourcePartition, ...]:

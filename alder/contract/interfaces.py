@@ -53,13 +53,19 @@ class DocumentColumns(Protocol):
         """The maximum number of keys in a document, counting all nesting levels."""
         ...
 
+    @property
+    def exact_changes(self) -> bool:
+        """See :attr:`alder.catalog.model.Collection.exact_changes`."""
+        ...
+
     def columns(
-        self, documents: pa.Array, log_times_us: NDArray[np.int64]
+        self, documents: pa.Array, log_times_us: NDArray[np.int64], types: pa.Array | None = None
     ) -> tuple[pa.Table, bool]:
         """Converts JSON documents to a table with one row per document, including ``_time``.
 
-        ``documents`` is an array of strings without nulls. Returns the table and a flag. The flag
-        is True if some fields got no column, because the limit on columns was reached.
+        ``documents`` is an array of strings without nulls. ``types`` has their declared types
+        (:mod:`alder.contract.sent_types`), if any. Returns the table and a flag. The flag is True
+        if some fields got no column, because the limit on columns was reached.
         """
         ...
 

@@ -108,4 +108,5 @@ def registered_topic(
     if len(known) == len(source.partitions):
         return source
     partitions = tuple(known[number] for number in sorted(known))
-    return replace(source, topic_id=topic_id, partitions=partitions)
+    first = source.first_partitions if source.partitions else len(partitions)
+    return replace(source, topic_id=topic_id, partitions=partitions, first_partitions=first)

@@ -81,7 +81,7 @@ def begun(
                 f"{serving.name} is being rebuilt with another transformation; abort that rebuild "
                 "first"
             )
-        if known.source(LOG_SOURCE) != serving.source(LOG_SOURCE):
+        if known.source(LOG_SOURCE).partitions != serving.source(LOG_SOURCE).partitions:
             raise conflict(
                 f"{serving.name} is being rebuilt with records that have since been lost; abort "
                 f"that rebuild first with `alder rebuild {serving.name} --abort`"
@@ -92,6 +92,10 @@ def begun(
         serving,
         name=next_name(serving.name),
         collection_id=state.next_collection_id,
+        sources=tuple(
+            replace(one, first_partitions=sum(not entry.name for entry in one.partitions))
+            for one in serving.sources
+        ),
         shards=place_shards(state.snapshot, len(serving.shards), serving.replicas),
         in_transit=(),
         next_shard=0,

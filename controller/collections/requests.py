@@ -200,6 +200,7 @@ def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[So
         LOG_SOURCE,
         topic_id,
         tuple(SourcePartition(number) for number in range(log_partitions)),
+        first_partitions=log_partitions,
     )
     found = [log]
     for url in sorted(urls, key=lambda url: url.startswith(KAFKA_SCHEME)):

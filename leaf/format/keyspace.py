@@ -20,6 +20,7 @@ from alder.runtime.store.options import FamilyOptions
 from alder.v1 import common_pb2
 from leaf.rows.retention import StepStart
 from leaf.rows.tombstones import TombstoneBlock
+from leaf.rows.truncations import Truncation
 
 META: Final = "meta"
 TAIL: Final = "tail"
@@ -89,6 +90,7 @@ class StreamRecord:
       :mod:`leaf.rows.retention`). The list is stored under the name ``marks``.
     - ``leader_epoch``: Kafka's leader epoch of the last record before ``next_offset``, or -1 if it
       is unknown.
+    - ``truncations``: the truncate events so far. Only collections with rules 3 or later have any.
     """
 
     source: str
@@ -98,6 +100,7 @@ class StreamRecord:
     log_time_us: int = -(1 << 63)
     step_starts: tuple[StepStart, ...] = ()
     leader_epoch: int = -1
+    truncations: tuple[Truncation, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +194,7 @@ def encode_stream(record: StreamRecord) -> bytes:
             "log_time_us": record.log_time_us,
             "marks": record.step_starts,
             "leader_epoch": record.leader_epoch,
+            **({"truncations": record.truncations} if record.truncations else {}),
         }
     )
 
@@ -201,7 +205,8 @@ def decode_stream(data: bytes) -> StreamRecord:
         fields = orjson.loads(data)
         step_starts = tuple(StepStart(**start) for start in fields["marks"])
         del fields["marks"]
-        return StreamRecord(**fields, step_starts=step_starts)
+        truncations = tuple(Truncation(**one) for one in fields.pop("truncations", ()))
+        return StreamRecord(**fields, step_starts=step_starts, truncations=truncations)
 
 
 def encode_counters(counters: Counters) -> bytes:

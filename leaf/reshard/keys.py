@@ -140,8 +140,9 @@ class KeyCopier:
 
 
 def _chains(tombstones: TombstoneBlock) -> TombstoneBlock:
-    """The tombstones whose deleted row and deleting row come from the same source partition."""
-    return tombstones.chosen(streams_of(tombstones.deleted) == streams_of(tombstones.deleted_by))
+    """The tombstones that link two versions of a key from the same source partition."""
+    is_inside = streams_of(tombstones.deleted) == streams_of(tombstones.deleted_by)
+    return tombstones.chosen(is_inside & tombstones.by_key)
 
 
 def _chain_ends(tombstones: TombstoneBlock) -> RowIds:

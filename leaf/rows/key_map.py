@@ -22,7 +22,7 @@ _VERSION: Final = struct.Struct(">qqq")
 ROW_ID, NUMBER, TIME_US = range(3)
 """The column indexes in an array of versions."""
 UNNUMBERED: Final = -(1 << 63)
-"""The version number of a deletion that arrived without one."""
+"""The version number of a deletion or a snapshot row that arrived without one."""
 Versions = NDArray[np.int64]
 Mask = NDArray[np.bool_]
 

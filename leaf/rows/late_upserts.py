@@ -133,7 +133,10 @@ class _History:
     def tombstones(self, tombstones: Tombstones) -> TombstoneBlock:
         """Selects the existing tombstones that delete an entry of this key's history."""
         row_ids = np.sort([one.row_id for mine in self._streams.values() for one in mine])
-        blocks = [block.chosen(is_member(block.deleted, row_ids)) for block in tombstones.blocks]
+        blocks = [
+            block.chosen(is_member(block.deleted, row_ids) & block.by_key)
+            for block in tombstones.blocks
+        ]
         return TombstoneBlock.merged([TombstoneBlock.of_rows([]), *blocks])
 
     def decided(self, key: bytes, streams: Sequence[PartitionKey]) -> tuple[bytes, TombstoneBlock]:

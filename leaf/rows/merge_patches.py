@@ -36,7 +36,8 @@ _STREAM: Final = struct.Struct(">I")
 _FIELD: Final = b'":'
 _UNWRITABLE: Final = "the document that the patch makes can't be written"
 _TOO_LARGE: Final = "with the patch its document has"
-REFUSALS: Final = (_UNWRITABLE, _TOO_LARGE)
+NOT_UPDATED: Final = "the update can't be applied"
+REFUSALS: Final = (_UNWRITABLE, _TOO_LARGE, NOT_UPDATED)
 """The prefixes of the reasons for which a patch is quarantined in its key's shard."""
 Json: TypeAlias = "bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None"
 _DECODER: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson.Fragment)
@@ -115,19 +116,21 @@ def stored_names(stream: int, keys: pa.Array) -> list[bytes]:
 
 
 def with_documents(
-    rows: PushedRows, documents: pa.Array, made: DocumentColumns
+    rows: PushedRows, documents: pa.Array, made: DocumentColumns, types: pa.Array | None = None
 ) -> tuple[PushedRows, bool]:
     """Replaces the documents of pushed rows, and adds the field columns of the new documents.
 
     The argument ``made`` is the decoder that turns documents into columns. ``rows`` must have no
     field columns yet: only system columns, and columns for the key and headers of a Kafka record.
-    Returns the new rows, and a flag that is True if some fields got no column.
+    ``types`` has the declared types of the documents, if any. Returns the new rows, and a flag that
+    is True if some fields got no column.
     """
     table = rows.table
     is_document = documents.is_valid()
     log_times = table.column("_log_time").cast(pa.int64()).to_numpy()
     alive = np.flatnonzero(is_document.to_numpy(zero_copy_only=False))
-    columns, overflow = made.columns(documents.filter(is_document), log_times[alive])
+    types = None if types is None else types.filter(is_document)
+    columns, overflow = made.columns(documents.filter(is_document), log_times[alive], types)
     places = np.full(len(documents), -1)
     places[alive] = np.arange(len(alive))
     columns = columns.take(pa.array(places, mask=places < 0))
@@ -139,7 +142,7 @@ def with_documents(
     return replace(rows, table=pa.table(found)), overflow
 
 
-class _RefusedError(Exception):
+class _RefusedError(ValueError):
     """Raised if a patch must be quarantined. The message becomes the quarantine reason."""
 
 
@@ -184,7 +187,7 @@ class KeyDocument:
         if self._document is None and self.text is not None:
             self._document = parsed_json(self.text.decode())
         document, self._document = merged(self._document, parsed_json(patch)), None
-        text = _text(document, limits)
+        text = document_text(document, limits)
         self.number, self.text, self._document = number, text, document
         return text
 
@@ -211,7 +214,8 @@ def parsed_json(text: str) -> Json:
     return document
 
 
-def _text(document: Json, limits: DocumentColumns) -> bytes:
+def document_text(document: Json, limits: DocumentColumns) -> bytes:
+    """Serializes a patched document. Raises ValueError if it exceeds a limit."""
     try:
         text = orjson.dumps(document)
     except orjson.JSONEncodeError as error:

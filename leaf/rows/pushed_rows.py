@@ -6,7 +6,7 @@ once. The code that stores and reads the rows does not check them again.
 
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache, lru_cache
 from typing import Final
 
@@ -19,6 +19,7 @@ from alder.catalog.field_types import arrow_type, split_column_name
 from alder.catalog.schema import FirstSeen, Schema
 from alder.common_errors import invalid, over_limit
 from alder.contract.arrow_ipc import from_bytes
+from alder.contract.change_events import CHANGE, TRUNCATE
 from alder.errors import AlderError
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.push_acceptance import PushHeader
@@ -39,7 +40,7 @@ It is present only if a record can become several documents.
 NUMBERS: Final = "_version"
 """A pushed column (int64) that is not stored: each row's version number.
 
-It is null for a deletion that has no version.
+It is null for a deletion or a snapshot row that has no version.
 """
 
 QUARANTINE_SCHEMA: Final = pa.schema(
@@ -60,13 +61,15 @@ class PushedRows:
     The array ``places`` has each row's position in its source partition, in ascending order. The
     high bits of a position are the record's offset. The lowest ``ordinal_bits`` bits are the
     document's number within the record. ``numbers`` has each row's version number, or
-    ``UNNUMBERED`` for a row without a version.
+    ``UNNUMBERED`` for a row without a version. ``changes`` is the pushed column
+    :data:`alder.contract.change_events.CHANGE`, if there is one.
     """
 
     places: NDArray[np.int64]
     table: pa.Table
     numbers: NDArray[np.int64]
     ordinal_bits: int = 0
+    changes: pa.Array | None = None
 
     @property
     def offsets(self) -> NDArray[np.int64]:
@@ -84,7 +87,8 @@ class PushedRows:
     def taken(self, rows: NDArray[np.int64]) -> "PushedRows":
         """Returns only the rows with the given row numbers, which must be ascending."""
         table = self.table.take(pa.array(rows))
-        return replace(self, places=self.places[rows], table=table, numbers=self.numbers[rows])
+        changes = None if self.changes is None else self.changes.take(pa.array(rows))
+        return PushedRows(self.places[rows], table, self.numbers[rows], self.ordinal_bits, changes)
 
     def new_columns(self, schema: Schema) -> list[str]:
         """Lists the pushed field columns that have a non-null value but are not in the schema."""
@@ -153,14 +157,19 @@ def parse_rows(
         raise _refused(f"a column occurs twice, or required columns are missing: {missing}")
     places = _checked_places(table, push, ordinal_bits)
     numbers = _checked_numbers(table, keyed) if NUMBERS in names else np.zeros_like(places)
-    stored = (name for name in names if name not in required and name != NUMBERS)
+    changes = table.column(CHANGE).combine_chunks() if CHANGE in names else None
+    if changes is not None and (not keyed or changes.type != pa.string()):
+        raise _refused(f"{CHANGE} must be a string, and is allowed only in a keyed collection")
+    if changes is not None and NUMBERS not in names:
+        numbers[pc.is_in(changes, pa.array([TRUNCATE])).to_numpy(zero_copy_only=False)] = UNNUMBERED
+    stored = (name for name in names if name not in required and name not in (NUMBERS, CHANGE))
     kept = [*(name for name in required[1:] if name != ORDINALS), *stored]
     table = _as_stored(table, tuple(kept))
     if table.column("_doc").null_count and not keyed:
         raise _refused("a row is a deletion (it has no document), but the collection has no key")
     if any(table.column(name).null_count for name in kept if name in _FULL):
         raise _refused("the column _time, _log_time or _key is null in a row")
-    return PushedRows(places, table, numbers, ordinal_bits)
+    return PushedRows(places, table, numbers, ordinal_bits, changes)
 
 
 def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
@@ -212,8 +221,6 @@ def _checked_numbers(table: pa.Table, keyed: bool) -> NDArray[np.int64]:
     column = table.column(NUMBERS)
     if not keyed or column.type != pa.int64():
         raise _refused("_version must be int64, and is allowed only in a keyed collection")
-    if pc.any(pc.and_(pc.is_null(column), pc.is_valid(table.column("_doc")))).as_py():
-        raise _refused("a row has a document, but its _version is null")
     numbers: NDArray[np.int64] = pc.fill_null(column, UNNUMBERED).to_numpy()
     return numbers
 

@@ -9,6 +9,7 @@ cut and does not change while new rows arrive. This module does no I/O.
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,6 +17,8 @@ from numpy.typing import NDArray
 from leaf.rows.row_ids import RowIds, streams_of
 
 Mask = NDArray[np.bool_]
+BY_TRUNCATION: Final = -(1 << 63)
+"""Replaces the log time in the tombstones of a truncation (:mod:`leaf.rows.truncations`)."""
 
 
 class TombstoneBlock:
@@ -51,6 +54,12 @@ class TombstoneBlock:
     def columns(self) -> tuple[NDArray[np.int64], ...]:
         """The block's four arrays: deleted row ids, deleting row ids, times and version numbers."""
         return self.deleted, self.deleted_by, self.times, self.numbers
+
+    @property
+    def by_key(self) -> Mask:
+        """A mask of the tombstones that link two versions of a key, unlike those of truncations."""
+        mask: Mask = self.times != BY_TRUNCATION
+        return mask
 
     @cached_property
     def order_by_deleter(self) -> NDArray[np.int64]:

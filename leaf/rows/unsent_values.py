@@ -3,14 +3,14 @@
 Debezium writes a placeholder if the database does not send such a value (see "Toasted values" in
 https://debezium.io/documentation/reference/stable/connectors/postgresql.html). The placeholder is
 replaced by the field's value in the previous document with the same key. If that value is unknown,
-the field is omitted.
+it is taken from the event's row before the change, or else the field is omitted. Likewise,
+MongoDB's description of an update is applied to the previous document.
 
 For this purpose, the current document of each key is stored in the same way as for merge patches
 (:mod:`leaf.rows.merge_patches`). The stored document depends only on its partition's log (invariant
 I1), and an event with a lower version does not change it.
 """
 
-import base64
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
@@ -20,37 +20,37 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
+from orjson import Fragment
 
 from alder.catalog.field_types import split_column_name
 from alder.catalog.paths import RECORD_FIELDS
+from alder.contract.change_events import (
+    BEFORE,
+    FIRST_PLACEHOLDERS,
+    PLACEHOLDERS,
+    UPDATE,
+    Placeholders,
+)
 from alder.contract.interfaces import DocumentColumns
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.merge_patches import (
+    NOT_UPDATED,
+    Json,
     KeyDocument,
     Patched,
+    document_text,
     parsed_json,
     stored_names,
     with_documents,
 )
+from leaf.rows.mongodb_updates import apply_update
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, SYSTEM_COLUMNS, PushedRows
 
-_TEXT: Final = "__debezium_unavailable_value"
-_BASE64: Final = base64.b64encode(_TEXT.encode()).decode()
-_HEX: Final = _TEXT.encode().hex()
-_UUID: Final = "b68a35a7-17ad-35b3-af2a-ae46edb4545a"
-"""The name-based UUID of the placeholder text."""
-_FORMS: Final = frozenset(
-    map(
-        orjson.dumps,
-        (
-            *(_TEXT, _BASE64, _BASE64.rstrip("="), _HEX),
-            *([_TEXT], [_BASE64], [_UUID], list(_TEXT.encode())),
-            *({_TEXT: _TEXT}, f'{{"{_TEXT}":"{_TEXT}"}}'),
-        ),
-    )
+_UPDATE_ADVICE: Final = (
+    "set capture.mode=change_streams_update_full in the connector, and take a new snapshot"
 )
-"""The JSON forms of the placeholder for each column type: text, bytes, lists and maps."""
-_PARTS: Final = "|".join((_TEXT, _BASE64.rstrip("="), _HEX, _UUID, "95, ?95, ?100, ?101, ?98"))
+_EMPTY: Final[tuple[Json, ...]] = (None, "", [], {})
+"""What Debezium writes into ``before`` for a column that the database did not send."""
 
 
 @dataclass(eq=False, repr=False)
@@ -71,36 +71,63 @@ class UnsentValues:
         Raises AlderError(CORRUPT) if a stored previous document is damaged.
         """
         documents = rows.table.column("_doc").combine_chunks()
-        lacks = pc.fill_null(pc.match_substring_regex(documents, _PARTS), False)
+        forms = PLACEHOLDERS if self.documents.exact_changes else FIRST_PLACEHOLDERS
+        lacks = pc.fill_null(pc.match_substring_regex(documents, forms.pattern), False)
         distinct = rows.table.column("_key").combine_chunks().dictionary_encode()
         names = stored_names(stream, distinct.dictionary)
-        if lacks.true_count or self.versioned:
+        if lacks.true_count or self.versioned or rows.changes is not None:
             states = list(map(KeyDocument.stored, self.read(names)))
         else:
             states = [KeyDocument() for _ in names]
         completed: dict[int, bytes] = {}
-        for place, (key, number, is_part, document) in enumerate(
+        refusals: dict[int, tuple[str, bytes]] = {}
+        for place, (key, number, is_part, document, change) in enumerate(
             zip(
                 distinct.indices.to_pylist(),
                 rows.numbers.tolist(),
                 lacks.to_pylist(),
                 documents.cast(pa.binary()).to_pylist(),
+                [None] * len(lacks) if rows.changes is None else rows.changes.to_pylist(),
                 strict=True,
             )
         ):
             state = states[key]
             number = state.number if number == UNNUMBERED else number
             is_late = number < state.number
-            if is_part:
-                document = completed[place] = _completed(document, None if is_late else state.text)
+            if change and change.startswith(UPDATE) and not is_late:
+                try:
+                    document = completed[place] = self._updated(state.text, change)
+                except ValueError as error:
+                    value = orjson.dumps(_members(document.decode()) | {"change": Fragment(change)})
+                    refusals[place] = f"{NOT_UPDATED}: {error}; {_UPDATE_ADVICE}", value
+                    continue
+            elif is_part:
+                earlier = None if is_late else state.text
+                document = completed[place] = _completed(document, earlier, change, forms)
             if not is_late:
                 state.number, state.text = number, document
         living = {name: state.value() for name, state in zip(names, states, strict=True)}
-        refused = QUARANTINE_SCHEMA.empty_table()
-        if not completed:
-            return Patched(rows, refused, living, False)
-        made, overflow = self._made(rows, np.array(list(completed)), list(completed.values()))
-        return Patched(made, refused, living, overflow)
+        overflow = False
+        if completed:
+            rows, overflow = self._made(rows, np.array(list(completed)), list(completed.values()))
+        if not refusals:
+            return Patched(rows, QUARANTINE_SCHEMA.empty_table(), living, overflow)
+        reasons, values = zip(*refusals.values(), strict=True)
+        columns = [rows.offsets[list(refusals)], reasons, values, list(map(len, values))]
+        refused = pa.table(list(map(pa.array, columns)), schema=QUARANTINE_SCHEMA)
+        kept = np.setdiff1d(np.arange(len(documents)), list(refusals))
+        return Patched(rows.taken(kept) if len(kept) else None, refused, living, overflow)
+
+    def _updated(self, earlier: bytes | None, change: str) -> bytes:
+        """Applies MongoDB's description of an update. Raises ValueError if that is impossible."""
+        if earlier is None:
+            raise ValueError("its partition has no earlier document with its key")
+        document = parsed_json(earlier.decode())
+        try:
+            apply_update(document, _members(change)["update"])
+        except (TypeError, RecursionError) as error:
+            raise ValueError("its updateDescription is nested too deeply") from error
+        return document_text(document, self.documents)
 
     def _made(
         self, rows: PushedRows, places: NDArray[np.int64], documents: Sequence[bytes]
@@ -112,9 +139,10 @@ class UnsentValues:
         """
         own = [name for name in rows.table.column_names if _is_of_record(name)]
         changed = rows.taken(places)
+        types = _decimal_types(changed.table) if self.documents.exact_changes else None
         changed = replace(changed, table=changed.table.select(own))
         texts = pa.array(documents, pa.binary()).cast(pa.string())
-        changed, overflow = with_documents(changed, texts, self.documents)
+        changed, overflow = with_documents(changed, texts, self.documents, types)
         others = np.setdiff1d(np.arange(rows.table.num_rows), places)
         table = pa.concat_tables(
             [rows.table.take(pa.array(others)), changed.table], promote_options="default"
@@ -123,16 +151,43 @@ class UnsentValues:
         return replace(rows, table=table.take(pa.array(order)).combine_chunks()), overflow
 
 
+def is_partial(rows: PushedRows) -> NDArray[np.bool_]:
+    """A mask of the rows that are truncations, or only describe an update."""
+    if rows.changes is None:
+        return np.zeros(len(rows.places), dtype=bool)
+    is_whole = pc.fill_null(pc.starts_with(rows.changes, BEFORE), True)
+    mask: NDArray[np.bool_] = ~is_whole.to_numpy(zero_copy_only=False)
+    return mask
+
+
 def _is_of_record(name: str) -> bool:
     return name in SYSTEM_COLUMNS or split_column_name(name)[1] in RECORD_FIELDS
 
 
-def _completed(document: bytes, earlier: bytes | None) -> bytes:
-    """Replaces Debezium's placeholders in a document with values from the ``earlier`` document."""
-    members, known = parsed_json(document.decode()), parsed_json((earlier or b"{}").decode())
-    if not isinstance(members, dict) or not isinstance(known, dict):
-        return document
-    unsent = {name for name, value in members.items() if orjson.dumps(value) in _FORMS}
+def _decimal_types(table: pa.Table) -> pa.Array | None:
+    """Declares the decimals of each row, so that they stay decimals when it is decoded again."""
+    pieces = []
+    for name in table.column_names:
+        tag, path = split_column_name(name)
+        if "decimal(" in tag:
+            entry = f'{orjson.dumps(path).decode()}:"{tag}",'
+            pieces.append(pc.if_else(table.column(name).combine_chunks().is_valid(), entry, ""))
+    if not pieces:
+        return None
+    members = pc.utf8_rtrim(pc.binary_join_element_wise(*pieces, ""), ",")
+    return pc.binary_join_element_wise("{", members, "}", "")
+
+
+def _completed(
+    document: bytes, earlier: bytes | None, change: str | None, forms: Placeholders
+) -> bytes:
+    """Replaces Debezium's placeholders in a document with values from the ``earlier`` document.
+
+    The row before the change comes second, because it may have defaults instead of real values.
+    """
+    members, known = _members(document.decode()), _members((earlier or b"{}").decode())
+    unsent = {name for name, value in members.items() if orjson.dumps(value) in forms.texts}
+    known = _sent_before(change, forms) | known
     return orjson.dumps(
         {
             name: known[name] if name in unsent else value
@@ -140,3 +195,23 @@ def _completed(document: bytes, earlier: bytes | None) -> bytes:
             if name not in unsent or name in known
         }
     )
+
+
+def _sent_before(change: str | None, forms: Placeholders) -> dict[str, Json]:
+    """The values that the database sent of the row before the change."""
+    try:
+        before = _members(change or "{}").get("before")
+        orjson.dumps(before)
+    except (ValueError, TypeError, RecursionError):
+        # Unlike the document, this row was not checked against the limit on nesting.
+        return {}
+    return {
+        name: value
+        for name, value in (before.items() if isinstance(before, dict) else ())
+        if value not in _EMPTY and orjson.dumps(value) not in forms.texts
+    }
+
+
+def _members(text: str) -> dict[str, Json]:
+    found = parsed_json(text)
+    return found if isinstance(found, dict) else {}

@@ -4,7 +4,8 @@ Each row or deletion with a given key is called a version of that key. The versi
 ordered by (version number, running maximum of the log time within the partition, source, partition,
 offset). If the collection has no version field, all version numbers are equal, so the versions
 within a partition are ordered by offset. A deletion without a version number inherits the key's
-highest number so far in its partition, so it deletes all earlier versions from that partition.
+highest number so far in its partition, so it deletes all earlier versions from that partition. So
+does a row of a database snapshot that has no number.
 
 A version is invisible at a cut if the cut includes a higher version of the key. Tombstones store
 this fact. They depend only on the log, not on the order in which partitions arrive. This keeps

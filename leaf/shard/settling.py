@@ -11,7 +11,7 @@ from leaf.format import keyspace
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import PushHeader
 from leaf.rows.pushed_rows import PushedRows
-from leaf.rows.unsent_values import UnsentValues
+from leaf.rows.unsent_values import UnsentValues, is_partial
 from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.redrive import (
     OF_PATCHES,
@@ -22,6 +22,7 @@ from leaf.shard.redrive import (
 )
 from leaf.shard.state import ReplicaState
 from leaf.shard.store_writer import StoreWriter
+from leaf.shard.truncating import may_be_truncated
 from leaf.shard.write_set import Lookup, WriteSet, put_quarantined
 from leaf.snapshot.view import ShardView
 
@@ -92,7 +93,10 @@ class Settling:
         record, refused = self.writer.records[stream], dict[int, str]()
         if isinstance(self.patches, UnsentValues):
             assert lookup is not None
-            rows, refused = last_of_keys(stream, rows, lookup)
+            is_tied = is_partial(rows) | may_be_truncated(self.writer.records, stream, rows)
+            tied = dict.fromkeys(rows.offsets[is_tied].tolist(), OF_PATCHES)
+            rows, refused = last_of_keys(stream, rows.taken(np.flatnonzero(~is_tied)), lookup)
+            refused |= tied
             if not rows.table.num_rows:
                 return refused
         late = redrive_of(self.replica.view, record, push, rows, overflow, lookup)

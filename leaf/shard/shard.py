@@ -23,6 +23,7 @@ from leaf.format import keyspace
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import Decision, PushHeader, applied, decide
 from leaf.rows.pushed_rows import PushedRows, parse_quarantine, parse_rows
+from leaf.rows.truncations import split_truncations
 from leaf.rows.unsent_values import UnsentValues
 from leaf.segment.builder import SealedSegment
 from leaf.segment.files import SegmentFiles
@@ -39,6 +40,7 @@ from leaf.shard.seal import SealPlan, published, remove_tail, tail_to_seal
 from leaf.shard.settling import Settling
 from leaf.shard.state import ReplicaState
 from leaf.shard.store_writer import StoreWriter
+from leaf.shard.truncating import with_truncations
 from leaf.shard.write_set import WriteSet, write_set_of
 from leaf.snapshot.memtable import MemtableChunk, appended
 from leaf.snapshot.partial_store import PartialStore
@@ -384,9 +386,13 @@ class Shard:
             self._writer.note_moved(stream)
         else:
             lookup = self._lookup if self.keyed else None
+            rows, truncations = split_truncations(parsed)
             write_set = write_set_of(
-                view, record, push, parsed, quarantined, overflow, lookup, self._patches
+                view, record, push, rows, quarantined, overflow, lookup, self._patches
             )
+            if self._collection.envelope:
+                records, store = self._writer.records, self._replica.store
+                write_set = with_truncations(write_set, rows, truncations, records, view, store)
             self._writer.write(write_set)
             record, view = write_set.record, self._with_rows(write_set)
         self._writer.set_record(stream, record)

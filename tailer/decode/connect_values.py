@@ -5,11 +5,13 @@ declares the logical type in the schema
 (https://debezium.io/documentation/reference/stable/connectors/postgresql.html, "Data type
 mappings"). This module converts them to ISO 8601 strings and to exact numbers. A value that does
 not match its schema is left unchanged.
+
+The argument ``exact`` is :attr:`alder.catalog.model.Collection.exact_changes`.
 """
 
 import base64
 import binascii
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final
@@ -19,7 +21,8 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.catalog.paths import json_pointer
+from alder.catalog.paths import child, json_pointer
+from alder.contract.change_events import INTEGER_PLACEHOLDER
 from tailer.decode.engine import Engine, sql_text
 
 Schema = Mapping[str, Any]
@@ -28,6 +31,10 @@ _DATE: Final = f"make_date({_NUMBER}::INTEGER)"
 _MILLISECONDS: Final = f"make_timestamp_ms({_NUMBER})"
 _MICROSECONDS: Final = f"make_timestamp({_NUMBER})"
 _NANOSECONDS: Final = f"make_timestamp_ns({_NUMBER})"
+_UNCHANGED: Final = "NULL"
+_ZONED: Final = '"io.debezium.time.ZonedTimestamp"'
+_MAY_BE_INFINITE: Final = "alder.MayBeInfinite"
+"""Replaces the name of ZonedTimestamp in the few records in which this type needs converting."""
 _DAY_MS: Final = 86_400_000
 _DEPTH_MAX: Final = 100
 _SCALE_MAX: Final = 1 << 17
@@ -56,10 +63,46 @@ _TIMES: Final = {
     "org.apache.kafka.connect.data.Date": _DATE,
     "org.apache.kafka.connect.data.Time": _clock(_MILLISECONDS, 1),
     "org.apache.kafka.connect.data.Timestamp": _MILLISECONDS,
+    _MAY_BE_INFINITE: _UNCHANGED,
 }
 
 
-def convert(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
+_LAST: Final = 9_223_372_036_825_200_000
+_FIRST: Final = -9_223_372_036_832_400_000
+_LAST_TIME: Final = '"9999-12-31 23:59:59.999999"'
+_FIRST_TIME: Final = '"0001-01-01 00:00:00"'
+_INFINITIES: Final[Mapping[str, Mapping[object, str]]] = {
+    _DATE: {
+        **dict.fromkeys(
+            (2_146_033_979, -2_147_472_692, -622_191_234, -622_191_233), '"9999-12-31"'
+        ),
+        **dict.fromkeys((-2_147_472_691, -625_821_272, -625_821_271), '"0001-01-01"'),
+    },
+    _MILLISECONDS: {
+        **dict.fromkeys((_LAST, _LAST // 1_000), _LAST_TIME),
+        **dict.fromkeys((_FIRST, _FIRST // 1_000), _FIRST_TIME),
+    },
+    _MICROSECONDS: {_LAST: _LAST_TIME, _FIRST: _FIRST_TIME},
+    _NANOSECONDS: {
+        **dict.fromkeys((_LAST, (1 << 63) - 1), _LAST_TIME),
+        **dict.fromkeys((_FIRST, -(1 << 63)), _FIRST_TIME),
+    },
+    _UNCHANGED: {
+        '"infinity"': '"9999-12-31T23:59:59.999999Z"',
+        '"-infinity"': '"0001-01-01T00:00:00Z"',
+    },
+}
+"""Maps what Debezium writes for PostgreSQL's infinite times to the last or first ISO 8601 time.
+
+Unlike the word "infinity", these are times in SQL. Debezium's numbers differ between releases, and
+between snapshots and changes. Most dates have overflowed 32 bits, so their sign means nothing.
+"""
+_DIGITS: Final = 38
+_ANY_SCALE: Final = 9
+"""The scale for decimals that have no fixed one. A product of two still has 20 integer digits."""
+
+
+def convert(values: pa.Array, schema: Schema, engine: Engine, exact: bool = False) -> pa.Array:
     """Converts JSON values to the logical type that their shared schema declares.
 
     Nulls stay null.
@@ -67,29 +110,74 @@ def convert(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     name, kind = schema.get("name"), schema.get("type")
     if name in _TIMES:
         texts = engine.map(f"'\"' || TRY({_TIMES[name]})::VARCHAR || '\"'", values)
+        if exact and (infinities := _INFINITIES.get(_TIMES[name])):
+            places = pc.index_in(values, pa.array(map(str, infinities), pa.string()))
+            named = pa.array(list(infinities.values())).take(places)
+            texts = pc.coalesce(named, texts.cast(pa.string()))
         return pc.coalesce(texts.cast(pa.string()), values)
     if name in _DECIMALS:
         return _decimals(values, schema, _DECIMALS[name])
     if not _has_logical_type(schema):
         return values
-    return (_items if kind == "array" else _members)(values, schema, engine)
+    return (_items if kind == "array" else _members)(values, schema, engine, exact)
 
 
 def convert_by_schemas(
-    values: pa.Array, schemas: pa.Array, parse: Callable[[str], Schema], engine: Engine
+    values: pa.Array, schemas: pa.Array, parse: Callable[[str], Schema], engine: Engine, exact: bool
 ) -> pa.Array:
     """Converts JSON values to their logical types, using a separate schema for each value.
 
     Each schema is given as JSON text, and is null for a value without a schema.
     """
+    if exact and (is_infinite := pc.match_substring(values, 'infinity"')).true_count:
+        renamed = pc.replace_substring(schemas, _ZONED, f'"{_MAY_BE_INFINITE}"')
+        schemas = pc.if_else(pc.fill_null(is_infinite, False), renamed, schemas)
     distinct = schemas.dictionary_encode()
     for code, text in enumerate(distinct.dictionary.to_pylist()):
         schema = parse(text)
         if schema:
             chosen = pc.fill_null(pc.equal(distinct.indices, code), False)
-            converted = convert(values.filter(chosen), schema, engine)
+            converted = convert(values.filter(chosen), schema, engine, exact)
             values = pc.replace_with_mask(values, chosen, converted)
     return values
+
+
+def decimal_types(schemas: pa.Array, parse: Callable[[str], Schema]) -> pa.Array | None:
+    """Declares the decimal fields of each schema (:mod:`alder.contract.sent_types`).
+
+    Returns None if no schema has any. The precision is always the highest, so that a field keeps
+    its type when its column is widened in the database.
+    """
+    distinct = schemas.dictionary_encode()
+    found = [dict(_decimal_fields(parse(text), "")) for text in distinct.dictionary.to_pylist()]
+    if not any(found):
+        return None
+    texts = [orjson.dumps(types).decode() if types else None for types in found]
+    return pa.array(texts, pa.string()).take(distinct.indices)
+
+
+def _decimal_fields(schema: Schema, parent: str) -> Iterator[tuple[str, str]]:
+    fields = schema.get("fields")
+    for field in filter(_has_logical_type, fields if isinstance(fields, list) else ()):
+        path = child(parent, str(field.get("field")))
+        items = field.get("items")
+        if tag := _decimal_tag(field):
+            yield path, tag
+        elif _has_logical_type(items) and (tag := _decimal_tag(items)):
+            yield path, f"list<{tag}>"
+        else:
+            yield from _decimal_fields(field, path)
+
+
+def _decimal_tag(schema: Schema) -> str:
+    read = _DECIMALS.get(schema.get("name"))
+    if read is None:
+        return ""
+    try:
+        scale = _ANY_SCALE if read is _of_any_scale else max(0, read("", schema)[1])
+    except (TypeError, ValueError, LookupError):
+        return ""
+    return f"decimal({_DIGITS},{scale})" if scale <= _DIGITS else ""
 
 
 def decimal_text(unscaled: bytes, scale: int) -> str:
@@ -145,7 +233,7 @@ def _has_logical_type(schema: object, depth: int = 0) -> bool:
     )
 
 
-def _members(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
+def _members(values: pa.Array, schema: Schema, engine: Engine, exact: bool) -> pa.Array:
     """Converts the members of JSON objects to their logical types.
 
     The order of the members is preserved. A member without a schema is left unchanged.
@@ -163,13 +251,17 @@ def _members(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
         chosen = values.take(pa.array(rows))
         keys = orjson.loads(text)
         places.append(rows)
-        found.append(_object(chosen, keys, schemas, engine) if keys else chosen)
+        found.append(_object(chosen, keys, schemas, engine, exact) if keys else chosen)
     order = np.argsort(np.concatenate(places), kind="stable")
     return pa.concat_arrays(found).take(pa.array(order))
 
 
 def _object(
-    values: pa.Array, keys: Sequence[str], schemas: Mapping[str, Schema], engine: Engine
+    values: pa.Array,
+    keys: Sequence[str],
+    schemas: Mapping[str, Schema],
+    engine: Engine,
+    exact: bool,
 ) -> pa.Array:
     pointers = ", ".join(sql_text(json_pointer([key])) for key in keys)
     flat = engine.map(f"json_extract(v, [{pointers}])", values).flatten().cast(pa.string())
@@ -177,18 +269,22 @@ def _object(
     for place, key in enumerate(keys):
         member = flat.take(pa.array(np.arange(place, len(flat), len(keys))))
         if key in schemas:
-            member = convert(member, schemas[key], engine)
+            member = convert(member, schemas[key], engine, exact)
         pieces += [f"{',' if place else '{'}{orjson.dumps(key).decode()}:", member]
     return pc.binary_join_element_wise(*pieces, "}", "")
 
 
-def _items(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
+def _items(values: pa.Array, schema: Schema, engine: Engine, exact: bool) -> pa.Array:
     lists = engine.map("from_json(IF(json_type(v) = 'ARRAY', v, NULL), '[\"JSON\"]')", values)
     items = pc.fill_null(lists.flatten().cast(pa.string()), "null")
     lengths = pc.fill_null(pc.list_value_length(lists), 0).to_numpy()
     ends = np.concatenate([[0], np.cumsum(lengths)]).astype(np.int32)
-    converted = pa.ListArray.from_arrays(pa.array(ends), convert(items, schema["items"], engine))
+    items = convert(items, schema["items"], engine, exact)
+    converted = pa.ListArray.from_arrays(pa.array(ends), items)
     texts = pc.binary_join_element_wise("[", pc.binary_join(converted, ","), "]", "")
+    if exact:
+        # As a list of times, the placeholder of an omitted value would not be recognised.
+        texts = pc.if_else(pc.equal(values, INTEGER_PLACEHOLDER), values, texts)
     return pc.if_else(lists.is_valid(), texts, values)
 
 

@@ -8,6 +8,9 @@ change events"). Each envelope becomes a document, a deletion or a quarantined r
 - Deletions (d) have the key in ``before``, or else in the record's key.
 - The Kafka tombstone that follows a deletion deletes the key again. This matters only if compaction
   has removed the deletion.
+- Truncations (t) become a row for every shard (:mod:`leaf.rows.truncations`).
+- MongoDB's connector writes documents as strings, and may only describe an update
+  (:mod:`tailer.rows.mongodb`).
 
 A record's key holds the key columns of its table; a schema wrapper around the key is removed. With
 ``_key`` as the key path, all of these columns together are the document's key.
@@ -21,9 +24,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.paths import json_pointer, split
-from tailer.decode.connect_values import convert_by_schemas, row_schema
+from alder.contract.change_events import BEFORE, CHANGE, PLACEHOLDERS, TRUNCATE
+from tailer.decode.connect_values import convert_by_schemas, decimal_types, row_schema
 from tailer.decode.engine import Engine, sql_text
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
+from tailer.rows.mongodb import documents_in, id_documents, updates_of
 from tailer.rows.record_keys import document_keys, with_bare_keys
 from tailer.rows.rules import Rules
 from tailer.rows.versions import numbers_in
@@ -41,30 +46,41 @@ TRUNCATED: Final = (
     "the table was truncated, which names no key; create the collection again to be rid of all "
     "documents, or delete them by their keys"
 )
+UNORDERED_TRUNCATE: Final = (
+    "the table was truncated, but the order of records in different partitions or files is "
+    "unknown; create the collection again with --version, such as --version source.lsn, or read "
+    "a topic with one partition"
+)
 _JSON: Final = "try_cast(TRY(decode(v)) AS JSON)"
-_FIELDS: Final = ("/op", "/after", "/before")
+_FIELDS: Final = ("/op", "/after", "/before", "/updateDescription")
 
 
 def unwrapped(
-    raw: RawBatch, key_path: str, version_path: str, rules: Rules, engine: Engine
+    raw: RawBatch, key_path: str, version_path: str, is_sole: bool, rules: Rules, engine: Engine
 ) -> Split:
     """Extracts the documents and deletions from a batch of Debezium envelopes.
 
     ``version_path`` is the path of the document's version within an envelope. It is empty if the
-    collection does not use versions.
+    collection does not use versions. ``is_sole`` is true if the partition is its whole source.
     """
     if not len(raw.records):
         return Split(raw)
     if raw.columns is not None and raw.keys is not None:
         raw = replace(raw, columns=with_bare_keys(raw.columns, raw.keys, engine))
     fields = [*_FIELDS, *([json_pointer(split(version_path))] if version_path else [])]
-    (op, after, before, *version), schemas = _envelope_fields(raw.records, fields, engine)
+    (op, after, before, update, *version), schemas = _envelope_fields(raw.records, fields, engine)
     if raw.schemas is not None:
         schemas = pc.coalesce(raw.schemas, schemas)
     if rules.meanings:
         after, before = (
-            convert_by_schemas(rows, schemas, row_schema, engine) for rows in (after, before)
+            convert_by_schemas(rows, schemas, row_schema, engine, rules.exact_changes)
+            for rows in (after, before)
         )
+    changes, types = pa.nulls(len(op), pa.string()), None
+    if rules.exact_changes:
+        after, before = documents_in(after, engine), documents_in(before, engine)
+        after, changes = _changes(raw, op, after, before, update, rules, engine)
+        types = decimal_types(schemas, row_schema)
     is_tombstone = is_delete(raw)
     has_row = _is_in(op, "c", "u", "r") & ~is_tombstone
     is_deletion = _is_in(op, "d")
@@ -74,35 +90,46 @@ def unwrapped(
     has_number = np.ones(len(op), dtype=bool)
     if numbers is not None:
         has_number = _flags(numbers.is_valid()) | is_tombstone
+        if rules.exact_changes:
+            # An incremental snapshot reads rows from the table, so they have no log position.
+            has_number |= _is_in(op, "r") & ~_flags(pc.not_equal(version[0], "null"))
+    is_truncate = _is_in(op, "t") & rules.exact_changes
+    truncates = is_truncate & has_number & (is_sole or numbers is not None)
     has_key = _flags(keys.is_valid())
     is_document = has_row & has_object & has_number
-    deletes = (is_deletion | is_tombstone) & has_key & has_number
+    deletes = (is_deletion | is_tombstone) & has_key & has_number | truncates
     reasons = np.full(len(op), NO_ENVELOPE, dtype=object)
     others = _flags(pc.is_valid(op)) & ~has_row & ~is_deletion
     reasons[others] = "the envelope's op is none of c, r, u, d; keep such records out of the topic"
-    reasons[_is_in(op, "t")] = TRUNCATED
+    reasons[_is_in(op, "t")] = UNORDERED_TRUNCATE if rules.exact_changes else TRUNCATED
     reasons[has_row & ~has_object] = NO_DOCUMENT
     reasons[(is_deletion | is_tombstone) & ~has_key] = (
         f"the deletion has no value at key path '{key_path}' in before, nor in the record's key; "
         "have the connector put the columns of the key there"
     )
-    reasons[(has_row | is_deletion) & ~has_number] = no_version(version_path, "envelope")
+    reasons[(has_row | is_deletion | is_truncate) & ~has_number] = no_version(
+        version_path, "envelope"
+    )
     flags = pa.array(deletes)
     rows = delete_rows(
         raw.offsets[deletes],
         raw.log_times_us[deletes],
-        keys.filter(flags),
+        pc.if_else(pa.array(truncates), "", keys).filter(flags),
         None if numbers is None else numbers.filter(flags),
     )
+    if truncates.any():
+        marks = pc.if_else(pa.array(truncates[deletes]), TRUNCATE, pa.scalar(None, pa.string()))
+        rows = rows.append_column(CHANGE, marks)
     mask = pa.array(is_document)
     records = after.filter(mask).cast(pa.binary())
     return Split(
-        replace(raw.where(is_document), records=records, types=None),
+        replace(replace(raw, types=types).where(is_document), records=records),
         rows if rows.num_rows else None,
         _refused(raw, ~is_document & ~deletes, reasons),
         keys.filter(mask),
         None if numbers is None else numbers.filter(mask),
         raw.records.filter(mask),
+        changes.filter(mask) if changes.null_count < len(changes) else None,
     )
 
 
@@ -135,6 +162,34 @@ def _envelope_fields(
     return fields, pc.if_else(is_bare, None, texts[-1])
 
 
+def _changes(
+    raw: RawBatch,
+    op: pa.Array,
+    after: pa.Array,
+    before: pa.Array,
+    update: pa.Array,
+    rules: Rules,
+    engine: Engine,
+) -> tuple[pa.Array, pa.Array]:
+    """Returns the documents, and what a leaf needs to complete them (the column ``CHANGE``)."""
+    changes = pa.nulls(len(op), pa.string())
+    if _flags(has_before := pc.starts_with(before, "{")).any():
+        lacks = pc.and_(has_before, pc.match_substring_regex(after, PLACEHOLDERS.pattern))
+        known = pc.if_else(lacks, before, None)
+        changes = pc.binary_join_element_wise(BEFORE, known, "}", "")
+    is_partial = _is_in(op, "u") & _flags(pc.starts_with(update, "{"))
+    is_partial &= ~_flags(pc.starts_with(after, "{"))
+    if not is_partial.any():
+        return after, changes
+    mask = pa.array(is_partial)
+    updates = updates_of(update.filter(mask), engine)
+    ids = pa.nulls(len(updates), pa.string())
+    if raw.keys is not None:
+        ids = id_documents(raw.keys.filter(mask), rules, engine)
+    ids = pc.if_else(updates.is_valid(), pc.fill_null(ids, "{}"), None)
+    return pc.replace_with_mask(after, mask, ids), pc.replace_with_mask(changes, mask, updates)
+
+
 def _keys(
     raw: RawBatch,
     before: pa.Array,
@@ -152,6 +207,9 @@ def _keys(
     keys = rules.text_at(split(key_path), own, engine)
     if raw.keys is not None:
         keys = pc.coalesce(keys, document_keys(key_path, raw.keys, rules, engine))
+        if rules.exact_changes and split(key_path)[0] == "_id" and keys.null_count:
+            ids = id_documents(raw.keys, rules, engine)
+            keys = pc.coalesce(keys, rules.text_at(split(key_path), ids, engine))
     return rules.same_keys(keys)
 
 

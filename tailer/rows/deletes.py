@@ -30,7 +30,7 @@ class Split:
 
     ``keys``, ``numbers`` and ``originals`` are set only if the documents came from Debezium
     envelopes. They have one entry per document: its key (string), its version (int64) and its whole
-    record (binary).
+    record (binary). So has ``changes``, which is :data:`alder.contract.change_events.CHANGE`.
     """
 
     raw: RawBatch
@@ -39,6 +39,7 @@ class Split:
     keys: pa.Array | None = None
     numbers: pa.Array | None = None
     originals: pa.Array | None = None
+    changes: pa.Array | None = None
 
 
 def split_deletes(raw: RawBatch, key_path: str, rules: Rules, engine: Engine) -> Split:

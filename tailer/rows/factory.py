@@ -35,6 +35,7 @@ def builder_of(
         kept.merge,
         kept.envelope,
         collection.rules,
+        any(one.name == source and one.is_sole(partition) for one in collection.sources),
     )
     known = sorted(set(paths).difference(RECORD_FIELDS))
     rows = RowBuilder(spec, settings, JsonDecoder(settings.decode, known))

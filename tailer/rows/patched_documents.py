@@ -18,6 +18,7 @@ from alder.catalog.model import Collection
 from alder.catalog.paths import RECORD_FIELDS
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
+from tailer.decode.json.sent_types import with_sent_types
 from tailer.rows.event_time import event_times
 from tailer.rows.path_values import json_texts, key_texts
 from tailer.rows.rules import rules_of
@@ -34,6 +35,7 @@ class MergedDocuments:
     ) -> None:
         self.size_bytes_max: Final = limits.document_size_bytes_max
         self.fields_max: Final = limits.document_fields_max
+        self.exact_changes: Final = collection.exact_changes
         self._time_path = collection.time_path
         self._key_path = collection.key_path
         self._shard_by_path = collection.shard_by_path
@@ -42,7 +44,7 @@ class MergedDocuments:
         self._engine = Engine()
 
     def columns(
-        self, documents: pa.Array, log_times_us: NDArray[np.int64]
+        self, documents: pa.Array, log_times_us: NDArray[np.int64], types: pa.Array | None = None
     ) -> tuple[pa.Table, bool]:
         """Decodes documents into a table with ``_time`` and the field columns.
 
@@ -51,6 +53,9 @@ class MergedDocuments:
         fields left a value without a column.
         """
         decoded = self._decoder.decode(documents)
+        if types is not None:
+            kept = documents.take(pa.array(decoded.kept))
+            decoded = with_sent_types(decoded, kept, types, self._engine)
         places = np.full(len(documents), -1)
         places[decoded.kept] = np.arange(len(decoded.kept))
         fields = decoded.batch.take(pa.array(places, mask=places < 0))

@@ -5,6 +5,7 @@ release, routes the row to the same shard (invariant I1).
 """
 
 from collections.abc import Iterable
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -16,6 +17,8 @@ from alder.catalog.slots import SLOTS, shard_indexes, slots_of_keys, slots_of_of
 
 Slots = NDArray[np.int32]
 RowIndices = NDArray[np.int64]
+EVERY_SLOT: Final = -1
+"""The slot of a row that goes to every shard."""
 
 
 def slots_of_texts(texts: pa.Array) -> Slots:
@@ -59,11 +62,13 @@ def rows_by_shard(slots: Slots, shards: Iterable[Shard | Replica]) -> dict[int, 
     edges = sorted({0, SLOTS}.union(*ranges.values()))
     if len(edges) == 2 or not len(slots):
         return dict.fromkeys(ranges, np.arange(len(slots)))
-    pieces = shard_indexes(slots, edges[1:])
+    everywhere = np.flatnonzero(slots == EVERY_SLOT)
+    pieces = shard_indexes(np.maximum(slots, 0), edges[1:])
+    pieces[everywhere] = -1
     order = np.argsort(pieces, kind="stable")
     starts = dict(zip(edges, np.searchsorted(pieces[order], np.arange(len(edges))), strict=True))
     return {
-        shard: np.sort(order[starts[begin] : starts[end]], kind="stable")
+        shard: np.sort(np.append(order[starts[begin] : starts[end]], everywhere), kind="stable")
         for shard, (begin, end) in ranges.items()
     }
 

@@ -1,8 +1,8 @@
 """Builds rows from raw records: decodes them, adds time, key and slot, and splits large batches.
 
 Each document of a raw batch becomes exactly one row or one quarantined record, in one shard;
-nothing is dropped (invariant I7). The result for a record depends only on that record and the
-collection, never on other records of the batch (invariant I1).
+nothing is dropped (invariant I7). Only a truncation goes to every shard. The result for a record
+depends only on that record and the collection, never on other records of the batch (invariant I1).
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from alder.catalog.schema import FirstSeen
 from alder.catalog.slots import slots_of_offsets
 from alder.contract.arrow_ipc import exceeds
+from alder.contract.change_events import CHANGE
 from tailer.decode import Decoded, JsonDecoder, TableDecoder
 from tailer.decode.engine import Engine
 from tailer.decode.json.sent_types import with_sent_types
@@ -24,7 +25,7 @@ from tailer.rows.debezium import no_version, unwrapped
 from tailer.rows.deletes import Split, split_deletes
 from tailer.rows.event_time import event_times
 from tailer.rows.path_values import deletes_key, json_texts, key_texts
-from tailer.rows.routing import Slots, slots_of_rows
+from tailer.rows.routing import EVERY_SLOT, Slots, slots_of_rows
 from tailer.rows.rules import rules_of
 from tailer.rows.versions import version_numbers
 from tailer.settings import TailerSettings
@@ -46,7 +47,7 @@ class RowSpec:
     """What a row builder needs to know: the source partition, and the paths of special fields.
 
     If ``key_path`` is set, ``shard_by_path`` is ignored, because all versions of a key must be on
-    the same shard.
+    the same shard. ``is_sole`` is :meth:`alder.catalog.sources.Source.is_sole`.
     """
 
     source: str
@@ -59,6 +60,7 @@ class RowSpec:
     merge: bool = False
     envelope: str = ""
     rules: int = 0
+    is_sole: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +141,9 @@ class RowBuilder:
         if isinstance(raw.records, pa.Table):
             texts = _one_array(self._tables.documents(raw.records), pa.string())
             raw = replace(raw, records=texts.cast(pa.binary()))
-        return unwrapped(raw, spec.key_path, spec.version_path, self._rules, self._engine)
+        return unwrapped(
+            raw, spec.key_path, spec.version_path, spec.is_sole, self._rules, self._engine
+        )
 
     def _decode(self, raw: RawBatch) -> tuple[Decoded, pa.Array]:
         if isinstance(raw.records, pa.Table):
@@ -199,12 +203,12 @@ class RowBuilder:
         keys = self._rules.same_keys(keys)
         required = [(keys, f"no value at key path '{spec.key_path}'")]
         added = {"_key": keys}
-        if spec.version_path:
-            numbers = (
-                version_numbers(spec.version_path, columns, docs, self._rules, self._engine)
-                if split.numbers is None
-                else split.numbers.take(kept)
-            )
+        if split.changes is not None:
+            added[CHANGE] = split.changes.take(kept)
+        if split.numbers is not None:
+            added["_version"] = split.numbers.take(kept)
+        elif spec.version_path:
+            numbers = version_numbers(spec.version_path, columns, docs, self._rules, self._engine)
             required.append((numbers, no_version(spec.version_path, "document")))
             added["_version"] = numbers
         for name, values in added.items():
@@ -266,6 +270,8 @@ class RowBuilder:
         self, table: pa.Table, slots: Slots, deletes: pa.Table
     ) -> tuple[pa.Table, Slots]:
         delete_slots = self._slots(deletes, None)
+        if CHANGE in deletes.column_names:
+            delete_slots[deletes.column(CHANGE).is_valid().to_numpy()] = EVERY_SLOT
         joined = pa.concat_tables([table, deletes], promote_options="default")
         order = np.argsort(joined.column("_offset").to_numpy(), kind="stable")
         return joined.take(pa.array(order)), np.concatenate([slots, delete_slots])[order]

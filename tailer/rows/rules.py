@@ -19,6 +19,7 @@ from tailer.decode.engine import Engine, sql_text
 from tailer.rows.epochs import Times, database_times, epoch_times
 from tailer.rows.equal_values import canonical_nested, text_at, value_at
 from tailer.rows.text_times import times_in_texts
+from tailer.rows.text_versions import ordered_versions
 
 Read = Callable[[Sequence[str], pa.Array, Engine], pa.Array]
 """Reads the value at a key path from JSON documents; null where it is absent."""
@@ -38,7 +39,9 @@ class Rules:
 
     If the flag ``meanings`` is set, Debezium values are converted to the logical types of their
     schema. If ``strict_record_keys`` is set, a Kafka tombstone that does not contain a document's
-    key goes to quarantine.
+    key goes to quarantine. If ``exact_changes`` is set, Debezium's decimals stay exact, its
+    infinite times become times, and truncate events, MongoDB's events and snapshots without a
+    version are read.
     """
 
     text_at: Read
@@ -50,6 +53,7 @@ class Rules:
     number_times: Callable[[pa.Array], Times] = epoch_times
     meanings: bool = False
     strict_record_keys: bool = False
+    exact_changes: bool = False
 
 
 def rules_of(version: int, envelope: str = "") -> Rules:
@@ -108,4 +112,6 @@ _RULES_1: Final = Rules(
     deleting=frozenset({"true", '"true"', "1", '"1"'}),
     meanings=True,
 )
-_VERSIONS: Final = (_RULES_0, _RULES_1, replace(_RULES_1, strict_record_keys=True))
+_RULES_2: Final = replace(_RULES_1, strict_record_keys=True)
+_RULES_3: Final = replace(_RULES_2, text_versions=ordered_versions, exact_changes=True)
+_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3)

@@ -1,7 +1,7 @@
 """Reads the version of each document as a number, from the collection's version path.
 
-Integers are used as they are. A string that contains a time becomes microseconds since 1970 UTC.
-The number depends only on the value.
+Integers are used as they are. The collection's rules convert a string to a number of the same
+order. The number depends only on the value.
 """
 
 from typing import Final

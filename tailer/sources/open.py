@@ -5,7 +5,7 @@ from concurrent.futures import Executor
 
 from alder.catalog.file_url import FileUrl
 from alder.catalog.kafka_url import TopicUrl
-from alder.catalog.model import LOG_SOURCE
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source, SourcePartition
 from alder.contract.interfaces import LogReader
@@ -29,6 +29,7 @@ def open_partition(
     executor: Executor,
     busy_partitions: Callable[[], int],
     kafka: KafkaClients,
+    collection: Collection | None = None,
 ) -> PartitionSource:
     """Creates the reader of a partition. No file or connection is opened before the first read.
 
@@ -64,7 +65,7 @@ def open_partition(
         queue_bytes = settings.log_read_bytes(len(source.partitions))
         url = TopicUrl.parse(source.url)
         reads = KafkaSource(
-            kafka, url, source.topic_id, partition, limits, queue_bytes, source.added_us
+            kafka, url, source.topic_id, partition, limits, queue_bytes, source.added_us, collection
         )
     else:
         raise AlderError(

@@ -1,6 +1,7 @@
 """The connections of a tailer to brokers and schema registries."""
 
 from alder.catalog.kafka_url import REGISTRY_FORMATS, TopicUrl
+from alder.catalog.model import Collection
 from alder.kafka.brokers import Brokers
 from tailer.settings import KafkaSettings
 from tailer.sources.kafka.plain_values import plain_values
@@ -15,7 +16,9 @@ class KafkaClients(Brokers):
         super().__init__(settings.config_file, settings.timeout_s)
         self.settings = settings
 
-    def formats(self, url: TopicUrl) -> tuple[ValueFormat, SchemaKeys | None]:
+    def formats(
+        self, url: TopicUrl, collection: Collection | None = None
+    ) -> tuple[ValueFormat, SchemaKeys | None]:
         """Returns the decoders for the topic's values and for its keys.
 
         The key decoder is None unless the keys use a registry schema. Raises
@@ -27,5 +30,5 @@ class KafkaClients(Brokers):
             registry = SchemaRegistry(url.registry, settings.config_file, settings.timeout_s)
             values = schema_values(url, registry)
         else:
-            values = plain_values(url)
+            values = plain_values(url, collection)
         return values, SchemaKeys(values) if url.keys == "schema" else None

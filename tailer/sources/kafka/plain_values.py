@@ -1,11 +1,12 @@
 """Converts Kafka values in formats that need no schema registry to JSON documents.
 
-The result depends only on the value and the source's URL, never on other records of the batch
-(invariant I1).
+The result depends only on the value, the source's URL and the collection's rules, never on other
+records of the batch (invariant I1).
 """
 
 from codecs import BOM_UTF8
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from operator import itemgetter
 from typing import Final
@@ -16,7 +17,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.kafka_url import TopicUrl
-from tailer.decode.connect_values import convert_by_schemas, value_schema
+from alder.catalog.model import Collection
+from tailer.decode.connect_values import convert_by_schemas, decimal_types, value_schema
 from tailer.decode.engine import Engine, sql_text
 from tailer.sources.kafka.records import binary_array
 from tailer.sources.kafka.registry import HEADER_BYTES
@@ -34,6 +36,7 @@ _ADVICE: Final = {
     b"[": "not a JSON object; read a topic of arrays with format=json-array",
     b'"': "not a JSON object; read a topic of JSON inside strings with format=json-string",
 }
+_NOT_CONNECT: Final = "not a JSON object with schema and payload, as Kafka Connect writes it"
 _UNUSUAL_STARTS: Final = frozenset({*_ADVICE, BOM_UTF8[:1]})
 
 
@@ -68,16 +71,45 @@ class ConvertedValues:
     def texts(self, values: Sequence[bytes]) -> Texts:
         """Converts the values to JSON texts. The empty value of a Kafka tombstone stays empty."""
         given = binary_array(values)
-        made = self._convert(given, self._engine).cast(pa.binary())
-        made = pc.if_else(pc.equal(pc.binary_length(given), 0), given, made)
-        refused = np.flatnonzero(made.is_null().to_numpy(zero_copy_only=False))
-        return Texts(made.fill_null(b"").to_pylist(), dict.fromkeys(refused.tolist(), self._reason))
+        return _texts(given, self._convert(given, self._engine), self._reason)
 
 
-def plain_values(url: TopicUrl) -> ValueFormat:
+class ConnectValues:
+    """Extracts the ``payload`` of each Kafka Connect value, and converts its logical types."""
+
+    def __init__(self, collection: Collection | None) -> None:
+        self._exact = collection is not None and collection.exact_changes
+        self._has_envelope = collection is not None and bool(collection.settings.envelope)
+        self._engine = Engine()
+
+    def texts(self, values: Sequence[bytes]) -> Texts:
+        """Returns the payloads. A null payload is how Connect writes a Kafka tombstone."""
+        given, engine = binary_array(values), self._engine
+        both = engine.map(f"json_extract({_JSON}, ['/schema', '/payload'])", given)
+        schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
+        payloads = pc.if_else(schemas.is_valid(), payloads, None)
+        payloads = pc.if_else(pc.equal(payloads, "null"), "", payloads)
+        if self._exact and self._has_envelope:
+            # Rows are converted after they are unwrapped, which would round long decimals.
+            return replace(_texts(given, payloads, _NOT_CONNECT), schemas=schemas)
+        schemas = pc.if_else(pc.equal(payloads, ""), None, schemas)
+        payloads = convert_by_schemas(payloads, schemas, value_schema, engine, self._exact)
+        types = decimal_types(schemas, value_schema) if self._exact else None
+        return replace(_texts(given, payloads, _NOT_CONNECT), types=types)
+
+
+def _texts(given: pa.Array, made: pa.Array, reason: str) -> Texts:
+    made = pc.if_else(pc.equal(pc.binary_length(given), 0), given, made.cast(pa.binary()))
+    refused = np.flatnonzero(made.is_null().to_numpy(zero_copy_only=False))
+    return Texts(made.fill_null(b"").to_pylist(), dict.fromkeys(refused.tolist(), reason))
+
+
+def plain_values(url: TopicUrl, collection: Collection | None = None) -> ValueFormat:
     """Returns the decoder for the URL's value format, which must not need a schema registry."""
     if url.value_format == "json":
         return CheckedJson()
+    if url.value_format == "connect":
+        return ConnectValues(collection)
     if url.value_format == "csv":
         names = ", ".join(f"{one.name} ({one.kind})" for one in url.columns)
         return ConvertedValues(partial(_csv, url), f"not one row of CSV in UTF-8 with {names}")
@@ -102,18 +134,6 @@ def _array(values: pa.Array, engine: Engine) -> pa.Array:
 def _string(values: pa.Array, engine: Engine) -> pa.Array:
     content = f"nullif({_JSON} ->> '$', '')"
     return engine.map(f"IF(json_type({_JSON}) = 'VARCHAR', {content}, NULL)", values)
-
-
-def _payload(values: pa.Array, engine: Engine) -> pa.Array:
-    """Extracts the ``payload`` of each Kafka Connect value, and converts its logical types.
-
-    A null payload is how Connect writes a Kafka tombstone, so it becomes an empty value.
-    """
-    both = engine.map(f"json_extract({_JSON}, ['/schema', '/payload'])", values)
-    schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
-    payloads = pc.if_else(schemas.is_valid(), payloads, None)
-    payloads = convert_by_schemas(payloads, schemas, value_schema, engine)
-    return pc.if_else(pc.equal(payloads, "null"), "", payloads)
 
 
 def _csv(url: TopicUrl, values: pa.Array, engine: Engine) -> pa.Array:
@@ -148,6 +168,5 @@ _CONVERSIONS: Final[dict[str, tuple[Convert, str]]] = {
     "json-schema": (_after_schema_number, NO_SCHEMA_NUMBER),
     "json-array": (_array, "not a JSON array"),
     "json-string": (_string, "not a JSON string with a document in it"),
-    "connect": (_payload, "not a JSON object with schema and payload, as Kafka Connect writes it"),
     "text": (_text, "not a text in UTF-8"),
 }

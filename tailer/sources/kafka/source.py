@@ -21,6 +21,7 @@ import numpy as np
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
 from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.model import Collection
 from alder.catalog.sources import SourcePartition
 from alder.errors import AlderError, Reason
 from alder.kafka.brokers import unreadable
@@ -64,12 +65,13 @@ class KafkaSource(PartitionSource):
         limits: ReadLimits,
         queue_bytes_max: int,
         added_us: int = 0,
+        collection: Collection | None = None,
     ) -> None:
         """``added_us`` is the time at which the source was added to its collection.
 
         ``added_us`` is 0 if an earlier release added the source. The records of such a source must
         decode as they did in that release: JSON is not checked here, and a missing timestamp
-        becomes 0.
+        becomes 0. The rules of ``collection`` decide how the values of databases are converted.
         """
         self._clients = clients
         self._url = url
@@ -79,7 +81,7 @@ class KafkaSource(PartitionSource):
         self._limits = limits
         self._queue_bytes_max = queue_bytes_max
         self._thread = ThreadPoolExecutor(1, f"kafka-{url.topic}-{partition.partition}")
-        self._format, self._key_format = clients.formats(url)
+        self._format, self._key_format = clients.formats(url, collection)
         if url.value_format == "json" and not added_us:
             self._format = JsonValues()
         self._added_us = added_us
@@ -196,6 +198,7 @@ class KafkaSource(PartitionSource):
             keys=keys,
             columns=columns_of(records, keys),
             schemas=texts.schemas,
+            types=texts.types,
         )
         return self._without_refused(whole, values, reasons) if reasons else whole
 

@@ -32,12 +32,13 @@ class Texts:
 
     ``texts`` has the JSON text of each value, and ``reasons`` maps the index of each rejected value
     to the reason. ``schemas`` has the Kafka Connect schema of each value, or is None if no value
-    has one.
+    has one. Likewise, ``types`` has the declared types (:mod:`alder.contract.sent_types`).
     """
 
     texts: Sequence[bytes]
     reasons: dict[int, str]
     schemas: pa.Array | None = None
+    types: pa.Array | None = None
 
 
 class ValueFormat(Protocol):

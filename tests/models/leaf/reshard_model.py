@@ -25,6 +25,7 @@ from leaf.shard.shard import Shard
 from tailer.decode import DecodeLimits
 from tailer.rows.factory import builder_of
 from tailer.rows.patched_documents import merged_documents
+from tailer.rows.routing import EVERY_SLOT
 from tailer.rows.row_builder import Builder, Rows
 from tailer.settings import TailerSettings
 from tailer.sources.model import RawBatch
@@ -130,7 +131,7 @@ def _push(fed: Fed, partition: int, rows: Rows) -> None:
         1, 1, "log", partition, "t", begin, end, rows.leader_epoch, 0, rows.first_seen
     )
     table, refused = (
-        to_bytes(some.filter(pa.array((slots >= fed.slots.start) & (slots < fed.slots.stop))))
+        to_bytes(some.filter(pa.array(np.isin(slots, [EVERY_SLOT, *fed.slots]))))
         for some, slots in ((rows.table, rows.slots), (rows.quarantine, rows.quarantine_slots))
     )
     assert fed.shard.apply(header, 1, table, refused, rows.overflow).accepted

@@ -88,6 +88,21 @@ def test_a_topic_is_registered_completely_and_only_grows() -> None:
     assert list(grown.partitions) == partitions(7, 0, 0), "a later one is read from its beginning"
 
 
+def test_a_partition_stays_the_sole_one_until_a_rebuild() -> None:
+    assert not registered_topic(TOPIC, "id", partitions(0, 0), 10).is_sole(0)
+    first = registered_topic(TOPIC, "id", partitions(0), 10)
+    grown = Source.from_proto(registered_topic(first, "id", partitions(0, 0), 10).to_proto())
+    assert (first.is_sole(0), grown.is_sole(0), grown.is_sole(1)) == (True, True, False)
+    log = Source("log", "log", "t", (SourcePartition(0),))
+    serving = Collection("x", 1, sources=(log, grown), shards=(Shard(0, 0, SLOTS, "a"),))
+    state = CatalogState(Snapshot(collections={"x": serving}), 2)
+    state = state.applied([PutNode(Node("a", catalog_pb2.NODE_ROLE_LEAF, ""))])
+    state = state.applied(begun(state, serving, serving.settings))
+    assert not begun(state, serving, serving.settings)
+    rebuilt = state.applied(finished(state, serving, 2)).snapshot.collections["x"]
+    assert [source.is_sole(0) for source in rebuilt.sources] == [True, False]
+
+
 def test_another_topic_of_the_name_is_refused() -> None:
     known = registered_topic(TOPIC, "id", partitions(0), 10)
     with pytest.raises(AlderError, match="deleted and created again") as caught:
@@ -143,7 +158,7 @@ def test_a_change_is_the_next_revision_and_leaves_the_old_state_alone() -> None:
 def test_sources_are_the_log_and_numbered_files() -> None:
     made = sources(["file:///a", "file:///b"], "id", 2)
     assert made == (
-        Source("log", "log", "id", (SourcePartition(0), SourcePartition(1))),
+        Source("log", "log", "id", (SourcePartition(0), SourcePartition(1)), first_partitions=2),
         Source("file1", "file:///a"),
         Source("file2", "file:///b"),
     )

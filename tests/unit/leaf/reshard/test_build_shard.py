@@ -47,6 +47,7 @@ KINDS = {
     "patches": collection_of("k", merge=True),
     "patches with versions": collection_of("k", merge=True, version_path="n"),
     "changes": collection_of("k", envelope=DEBEZIUM),
+    "truncated": collection_of("k", envelope=DEBEZIUM, version_path="after.n"),
     "transformed": collection_of(transform_sql=TWICE, ordinal_bits=8),
     "transformed keys": collection_of("k", transform_sql=TWICE, ordinal_bits=8),
     "retained": collection_of(retain_us=3 * SECOND, history_us=2 * SECOND),
@@ -75,6 +76,8 @@ def some_record(chance: Random, collection: Collection, now_s: int) -> Record:
         chance.choice("abc"): chance.choice([None, 7, "x" * 180, "__debezium_unavailable_value"]),
     }
     change = {"op": "u", "before": None, "after": document, "source": {}}
+    if collection.settings.version_path == "after.n" and chance.random() < 0.05:
+        change = {"op": "t", "after": {"n": now_s}}
     return now_s, "", json.dumps(change if collection.settings.envelope else document)
 
 

@@ -1,6 +1,7 @@
 """Database change events that omit large unchanged values."""
 
 import json
+from base64 import b64encode
 
 import numpy as np
 import pyarrow as pa
@@ -69,9 +70,15 @@ def documents(made: Patched) -> list[object]:
         list(TEXT.encode()),
         ["b68a35a7-17ad-35b3-af2a-ae46edb4545a"],
         {TEXT: TEXT},
+        [{"key": TEXT, "value": TEXT}],
+        [TEXT.encode().hex()],
+        [float(byte) for byte in TEXT.encode()],
+        [f"{byte}.00" for byte in TEXT.encode()],
+        [b64encode((byte * 100).to_bytes(2)).decode() for byte in TEXT.encode()],
+        [{"scale": 0, "value": b64encode(bytes([byte])).decode()} for byte in TEXT.encode()],
         json.dumps({TEXT: TEXT}, separators=(",", ":")),
     ],
-    ids=str,
+    ids=lambda value: str(value)[:40],
 )
 def test_the_earlier_value_stays(unsent: object) -> None:
     shard = Shard()

@@ -93,6 +93,56 @@ def test_document_versions_by_rules_version(rules: int) -> None:
     assert column(rows, "_version") == {0: [7, 0], 1: [7, 12_345_678, 0]}[min(rules, 1)]
 
 
+def versions_of(*values: object, rules: int = RULES_NEWEST) -> list[object]:
+    collection = Collection("c", 1, "k", settings=CollectionSettings(version_path="v"), rules=rules)
+    return column(built(collection, *({"k": 1, "v": value} for value in values)), "_version")
+
+
+@pytest.mark.parametrize(
+    "ascending",
+    [
+        [
+            "0001-01-01", "0001-01-01T00:00:00.000001Z", "1677-01-01", "1700-01-01",
+            "1969-12-31T23:59:59.9999998Z", "1969-12-31T23:59:59.999999999Z", "-0", 1,
+            "2026-03-01T08:00:00.000000100Z", 1_772_352_000_000_000_101, "1772352000000000102",
+            "2026-03-01 09:00:00,0000009+01:00", "20260301T080000.000000999Z",
+            "2026-03-01T08:00:00.000001Z", "Sun, 1 Mar 2026 08:00:01 GMT", "2247-01-01",
+            "2262-05-01", "9999-12-31T23:59:59.999998Z", "9999-12-31T23:59:59.9999999Z",
+        ],
+        [
+            "00000001:00000000:0000", "00000027:00000758:0005", "00000027:00000758:000a",
+            "00000027:00000758:0FFF", "00000027:00000759:0000", "00000027:03ffffff:0001",
+            "00000028:00000010:0001", "02000000:00000010:0001", "03ffffff:03ffffff:0fff",
+        ],
+    ],
+    ids=["times", "SQL Server"],
+)  # fmt: skip
+def test_versions_keep_their_order(ascending: list[object]) -> None:
+    numbers = versions_of(*ascending)
+    assert len(set(numbers)) == len(ascending)
+    assert numbers == sorted(numbers)
+
+
+def test_versions_that_64_bits_cannot_order_are_quarantined() -> None:
+    too_large = ["04000000:00000000:0001", "00000001:04000000:0001", "00000001:00000001:1000"]
+    assert versions_of(*too_large, "200000-01-01", "infinity", "9" * 19, 1) == [1]
+
+
+def test_earlier_rules_keep_their_versions() -> None:
+    values = ["1970-01-01T00:00:00.000001900Z", "00000027:00000758:0005"]
+    assert versions_of(*values, rules=2) == [1]
+
+
+def test_typed_timestamps_are_versions_with_nanoseconds() -> None:
+    kept = CollectionSettings(version_path="v")
+    collection = Collection("c", 1, "k", settings=kept, rules=RULES_NEWEST)
+    times = [1_772_352_000_000_000_900, 1_772_352_000_000_000_001]
+    table = pa.table({"k": [1, 1], "v": pa.array(times, pa.timestamp("ns", "UTC"))})
+    raw = RawBatch(0, 2, table, np.arange(2), np.arange(2))
+    (rows,) = builder_of(collection, "log", 0, TailerSettings(), ()).build(raw)
+    assert column(rows, "_version") == times
+
+
 def test_rules_of_a_newer_program_are_refused() -> None:
     with pytest.raises(AlderError, match="newer version of Alder") as caught:
         built(replace(Collection("c", 1), rules=RULES_NEWEST + 1), {})

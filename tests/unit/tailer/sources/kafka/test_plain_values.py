@@ -3,14 +3,17 @@
 import csv
 import io
 import json
+from dataclasses import replace
 from functools import cache
 
+import pyarrow as pa
 import pytest
 import volume
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
 from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.model import DEBEZIUM, Collection, CollectionSettings
 from tailer.sources.kafka.plain_values import plain_values
 from tailer.sources.kafka.values import ValueFormat
 
@@ -66,6 +69,24 @@ def test_values_become_documents_or_are_refused_alone(form: str) -> None:
     for (value, expected), found in zip(cases.items(), read(form, *cases), strict=True):
         assert found == expected if isinstance(expected, bytes) else expected in found
         assert read(form, value) == [found]
+
+
+@pytest.mark.parametrize("rules", [2, 3])
+def test_connect_values_follow_the_rules_of_the_collection(rules: int) -> None:
+    decimal = {"name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}}
+    fields = [{"field": "d", **decimal}, {"field": "t", "name": "io.debezium.time.Date"}]
+    payload = {"d": "BOI=", "t": -2_147_472_692}
+    value = json.dumps({"schema": {"type": "struct", "fields": fields}, "payload": payload})
+    url, collection = (
+        TopicUrl.parse("kafka://a:1/t?format=connect"),
+        Collection("c", 1, rules=rules),
+    )
+    found = plain_values(url, collection).texts([value.encode()])
+    assert (b'"9999-12-31"' in found.texts[0]) == (rules == 3)
+    assert found.types == (pa.array(['{"d":"decimal(38,2)"}']) if rules == 3 else None)
+    unwrapping = replace(collection, settings=CollectionSettings(envelope=DEBEZIUM))
+    found = plain_values(url, unwrapping).texts([value.encode()])
+    assert (b"BOI=" in found.texts[0] and found.schemas is not None) == (rules == 3)
 
 
 @seed(1)

@@ -1,0 +1,80 @@
+"""What tailers and leaves both know about the change events of databases.
+
+Some events are not a whole document: they omit values, describe an update, or truncate the table.
+Only the leaf has the earlier documents, so the tailer passes such an event on in the pushed column
+:data:`CHANGE`.
+"""
+
+import base64
+import re
+from dataclasses import dataclass
+from typing import Final
+
+import orjson
+
+CHANGE: Final = "_change"
+"""A pushed column (string) that is not stored. It is null, or has one of three JSON texts.
+
+- :data:`TRUNCATE`: the row has no document and no key, and is sent to every shard.
+- ``{"before": ROW}``: the row before the change, if the document has placeholders.
+- ``{"update": DESCRIPTION}``: MongoDB's description of an update. The document has only ``_id``.
+"""
+TRUNCATE: Final = '{"truncate":true}'
+BEFORE: Final = '{"before":'
+UPDATE: Final = '{"update":'
+
+_TEXT: Final = "__debezium_unavailable_value"
+_BYTES: Final = _TEXT.encode()
+_BASE64: Final = base64.b64encode(_BYTES).decode()
+_UUID: Final = "b68a35a7-17ad-35b3-af2a-ae46edb4545a"
+"""The name-based UUID of the placeholder text."""
+_SCALES: Final = range(39)
+INTEGER_PLACEHOLDER: Final = orjson.dumps(list(_BYTES)).decode()
+"""The placeholder in an array of integers, dates or times: one element for each byte."""
+
+
+@dataclass(frozen=True, slots=True)
+class Placeholders:
+    """The values that Debezium writes instead of a large value that the database did not send.
+
+    ``texts`` has their compact JSON. The regular expression ``pattern`` matches every document that
+    contains one. A leaf rewrites all matching documents, so both belong to a version of the rules.
+    """
+
+    texts: frozenset[bytes]
+    pattern: str
+
+
+def _unscaled(number: int) -> str:
+    """A positive decimal as Kafka Connect's JSON converter writes it."""
+    return base64.b64encode(number.to_bytes(number.bit_length() // 8 + 1)).decode()
+
+
+def _compact(*values: object) -> frozenset[bytes]:
+    return frozenset(map(orjson.dumps, values))
+
+
+FIRST_PLACEHOLDERS: Final = Placeholders(
+    _compact(_TEXT, _BASE64, _BASE64.rstrip("="), _BYTES.hex())
+    | _compact([_TEXT], [_BASE64], [_UUID], list(_BYTES))
+    | _compact({_TEXT: _TEXT}, f'{{"{_TEXT}":"{_TEXT}"}}'),
+    "|".join((_TEXT, _BASE64.rstrip("="), _BYTES.hex(), _UUID, "95, ?95, ?100, ?101, ?98")),
+)
+"""The placeholders of rules 1 and 2: text, bytes, maps, and arrays of those and of integers."""
+_DIGITS: Final = [[f"{byte:.{scale}f}" for byte in _BYTES] for scale in _SCALES]
+_UNSCALED: Final = [[_unscaled(byte * 10**scale) for byte in _BYTES] for scale in _SCALES]
+PLACEHOLDERS: Final = Placeholders(
+    FIRST_PLACEHOLDERS.texts
+    | _compact([_BASE64.rstrip("=")], [_BYTES.hex()], [{"key": _TEXT, "value": _TEXT}])
+    | _compact(*_DIGITS, *(list(map(orjson.Fragment, numbers)) for numbers in _DIGITS))
+    | _compact(*_UNSCALED, [{"scale": 0, "value": value} for value in _UNSCALED[0]]),
+    "|".join(
+        (
+            FIRST_PLACEHOLDERS.pattern,
+            r'(\.0+)?"?, ?"?'.join(map(str, _BYTES[:5])),
+            *(rf'\["{re.escape(first)}", ?"{re.escape(first)}"' for first, *_ in _UNSCALED),
+            rf'"value": ?"{_UNSCALED[0][0]}"',
+        )
+    ),
+)
+"""The placeholders since rules 3, which add arrays of floats and of decimals in each encoding."""
