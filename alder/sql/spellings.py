@@ -135,12 +135,7 @@ def spellings_of(strings: pa.Array | pa.ChunkedArray) -> Spellings:
     found = NONE
     is_digit = present & (first >= ord("0")) & (first <= ord("9"))
     if is_digit.any():
-        # A separator follows the day, the year, or a date of eight digits.
-        unsure = fits & is_digit
-        for at in (4, 1, 2, 8):
-            if unsure.any():
-                may_be_time |= unsure & _separates(data.take(starts + at, mode="clip"))
-                unsure &= ~may_be_time
+        _mark_dates(may_be_time, data, starts, fits & is_digit)
         if (is_digit & ~may_be_time).any():
             found = frozenset({DIGIT})
     if may_be_time.any():
@@ -167,9 +162,17 @@ def _windows(data: _Bytes, starts: _Numbers, width: int) -> _Bytes:
     return every[starts].view(np.uint8).reshape(-1, width)
 
 
-def _separates(byte: _Bytes) -> _Mask:
-    found: _Mask = (byte < ord("0")) | (byte == ord("T"))
-    return found
+def _mark_dates(marks: _Mask, data: _Bytes, starts: _Numbers, among: _Mask) -> None:
+    """Marks the strings with a separator after a year, a day, or a date of eight digits."""
+    begins = starts[among].astype(np.intp)
+    found = np.zeros(len(begins), np.bool_)
+    for at, separators in ((4, b"-/"), (1, b" -/"), (2, b" -/"), (8, b" T")):
+        byte = data[at:].take(begins, mode="clip") if at < len(data) else np.uint8(0)
+        for separator in separators:
+            found |= byte == separator
+        if found.all():
+            break
+    marks[among] = found
 
 
 def _mark_weekdays(
@@ -238,11 +241,13 @@ def _has_number(strings: pa.Array, rows: NDArray[np.intp]) -> bool:
     if has_numbers(spellings_of_text(strings[int(rows[0])].as_py())):
         return True
     data, starts, lengths = _buffers(strings)
-    for eighths in (8, 2, 4, 6, 1):
-        byte = data.take(starts[rows] + ((lengths[rows] - 1).astype(np.intp) * eighths >> 3))
-        rows = rows[(byte <= ord("9")) | (byte | 0x20 == ord("e"))]
-        if not len(rows):
-            return False
+    for skipped in (0, 8, 16):
+        is_long = lengths[rows] >= skipped + 8
+        if is_long.any():
+            part = _windows(data, starts[rows[is_long]] + skipped, 8)
+            letters = (part > ord("9")) & (part | 0x20 != ord("e"))
+            is_long[is_long.copy()] = letters.view(np.uint64)[:, 0] != 0
+            rows = rows[~is_long]
     strings = strings.take(rows)
     return any(isfinite(float(one)) for one in _distinct(strings.filter(_match(strings, _NUMBER))))
 

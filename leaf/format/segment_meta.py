@@ -68,7 +68,7 @@ class ColumnMeta:
     of one or more whole pages and has ``zone_rows`` rows. The last page and the last zone may be
     shorter. The pages of an all-null zone are not stored. ``coded`` is True if the column is
     dictionary-encoded. ``spellings`` are those of a string column (:mod:`alder.sql.spellings`),
-    ascending; older releases neither write nor read them.
+    ascending, or None if they were not noted. Older releases ignore them.
     """
 
     number: int

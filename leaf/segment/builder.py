@@ -41,6 +41,11 @@ from leaf.segment.template_search import templated
 
 PAGE_BYTES_TARGET: Final = 24 << 10
 PAGE_ROWS_MIN: Final = 16
+SPELLED_STRINGS_MIN: Final = 4_096
+"""The spellings of fewer strings are not noted, because a query finds them in a millisecond.
+
+Noting them would slow the sealing of a small segment with hundreds of columns by a tenth.
+"""
 _SYSTEM_TAGS: Final = {"_key": "string", "_doc": "json", "_time": "timestamp"}
 
 Pages = tuple[tuple[Zone, ...], tuple[Block, ...]]
@@ -178,7 +183,10 @@ def plain_column(
     return meta, (*blocks, *pages)
 
 
-def _spellings(strings: pa.Array) -> tuple[str, ...]:
+def _spellings(strings: pa.Array) -> tuple[str, ...] | None:
+    """The spellings to note for a column, given its dictionary or its values."""
+    if len(strings) - strings.null_count < SPELLED_STRINGS_MIN:
+        return None
     return tuple(sorted(spellings_of(strings)))
 
 

@@ -179,7 +179,7 @@ class Segment:
     def spellings(self, column: str) -> Spellings:
         """The spellings of a string column. Raises AlderError(CORRUPT).
 
-        In a segment that an older release wrote, the first call reads the column.
+        If the segment has no note of them, the first call reads the dictionary or the column.
         """
         if column not in self._spellings:
             meta = self._meta.columns[column]

@@ -42,6 +42,7 @@ def count_examined(monkeypatch, module):
 @pytest.mark.parametrize("whole_bytes_max", [1 << 20, 0])
 def test_sealing_and_merging_note_the_spellings(tmp_path, monkeypatch, whole_bytes_max):
     monkeypatch.setattr(merge_job, "WHOLE_BYTES_MAX", whole_bytes_max)
+    monkeypatch.setattr(builder, "SPELLED_STRINGS_MIN", 0)
     examined, stored = count_examined(monkeypatch, reader), StoredSpellings()
     with opened(tmp_path) as shard:
         end = add(shard, rows(0, 40), 0)
@@ -56,8 +57,7 @@ def test_sealing_and_merging_note_the_spellings(tmp_path, monkeypatch, whole_byt
     assert not examined
 
 
-def test_a_segment_of_an_older_release_is_examined_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(builder, "_spellings", lambda strings: None)
+def test_a_column_without_a_note_is_examined_once(tmp_path, monkeypatch):
     examined = count_examined(monkeypatch, reader)
     with opened(tmp_path) as shard:
         add(shard, rows(0, 40), 0)
