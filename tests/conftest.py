@@ -1,8 +1,11 @@
 """Options of the test run, the test tiers, and which tests stay together on one worker."""
 
+import fcntl
+import gc
 import os
 import re
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -10,6 +13,7 @@ import pytest
 import volume
 from fork_server import FRESH_VARIABLE, fork_workers
 from hypothesis import HealthCheck, settings
+from shared_duckdb import shared_databases
 from xdist.scheduler import LoadScopeScheduling
 
 _PLACE: Final = re.compile(
@@ -25,6 +29,8 @@ _SLOW_FOLDERS: Final = (Path(__file__).parent / "integration", Path(__file__).pa
 os.environ.update(ALDER_PG_PORT="off", ALDER_CREDENTIALS="")
 for _name in ("TOKEN", "TOKEN_FILE", "TLS_CA", "TLS_CERT", "TLS_KEY"):
     os.environ.pop(f"ALDER_{_name}", None)
+# Otherwise each worker would compile all tests, and each node of an earlier release all its code.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -46,6 +52,28 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ[FRESH_VARIABLE] = "1"
     elif sys.platform == "linux":
         fork_workers()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Keeps the garbage collector away from the modules and tests, which live to the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(10_000)
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    """One worker compiles a test file with its assertions, and the others load the bytecode."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as source:
+        fcntl.flock(source, fcntl.LOCK_EX)
+        return (yield)
 
 
 def _is_in_slow_folder(path: Path) -> bool:
@@ -81,6 +109,12 @@ def pytest_runtest_makereport(item: pytest.Item):
     if is_skip and item.config.getoption("--forbid-skips"):
         report.outcome, report.longrepr = "failed", f"--forbid-skips: {report.longrepr[2]}"
     return report
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _databases():
+    with nullcontext() if volume.IS_LONG else shared_databases():
+        yield
 
 
 @pytest.fixture

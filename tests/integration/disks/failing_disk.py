@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from shared_duckdb import shared_databases
 from small_server import TICK_S, Server, User, patiently, running
 
 from alder.errors import AlderError, Reason
@@ -153,4 +154,5 @@ def main(root: Path, seeds: range) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), range(int(sys.argv[2]), int(sys.argv[3])))
+    with shared_databases():
+        main(Path(sys.argv[1]), range(int(sys.argv[2]), int(sys.argv[3])))

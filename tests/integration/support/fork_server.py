@@ -34,10 +34,16 @@ _READ_AT_START: Final = ("PYTHONPATH", "PYTHONHASHSEED", "LD_PRELOAD", "TZ", "AL
 _ENVIRONMENT: Final = dict(os.environ)
 _PRELOADED: Final = (
     "alder.cli.results.running",
+    "alder.cli.commands.collection",
+    "alder.cli.commands.status",
+    "alder_server.commands.backup",
     "alder_server.commands.ingest",
     "alder_server.commands.node",
     "alder_server.commands.serve",
+    "alder_server.commands.verify",
     "alder_server.nodes.tailer",
+    "multiprocessing.spawn",
+    "numpy.ma",
 )
 _STARTING: Final = threading.Lock()
 
@@ -97,11 +103,12 @@ def _started() -> tuple[str, object, object]:
 
 
 def _preload() -> None:
-    """Imports as ``alder.cli.main`` does."""
+    """Imports as ``alder.cli.main`` does, and lists DuckDB's functions for every aggregator."""
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     import_module("alder.runtime.import_blocker").leave_out_pandas()
     for name in _PRELOADED:
         import_module("alder.runtime.quick_import").quick_import(name)
+    import_module("aggregator.statement.security").Catalog.of_engine()
     gc.freeze()
 
 

@@ -22,7 +22,7 @@ def eventually(
     wait_s_max: float = WAIT_S_MAX,
 ) -> Found:
     """What a check gives as soon as that is true; errors of the kind ``not_yet`` are waited out."""
-    deadline = time.monotonic() + wait_s_max
+    began_s = time.monotonic()
     while True:
         said: object
         try:
@@ -31,18 +31,25 @@ def eventually(
             said = found
         except not_yet as error:
             said = error
-        assert time.monotonic() < deadline, f"{what} did not come about: {said!r}"
-        time.sleep(0.05)
+        waited_s = time.monotonic() - began_s
+        assert waited_s < wait_s_max, f"{what} did not come about: {said!r}"
+        time.sleep(_pause_s(waited_s, 0.05))
 
 
 async def until(check: Callable[[], object | Awaitable[object]], what: str = "it") -> None:
     """Lets other tasks run until a check is true, which may be a coroutine function."""
-    deadline = time.monotonic() + WAIT_S_MAX
+    began_s = time.monotonic()
     while True:
         found = check()
         if inspect.isawaitable(found):
             found = await found
         if found:
             return
-        assert time.monotonic() < deadline, f"{what} did not come about: {found!r}"
-        await asyncio.sleep(0.005)
+        waited_s = time.monotonic() - began_s
+        assert waited_s < WAIT_S_MAX, f"{what} did not come about: {found!r}"
+        await asyncio.sleep(_pause_s(waited_s, 0.005))
+
+
+def _pause_s(waited_s: float, first_s: float) -> float:
+    """Long waits check less often, because a check takes processor time from what it waits for."""
+    return min(max(first_s, waited_s / 8), 5 * first_s)

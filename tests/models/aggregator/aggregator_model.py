@@ -118,7 +118,10 @@ def _database() -> duckdb.DuckDBPyConnection:
 
 @dataclass
 class ShardModel:
-    """The rows of one shard as (offset, document). Its position may be ahead of other shards."""
+    """The rows of one shard as (offset, document). Its position may be ahead of other shards.
+
+    Tests may replace a document but not change it, because results are cached by its identity.
+    """
 
     number: int
     rows: list[tuple[int, Document]] = field(default_factory=list)
