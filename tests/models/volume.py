@@ -6,3 +6,8 @@ IS_LONG = False
 
 def cases(full: int) -> int:
     return full if IS_LONG else max(min(full, 4), full // 4)
+
+
+def size(normal: float, long: float) -> float:
+    """A volume for which a quarter is not the right share."""
+    return long if IS_LONG else normal

@@ -7,6 +7,7 @@ why in the commit.
 from pathlib import Path
 
 import pytest
+import volume
 from release_folder import (
     ANSWERS,
     CONFIG,
@@ -30,6 +31,10 @@ from alder.client import Connection
 from controller.election.encoding import decode_state
 
 RELEASES = sorted(path.parent for path in FOLDERS.glob(f"*/{ANSWERS}"))
+ALIKE = ("catalog2-frame5-leaf5", "catalog3-frame5-leaf5")
+"""Folders whose shards have the same formats as those of `catalog4-frame5-leaf5`."""
+DISTINCT = [one for one in RELEASES if volume.IS_LONG or not one.name.startswith(ALIKE)]
+"""The folders whose segments are also checked entry by entry, and merged."""
 MERGED = 3
 """The number of a shard's segments that are merged into one in these tests."""
 
@@ -41,12 +46,13 @@ def test_stored_data_opens_completely(folder: Path, tmp_path: Path) -> None:
     with serving(tmp_path, folder / CONFIG) as connection:
         assert quarantines(connection) == recorded["quarantines"]
         assert answers(connection, recorded["before"]) == recorded["before"]
-        check_indexes(connection)
+        if folder in DISTINCT:
+            check_indexes(connection)
         tokens = append(connection, recorded["appended"])
         assert answers(connection, recorded["after"], tokens) == recorded["after"]
 
 
-@pytest.mark.parametrize("folder", RELEASES, ids=lambda folder: folder.name)
+@pytest.mark.parametrize("folder", DISTINCT, ids=lambda folder: folder.name)
 def test_stored_data_can_be_sealed_and_merged(folder: Path, tmp_path: Path) -> None:
     unpack(folder, tmp_path)
     before = read_answers(folder)["before"]

@@ -24,7 +24,7 @@ from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import CollectionSettings
 from alder.client import Connection
 
-QUERIES = 60
+QUERIES = 20
 QUERIES_LONG = 3_000
 INDEXES = (
     "id=hashes",

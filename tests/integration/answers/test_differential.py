@@ -17,6 +17,7 @@ from itertools import product
 from pathlib import Path
 
 import pytest
+import volume
 from deployment import Deployment, cluster, standalone
 from documents import FIELDS, REF_FIELDS, generated, generated_refs
 from generated_expressions import Fields
@@ -28,9 +29,9 @@ from waiting import eventually
 from alder.client import Connection, Error, Token
 
 SEED = 2026
-STATEMENTS = 720
+STATEMENTS = 360
 STATEMENTS_LONG = 52_200
-PARTITIONED = 72
+PARTITIONED = 36
 PARTITIONED_LONG = 5_400
 """The number of statements, summed over all configurations."""
 SHARD_COUNTS = (1, 2, 5)
@@ -200,9 +201,11 @@ def _load(connection: Connection, shards: int, documents: list[str], state: str)
         name, shards=shards, shard_by_path="id" if shards == 5 else "", log_partitions=3
     )
     token = Token()
-    for begin in range(0, len(documents), 300):
-        token |= connection.append(name, documents[begin : begin + 300])
-        if state == "half" and shards == 1 and begin + 300 == FIRST_ROWS:
+    # If everything is sealed, each append costs every shard a segment with hundreds of columns.
+    batch = volume.size(500, 300) if state == "sealed" else 300
+    for begin in range(0, len(documents), batch):
+        token |= connection.append(name, documents[begin : begin + batch])
+        if state == "half" and shards == 1 and begin + batch == FIRST_ROWS:
             # The rows that follow the first segment are too few to fill a second one.
             eventually(
                 lambda: any(shard.segments for shard in connection.status().shards(name)),
@@ -241,8 +244,8 @@ def test_generated_statements_equal_the_reference(
         ways = [CHOSEN]
         if is_long or turn % 2 == 0:
             ways.append(GATHERED)
-        if turn % 6 == 0:
-            ways.append(WAYS[turn // 6 % len(WAYS)])
+        if turn % spacing == 0:
+            ways.append(WAYS[turn // spacing % len(WAYS)])
         for way in ways:
             if way == GATHERED and gathered:
                 continue
@@ -261,7 +264,7 @@ def test_generated_statements_equal_the_reference(
         return ""
 
     is_long = pytestconfig.getoption("--long") or pytestconfig.getoption("--statement") is not None
-    count = STATEMENTS_LONG if is_long else STATEMENTS
+    count, spacing = (STATEMENTS_LONG, 6) if is_long else (STATEMENTS, 3)
     differing = loaded.checked(check, loaded.numbers(shards, count, pytestconfig))
     first = "\n".join(differing[:12])
     assert not differing, f"{len(differing)} differ; --statement NUMBER runs one alone:\n{first}"
@@ -273,7 +276,7 @@ def test_the_partitions_of_a_condition_add_up_to_the_whole_result(
 ) -> None:
     def check(connection: Connection, number: int) -> str:
         made = generator.partitioned(number)
-        way = (CHOSEN, GATHERED)[number // len(TURNS) % 2]
+        way = (CHOSEN, GATHERED)[(number + number // len(TURNS)) % 2]
         whole = rows_of(connection, made.whole, shards, way)
         parts = [rows_of(connection, part, shards, way) for part in made.parts]
         rows = [row for part in parts for row in part]

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+import volume
 from catalog_stores import SeaweedFS
 from checked_load import PARTITIONS, QUESTIONS, CheckedLoad
 from elections import ask_cluster, leader_among, shared_cluster
@@ -157,6 +158,7 @@ class Cluster:
 
 
 if __name__ == "__main__":
+    volume.IS_LONG = tuple(sys.argv[2:]) == LONG
     cluster = Cluster(Path(sys.argv[1]))
     with cluster.load:
         for case in sys.argv[2:]:

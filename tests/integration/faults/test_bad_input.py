@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import volume
 from deployment import Deployment, standalone
 from waiting import eventually
 
@@ -111,15 +112,17 @@ def test_unusual_documents_are_kept_exactly(connection: Connection, name: str) -
     assert rows == [(document, value)]
 
 
-def test_a_hundred_thousand_keys_stay_queryable(connection: Connection) -> None:
+def test_tens_of_thousands_of_keys_stay_queryable(connection: Connection) -> None:
     connection.create_collection("keys", log_partitions=1)
-    documents = [{"n": number, f"key{number}": number} for number in range(100_000)]
+    count = volume.cases(100_000)
+    last = count - 1
+    documents = [{"n": number, f"key{number}": number} for number in range(count)]
     token = connection.append("keys", documents)
     counted = "SELECT count(*), sum(n) FROM keys"
     rows = connection.execute(counted, min_positions=token).fetchall()
-    assert rows == [(100_000, sum(range(100_000)))]
-    rows = connection.execute("SELECT key99999::BIGINT, n FROM keys WHERE n = 99999").fetchall()
-    assert rows == [(99_999, 99_999)]
+    assert rows == [(count, sum(range(count)))]
+    rows = connection.execute(f"SELECT key{last}::BIGINT, n FROM keys WHERE n = {last}").fetchall()
+    assert rows == [(last, last)]
 
 
 def test_a_line_of_100_megabytes_leaves_memory_bounded(

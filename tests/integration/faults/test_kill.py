@@ -21,7 +21,7 @@ from alder.client import Error
 EVENTS_PER_KILL = 4_000
 EVENTS_MAX = 200_000
 BATCH = 250
-KILLS = {"standalone": 4, "cluster": 12}
+KILLS = {"standalone": 4, "cluster": 8}
 KILLS_LONG = 100
 PAUSE_S = 0.08
 

@@ -25,7 +25,7 @@ from alder.catalog.slots import shard_indexes, slots_of_offsets
 from alder.client import Connection, Error, ResultInfo, Token
 
 EVENTS = 60_000
-KILLS, KILLS_LONG = 15, 200
+KILLS, KILLS_LONG = 8, 200
 STATEMENTS = (
     "SELECT kind, count(*) c, sum(n) s, count(DISTINCT n % 100) d FROM events GROUP BY kind",
     "SELECT n, md5(text) h FROM events WHERE n % 3 = 0",

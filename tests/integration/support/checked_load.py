@@ -12,6 +12,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
+import volume
 from waiting import WAIT_S_MAX, eventually
 
 from alder.catalog.positions import PositionVector
@@ -64,9 +65,9 @@ class CheckedLoad:
     events_per_s: int = 500
     keys: int = 0
     policies: tuple[str | None, ...] = (None, None)
-    pause_s: float = 0.05
+    pause_s: float = field(default_factory=lambda: volume.size(0.12, 0.05))
     timeout_s: float = 60.0
-    appends_per_s: int = 20
+    appends_per_s: int = field(default_factory=lambda: volume.size(8, 20))
     answers: list[Answer] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
 

@@ -5,6 +5,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+import volume
 from travel_model import HASTE_S, Record, Rows, Travel
 
 from alder.catalog.model import CollectionSettings
@@ -82,7 +83,7 @@ def test_changes_and_their_offsets_match_the_log(
     chance = random.Random(17)
     settings = CollectionSettings(cluster_by_paths=cluster_by)
     with Travel(tmp_path, keyed, settings=settings) as system:
-        for round_ in range(7):
+        for round_ in range(volume.size(4, 7)):
             random_log(system, chance, 25)
             system.catch_up()
             if round_ % 2:

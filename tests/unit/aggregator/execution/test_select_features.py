@@ -425,6 +425,8 @@ select type, count(*) from ev group by type having any_value(n) is not null orde
     "mixed": """
 select type, (select count(*) from pe where pe.name > type) from ev group by type order by type
 select type from ev group by type order by max(n) desc, 1
+select type, median(distinct actor.id) from ev group by type order by type
+select n from ev where mixed = n order by n
 select actor.login as login, count(*) from ev group by login order by login
 select max(n) - min(n) as span, type from ev group by type order by span, type
 select t.type, t.c from (select type, count(*) c from ev group by type) t where t.c = (select

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+import volume
 from kernels_model import Asker, documents, reference, rows_of, sealed, with_rows
 
 from alder.errors import AlderError, Reason
@@ -75,6 +76,7 @@ select few, count(*) from c where n % 3 = 0 group by few
 select few, min(n), max(n), sum(big) from c where n % 2 = 0 or kind = 'cc' group by few
 select word, min(n) from c where kind = 'a' and flag group by word order by 2, 1 limit 3
 select word, few, count(*) from c where kind = 'b' group by word, few
+select word, n, big, few, count(*), sum(n) from c where n % 11 <> 0 group by all
 """.strip().splitlines()
 
 BY_ENGINE = """
@@ -118,13 +120,17 @@ def test_kernels_and_engine_give_the_same_rows(
         monkeypatch.setattr("leaf.kernels.numbering.TERMS_FEW", 0)
         monkeypatch.setattr("leaf.kernels.aggregation._RANKED_MIN", 0)
     seal_rows, segments, shards = LAYOUTS[layout]
+    statements = BY_KERNELS + BY_ENGINE
+    if layout != "both" and not volume.IS_LONG:
+        # Each statement runs over both kinds of rows, and in one of the other layouts.
+        statements = statements[["tail", "sealed", "shards"].index(layout) :: 3]
     rows = documents(500)
     truth = reference(rows)
     batches = [rows[begin : begin + 110] for begin in range(0, len(rows), 110)]
 
     async def body(leaf: Leaf, asker: Asker) -> None:
         await sealed(leaf, segments)
-        for sql in BY_KERNELS + BY_ENGINE:
+        for sql in statements:
             expected = rows_of(truth.sql(sql).to_arrow_table())
             ordered = "order by" in sql
             for sole in (True, False):
@@ -140,6 +146,23 @@ def test_kernels_and_engine_give_the_same_rows(
                 assert asked.by_kernels, sql
 
     with_rows(tmp_path, batches, body, seal_rows=seal_rows, shards=shards)
+
+
+def test_unusual_distinct_aggregates_are_left_to_the_engine(tmp_path: Path) -> None:
+    rows = documents(100)
+    truth = reference(rows)
+
+    async def body(leaf: Leaf, asker: Asker) -> None:
+        for sql in (
+            "select kind, count(distinct word), count(distinct few) from c group by kind",
+            "select kind, count(distinct word) filter (where flag), count(*) from c group by kind",
+            "select kind, count(distinct word), sum(distinct few) from c group by kind",
+        ):
+            asked = await asker.ask(sql)
+            assert same(asked.rows, rows_of(truth.sql(sql).to_arrow_table()), False), sql
+            assert not asked.by_kernels, sql
+
+    with_rows(tmp_path, [rows], body, seal_rows=10_000)
 
 
 def test_a_computed_order_is_told_by_the_leaf(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from hypothesis import given
 from hypothesis import strategies as st
 from kernels_model import Asker, append, documents, with_rows
@@ -33,7 +34,7 @@ QUERIES = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("keyed", [False, True])
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(volume.size(1, 2)))
 def test_what_is_repeated_while_rows_come_is_what_is_computed_anew(
     tmp_path: Path, keyed: bool, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

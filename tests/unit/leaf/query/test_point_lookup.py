@@ -128,6 +128,16 @@ def test_counts_with_conditions_of_their_own_equal_the_engine(tmp_path: Path, la
     )
 
 
+def test_a_lookup_of_fields_that_a_batch_or_the_shard_lacks(tmp_path: Path) -> None:
+    async def body(leaf: Leaf, _: object) -> None:
+        asker = Asker(leaf, 1)
+        found, directly = await asker.ask(asker.plan("select n, f from c where word = 'w'"), True)
+        assert directly
+        assert rows_of(found) == [(1, None)]
+
+    with_rows(tmp_path, [[{"n": 1, "word": "w"}] + [{"n": 0}] * 9, [{"n": 2}]], body, seal_rows=99)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", ["tail", "both"])
 def test_a_limit_without_an_order_takes_any_of_the_rows(tmp_path: Path, layout: str) -> None:

@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import volume
 from keyed_model import KINDS, RECORDS, Document, Fed, Log, Model, Record, patched, random_log
 from programs import command, environment
 
@@ -35,7 +36,7 @@ def check(replica: Fed, model: Model, chance: random.Random) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(volume.size(1, 2)))
 def test_replicas_match_the_model_and_each_other(tmp_path: Path, kind: str, seed: int) -> None:
     chance = random.Random(f"{kind} {seed}")
     log = random_log(chance, RECORDS, KINDS[kind])

@@ -9,6 +9,7 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
+import volume
 from leaf_model import content
 from shard_model import seal_now
 
@@ -237,17 +238,17 @@ def test_a_record_becomes_all_of_its_documents_or_none() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("key", ["", "k"])
 def test_a_shard_has_the_same_documents_in_any_batching(tmp_path: Path, key: str) -> None:
-    found = []
+    found, records = [], LISTED[: volume.size(50, 120)]
     chance = random.Random(5)
     for run in range(4):
-        cuts = sorted(chance.sample(range(1, len(LISTED)), 7 * run))
+        cuts = sorted(chance.sample(range(1, len(records)), 7 * run))
         settings = replace(TailerSettings(), batch_rows_max=(50_000, 9, 1, 3)[run])
         kept = collection_of(key, LISTS).settings
         shard = Shard(
             tmp_path / f"{run}", 1, bool(key), LeafSettings(), PageCache(1 << 20), collection=kept
         )
         end = 0
-        for rows in built(raw_of(LISTED), cuts, key, LISTS, settings):
+        for rows in built(raw_of(records), cuts, key, LISTS, settings):
             assert rows.range.begin == end < rows.range.end
             end = rows.range.end
             header = PushHeader(1, 1, "log", 0, "t", rows.range.begin, end)
@@ -256,9 +257,9 @@ def test_a_shard_has_the_same_documents_in_any_batching(tmp_path: Path, key: str
             assert shard.apply(header, 1, encoded[0], encoded[1], False).accepted
             if chance.random() < 0.2:
                 seal_now(shard)
-        assert end == len(LISTED)
+        assert end == len(records)
         counters = shard.view.counters
-        cuts_seen = [PositionVector({("log", 0): at}) for at in range(0, len(LISTED) + 1, 10)]
+        cuts_seen = [PositionVector({("log", 0): at}) for at in range(0, len(records) + 1, 10)]
         found.append(
             (
                 counters.digest,
@@ -272,6 +273,6 @@ def test_a_shard_has_the_same_documents_in_any_batching(tmp_path: Path, key: str
     if key:
         lasts = {
             json.loads(text)["k"]: text
-            for _, _, text in numbered(built(raw_of(LISTED), [], "k", LISTS))
+            for _, _, text in numbered(built(raw_of(records), [], "k", LISTS))
         }
         assert sorted(text for _, _, text in found[0][3][-1]) == sorted(lasts.values())

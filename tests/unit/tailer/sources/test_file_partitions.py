@@ -287,7 +287,7 @@ def test_a_truncated_csv_does_not_return_a_partial_value(
 ) -> None:
     lines = [b"%d,%d" % (n, n * 7919 % 1_000_003) for n in range(100_000)]
     whole = gzip.compress(b"a,b\n" + b"\n".join(lines))
-    for cut in range(200_000, 200_012):
+    for cut in range(200_000, 200_000 + volume.cases(12)):
         path = tmp_path / f"{cut}.csv.gz"
         path.write_bytes(whole[:cut])
         rows, refused, _ = read_all(source(path, executor))
