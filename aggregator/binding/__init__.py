@@ -1,1 +1,1 @@
-"""Binding: names become columns, and Alder's own functions become plain SQL."""
+"""Binding: one pass that resolves every name of a statement and gives every expression a type."""

@@ -1,22 +1,21 @@
 """COLUMNS(…), which stands for one expression per column, and `*COLUMNS(…)` for arguments.
 
-The columns are chosen here, since the engine does not know the names that the user sees. If they
-are chosen by a regular expression, list or lambda, the engine evaluates that over these names.
+The columns are chosen here, because DuckDB does not see the user's names. If they are chosen by a
+regular expression, list or lambda, DuckDB evaluates that over a list of the names.
 """
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from aggregator.binding.select_list import Bind, Item, default_name, expand
+from aggregator.binding.expressions import Expressions
+from aggregator.binding.scope import Scope
+from aggregator.binding.select_list import Item, default_name, expand
 from aggregator.statement import tree
-from aggregator.statement.scope import Bindings, Scope
 from aggregator.statement.syntax import Parser
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 
-COLUMN: Final = "BOUND_COLUMN"
-"""The type of a node that contains a bound column, under ``bound``."""
 _ONE: Final = "one"
 _LIKES: Final = frozenset({"~~", "!~~", "~~*", "!~~*", "~~~", "regexp_full_match"})
 _CHOOSING: Final = _LIKES | {
@@ -30,22 +29,17 @@ _CHOOSING_CLASSES: Final = frozenset(
 )
 
 
-def refuse(scope: Scope) -> None:
-    """Raises AlderError(UNSUPPORTED) for a `*` or COLUMNS without a meaning over collections."""
-    if _over_collections(scope):
-        raise unsupported(
-            "* and COLUMNS(…) of a collection are not supported here; name the columns"
-        )
-
-
 @dataclass(frozen=True, slots=True)
 class Columns:
     """Replaces COLUMNS(…) in the expressions of one scope."""
 
     scope: Scope
-    bindings: Bindings
-    bind: Bind
-    parser: Parser
+    expressions: Expressions
+
+    @property
+    def parser(self) -> Parser:
+        """The parser, which also evaluates the choice of columns."""
+        return self.expressions.context.parser
 
     def repeated(self, node: tree.Node) -> list[tuple[str, tree.Node]]:
         """The expression once for each column that its COLUMNS means, with names for the results.
@@ -53,7 +47,7 @@ class Columns:
         Without COLUMNS, just the expression without a name. Raises AlderError: UNKNOWN_COLUMN if no
         column is meant, UNSUPPORTED for two different COLUMNS in one expression.
         """
-        if not _over_collections(self.scope):
+        if not any(part.get("type") == "STAR" for part in tree.walk(node)):
             return [("", node)]
         unpacked = self._unpacked(node)
         stars = {tree.identity(star): star for star in _stars(unpacked)}
@@ -68,12 +62,8 @@ class Columns:
             (self._name(node, column), _replaced(unpacked, column)) for column in self._chosen(star)
         ]
 
-    def conjunction(self, node: tree.Node | None) -> tree.Node | None:
-        """A condition that must hold for each column that its COLUMNS means."""
-        return tree.conjunction([one for _, one in self.repeated(node)]) if node else None
-
     def _name(self, node: tree.Node, column: Item) -> str:
-        alias, name = str(node.get("alias") or ""), str(column.name)
+        alias, name = str(node.get("alias") or ""), column.name
         pattern = tree.literal(node["expr"]) if node["type"] == "STAR" and node["expr"] else None
         if alias and pattern is not None:
             return self.parser.regexp_replaced(name, pattern[1], alias)
@@ -89,7 +79,7 @@ class Columns:
                 entry
                 for child in node["children"]
                 for entry in (
-                    map(_column, self._chosen(child["children"][0]))
+                    [one.node for one in self._chosen(child["children"][0])]
                     if _is_unpack(child)
                     else [self._unpacked(child)]
                 )
@@ -109,7 +99,7 @@ class Columns:
 
     def _arguments(self, unpack: tree.Node, named: bool) -> list[tree.Node]:
         return [
-            {"name": str(column.name) if named else "", "expression": _column(column)}
+            {"name": column.name if named else "", "expression": column.node}
             for column in self._chosen(unpack["children"][0])
         ]
 
@@ -120,27 +110,17 @@ class Columns:
         _check_choice(choice)
         base = next((one for one in tree.walk(choice) if one.get("type") == "STAR"), tree.star())
         candidates = self._candidates(base)
-        names = [str(column.name) for column in candidates]
+        names = [column.name for column in candidates]
         chosen = {name.lower() for name in self.parser.chosen(choice, names)}
         unknown = chosen - {name.lower() for name in names}
-        found = [column for column in candidates if str(column.name).lower() in chosen]
+        found = [column for column in candidates if column.name.lower() in chosen]
         if unknown or not found:
             what = min(unknown) if unknown else self.parser.expression_text(star)
             raise AlderError(Reason.UNKNOWN_COLUMN, f"there is no column {what} among those of *")
         return found
 
     def _candidates(self, star: tree.Node) -> list[Item]:
-        candidates = expand({**star, "columns": False}, self.scope, self.bindings, self.bind)
-        if any(column.name is None for column in candidates):
-            raise unsupported(
-                "COLUMNS(…) of a table whose columns are known only when it runs is not supported "
-                "beside a collection; name the columns"
-            )
-        return candidates
-
-
-def _over_collections(scope: Scope) -> bool:
-    return any(source.names is not None for source in scope.sources)
+        return expand({**star, "columns": False}, self.scope, self.expressions)
 
 
 def _stars(node: tree.Node) -> Iterator[tree.Node]:
@@ -200,9 +180,5 @@ def _replaced(node: tree.Node, column: Item) -> tree.Node:
     if node.get("type") == "SUBQUERY":
         return node
     if _is_columns(node):
-        return _column(column)
+        return column.node
     return tree.mapped(node, lambda child: _replaced(child, column))
-
-
-def _column(column: Item) -> tree.Node:
-    return {"class": COLUMN, "type": COLUMN, "alias": "", "bound": tree.named(column.node, "")}

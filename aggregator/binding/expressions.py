@@ -1,205 +1,315 @@
-"""Binds expressions: each name of a field becomes a column.
+"""Binds expressions: resolves their names and coerces their operands, from the inside out."""
 
-On a JSON value, ``.key`` and ``['key']`` read a member, which is JSON as well, and ``[n]`` counts
-from 1 as on any list. So a list of objects can be read like a list of structs.
-"""
-
-from collections.abc import Callable
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final, Protocol
 
-from aggregator.binding import columns, geo_functions, text_functions
-from aggregator.binding.select_list import expand
-from aggregator.functions.allowed import GEO, MATCH, SCORE
+from aggregator.binding import functions
+from aggregator.binding.query import Outputs, Query
+from aggregator.binding.scope import BOUND, Column, Found, Scope, unknown_column
 from aggregator.statement import tree
-from aggregator.statement.access import as_list, key_of, steps
-from aggregator.statement.scope import Bindings, Ctes, Scope, Source, resolve, whole_row
-from aggregator.statement.syntax import Parser
-from alder.catalog import paths
-from alder.catalog.field_types import NULL_TYPE
+from aggregator.statement.access import key_of, steps
+from aggregator.statement.scope import CLOCK_COLUMNS
+from aggregator.statement.security import CLOCK, is_volatile
+from aggregator.statement.table_name import is_default_schema
+from aggregator.values import casts, coercions, comparisons, nested, types
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
+from alder.common_errors import unsupported
+from alder.errors import AlderError, Reason
+from alder.sql import text_times
 
-BindQuery = Callable[[tree.Node, Scope | None, Ctes], tuple[tree.Node, list[str] | None]]
-"""Binds a query inside a scope; gives the names of its columns, None if they aren't known."""
+if TYPE_CHECKING:
+    from aggregator.binding.ctes import Cte
 
-LAMBDA_FUNCTIONS: Final = frozenset(
-    {
-        f"{kind}_{verb}"
-        for kind in ("list", "array")
-        for verb in ("transform", "apply", "filter", "reduce")
-    }
-    | {"apply", "filter", "reduce"}
-)
-_LIST_FUNCTIONS: Final = frozenset({"unnest", "len", "array_length"})
+_LITERALS: Final = {
+    "INTEGER": types.NUMBER,
+    "NUMERIC": types.NUMBER,
+    "BOOLEAN": types.BOOLEAN,
+    "NULL_LITERAL": types.NULL,
+}
+
+
+class BindQuery(Protocol):
+    """Binds a query; see :meth:`aggregator.binding.binder.Binder.query`."""
+
+    def __call__(
+        self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, "Cte"], closed: bool = False
+    ) -> Query: ...
 
 
 class Expressions:
-    """Binds the expressions of one statement."""
+    """Binds the expressions of one statement. All methods raise AlderError."""
 
-    def __init__(self, bindings: Bindings, parser: Parser, query: BindQuery) -> None:
-        self._bindings = bindings
-        self._parser = parser
-        self._query = query
+    def __init__(self, outputs: Outputs, query: BindQuery) -> None:
+        self.outputs = outputs
+        self.context = outputs.context
+        self.query = query
 
-    def bound(self, node: tree.Node, scope: Scope) -> tree.Node:
-        """The bound expression; its alias stays. Raises AlderError."""
-        bound, _ = self._typed(node, scope)
-        if node.get("alias") and bound.get("alias") != node["alias"]:
-            return tree.named(bound, node["alias"])
-        return bound
+    def value(self, node: tree.Node, scope: Scope) -> Value:
+        """The bound expression, without its alias."""
+        return self.column(node, scope).value
 
-    def _typed(self, node: tree.Node, scope: Scope) -> tuple[tree.Node, str]:
-        """The bound expression and its SQL type, "" if that is not known."""
-        match node.get("type"):
-            case "COLUMN_REF" | "STRUCT_EXTRACT" | "ARRAY_EXTRACT":
-                return self._access(node, scope)
-            case "ARRAY_SLICE":
-                first, *rest = node["children"]
-                child, sql_type = self._typed(first, scope)
-                bounds = [self.bound(entry, scope) for entry in rest]
-                return {**node, "children": [as_list(child, sql_type), *bounds]}, ""
+    def column(self, node: tree.Node, scope: Scope) -> Column:
+        """The bound expression, with the name of the column if it is one; else the name is ""."""
+        self.context.spend(4)
+        if node["type"] in {"COLUMN_REF", "STRUCT_EXTRACT", "ARRAY_EXTRACT"}:
+            found = self._access(node, scope)
+        elif node["type"] == BOUND:
+            found = node["column"]
+        elif node["type"] == "POSITIONAL_REFERENCE":
+            found = _by_position(node["index"], scope)
+        else:
+            found = Column("", self._value(tree.named(node, "") if node["alias"] else node, scope))
+        key = _key(found.value, scope)
+        return found if key is None else replace(found, value=key)
+
+    def condition(self, node: tree.Node, scope: Scope) -> tree.Node:
+        """The bound expression as a boolean."""
+        return coercions.boolean(self.value(node, scope))
+
+    def _value(self, node: tree.Node, scope: Scope) -> Value:
+        context, kind = self.context, node["type"]
+        if node["class"] == "COMPARISON":
+            left, right = self.value(node["left"], scope), self.value(node["right"], scope)
+            return Value(comparisons.compared(context, kind, left, right), types.BOOLEAN)
+        if node["class"] in {"FUNCTION", "WINDOW"}:
+            return functions.called(self, node, scope)
+        match kind:
+            case "VALUE_CONSTANT":
+                return self._literal(node)
+            case "CONJUNCTION_AND" | "CONJUNCTION_OR" | "OPERATOR_NOT":
+                children = [self.condition(one, scope) for one in node["children"]]
+                return Value({**node, "children": children}, types.BOOLEAN)
+            case "COMPARE_BETWEEN":
+                value, *bounds = (
+                    self.value(node[one], scope) for one in ("input", "lower", "upper")
+                )
+                return Value(comparisons.between(context, node, value, bounds), types.BOOLEAN)
+            case "OPERATOR_CAST":
+                return self._cast(node, scope)
+            case "CASE_EXPR":
+                return self._case(node, scope)
             case "SUBQUERY":
-                inner, _ = self._query(node["subquery"]["node"], scope, scope.ctes)
-                bound = {**node, "subquery": {**node["subquery"], "node": inner}}
-                if node.get("child"):
-                    bound["child"] = self.bound(node["child"], scope)
-                return bound, ""
+                return self._subquery(node, scope)
+            case "COLLATE":
+                value = self.value(node["child"], scope)
+                child = coercions.text(value) if value.type.is_dynamic else value.node
+                return Value({**node, "child": child}, types.TEXT)
+            case "LAMBDA":
+                return self._arrow(node, scope)
             case "STAR":
-                columns.refuse(scope)
-                return node, ""
-            case columns.COLUMN:
-                return node["bound"], self._type_of(node["bound"])
-            case "FUNCTION":
-                return self._function(node, scope), ""
-            case "VALUE_CONSTANT" | "TYPE":
-                return node, ""
-            case _:
-                return tree.mapped(node, lambda child: self.bound(child, scope)), ""
+                raise unsupported("* and COLUMNS(…) are not supported here; name the columns")
+        if "children" in node:
+            return self._operator(node, [self.value(one, scope) for one in node["children"]])
+        return Value(node, types.OTHER)
 
-    def _type_of(self, bound: tree.Node) -> str:
-        found = self._bindings.field_at(bound)
-        return found[1].sql_type if found is not None else ""
+    def _operator(self, node: tree.Node, operands: list[Value]) -> Value:
+        context = self.context
+        plain = {**node, "children": [one.node for one in operands]}
+        match node["type"]:
+            case "COMPARE_IN":
+                return Value(comparisons.among(context, operands[0], operands[1:]), types.BOOLEAN)
+            case "COMPARE_NOT_IN":
+                among = comparisons.among(context, operands[0], operands[1:])
+                return Value(tree.operation("OPERATOR_NOT", among), types.BOOLEAN)
+            case "OPERATOR_IS_NULL" | "OPERATOR_IS_NOT_NULL":
+                return Value(plain, types.BOOLEAN)
+            case "OPERATOR_COALESCE" | "ARRAY_CONSTRUCTOR":
+                nodes, common = nested.unified(context, operands)
+                is_list = node["type"] == "ARRAY_CONSTRUCTOR"
+                return Value(
+                    {**node, "children": nodes}, types.list_of(common) if is_list else common
+                )
+            case "ARRAY_SLICE":
+                return nested.sliced(operands[0], operands[1:])
+            case "OPERATOR_TRY":
+                return Value(plain, operands[0].type)
+            case "GROUPING_FUNCTION":
+                return Value(plain, types.NUMBER)
+        if any(one.type.has_dynamic for one in operands):
+            raise unsupported(
+                f"{node['type']} is not supported over JSON or mixed values; cast them, as in "
+                "TRY_CAST(value AS DOUBLE) or CAST(value AS VARCHAR)"
+            )
+        return Value(plain, context.engine_type(plain))
 
-    def _function(self, node: tree.Node, scope: Scope) -> tree.Node:
-        name = str(node["function_name"]).lower()
+    def _literal(self, node: tree.Node) -> Value:
+        kind, text = tree.literal(node) or ("", "")
+        if kind != "STRING":
+            return Value(node, _LITERALS.get(kind) or self.context.engine_type(node))
+        origins = frozenset({text_times.spellings_of_text(text)})
+        return Value(node, types.TEXT.with_origins(origins), literal=text)
 
-        def typed(argument: tree.Node) -> tuple[tree.Node, str]:
-            return self._typed(argument, scope)
+    def _cast(self, node: tree.Node, scope: Scope) -> Value:
+        value, target = self.value(node["child"], scope), casts.type_of(self.context, node)
+        is_plain = value.type.is_plain and not value.parts
+        if is_plain or value.literal is not None or not target.sql:
+            return Value({**node, "child": value.node}, target)
+        return Value(casts.cast(self.context, value, target, node["try_cast"]), target)
 
-        if len(node["qualified_name"]["path"]) > 1:
-            return self._function(_as_call(node), scope)
-        if name == MATCH:
-            return text_functions.matched(node, typed, self._parser)
-        if name in GEO:
-            return geo_functions.expanded(node, typed, self._parser)
-        if name == SCORE:
-            return text_functions.scored(node, scope.searches, typed, self._bindings, self._parser)
-        arguments = []
-        for index, argument in enumerate(node["arguments"]):
-            expression = argument["expression"]
-            if name in LAMBDA_FUNCTIONS and expression["type"] == "LAMBDA":
-                bound = self._lambda(expression, scope)
-            else:
-                bound, sql_type = self._typed(expression, scope)
-                takes_list = name in _LIST_FUNCTIONS or name.startswith("list_")
-                if index == 0 and takes_list and name != "list_value":
-                    bound = as_list(bound, sql_type)
-            if name == "struct_pack" and not argument["name"]:
-                argument = {**argument, "name": self._member_name(expression, bound)}
-            arguments.append({**argument, "expression": bound})
-        rest = {key: value for key, value in node.items() if key != "arguments"}
-        mapped = tree.mapped(rest, lambda child: self.bound(child, scope))
-        return {**mapped, "arguments": arguments}
+    def _case(self, node: tree.Node, scope: Scope) -> Value:
+        checks = node["case_checks"]
+        conditions = [self.condition(one["when_expr"], scope) for one in checks]
+        results = [*(one["then_expr"] for one in checks), node["else_expr"]]
+        nodes, common = nested.unified(self.context, [self.value(one, scope) for one in results])
+        pairs = zip(conditions, nodes, strict=False)
+        made = [{"when_expr": condition, "then_expr": result} for condition, result in pairs]
+        return Value({**node, "case_checks": made, "else_expr": nodes[-1]}, common)
 
-    def _member_name(self, written: tree.Node, bound: tree.Node) -> str:
-        """What the engine calls a column in a struct; "" for any other expression."""
-        found = self._bindings.field_at(bound) if written["type"] == "COLUMN_REF" else None
-        if found is None:
-            return ""
-        name, key = str(written["column_names"][-1]), paths.split(found[1].path)[-1]
-        return key if key.lower() == name.lower() else name
+    def _arrow(self, node: tree.Node, scope: Scope) -> Value:
+        """``json -> path``, which the parser takes for a lambda."""
+        if node["syntax_type"] != "SINGLE_ARROW":
+            raise AlderError(
+                Reason.WRONG_TYPE,
+                "a lambda is not allowed here; pass it to a function such as list_transform",
+            )
+        document, path = self.value(node["lhs"], scope), self.value(node["expr"], scope)
+        inner = document.node
+        if document.type.is_dynamic:
+            inner = coercions.json(document)
+        key = coercions.text(path) if path.type.is_dynamic else path.node
+        made, result = tree.function("json_extract", inner, key), types.EXPLICIT_JSON
+        return Value(made, types.list_of(result) if path.kind is Kind.LIST else result)
 
-    def _lambda(self, node: tree.Node, scope: Scope) -> tree.Node:
-        names = frozenset(parts[0].lower() for parts in tree.column_names(node["lhs"]))
-        inner = replace(scope, lambdas=scope.lambdas | names)
-        return {**node, "expr": self.bound(node["expr"], inner)}
+    def _subquery(self, node: tree.Node, scope: Scope) -> Value:
+        exists = node["subquery_type"] in {"EXISTS", "NOT_EXISTS"}
+        query = self.query(node["subquery"]["node"], scope, scope.ctes, closed=not exists)
+        made = {**node, "subquery": {**node["subquery"], "node": query.node}}
+        example = Value(tree.constant("BOOLEAN", "true"), types.BOOLEAN)
+        if node["subquery_type"] == "SCALAR":
+            example = query.columns[0].value
+        elif not exists:
+            made["child"], made["subquery"]["node"] = self._any(node, query, scope)
+        made["typed_as"] = self.outputs.add("", example)
+        return Value(made, example.type)
 
-    def _access(self, node: tree.Node, scope: Scope) -> tuple[tree.Node, str]:
-        base, chain = steps(node)
-        if base.get("type") != "COLUMN_REF":
-            return tree.mapped(node, lambda child: self.bound(child, scope)), ""
-        parts = list(base["column_names"])
-        keys: list[str] = []
-        for step in chain:
-            key = key_of(step)
-            if key is None:
-                break
-            keys.append(key)
-        row = whole_row(scope, self._bindings, parts[0]) if len(parts) == 1 and not keys else None
-        if row is not None:
-            return self._row(row, chain, scope)
-        found = resolve(scope, self._bindings, parts + keys)
-        if found is None:
-            if node is base:
-                return node, ""
-            return self._engine_access(node, scope), ""
-        current, entry = found
-        if entry.sql_type == NULL_TYPE:
-            return current, ""
-        sql_type = entry.sql_type
-        steps_left = chain[len(keys) :]
-        for step in steps_left:
-            current, sql_type = self._step(current, sql_type, step, scope)
-        if steps_left and sql_type == "JSON":
-            null = tree.cast(tree.constant("STRING", "null"), "JSON")
-            current = tree.function("nullif", current, null)
-        return current, sql_type
-
-    def _row(self, row: Source, chain: list[tree.Node], scope: Scope) -> tuple[tree.Node, str]:
-        """A whole row of a collection as a struct, and the accesses on it."""
-        fields = expand(
-            {**tree.star(), "relation_name": row.alias}, scope, self._bindings, self.bound
-        )
-        packed = tree.function("struct_pack")
-        packed["arguments"] = [
-            {"name": field.name or "", "expression": tree.named(field.node, "")} for field in fields
+    def _any(self, node: tree.Node, query: Query, scope: Scope) -> tuple[tree.Node, tree.Node]:
+        """The two sides of ``value IN (query)`` or ``value > ANY (query)``, in a common type."""
+        context, child = self.context, self.value(node["child"], scope)
+        alias = self.outputs.bindings.generated_name("t", "subquery")
+        names = [self.outputs.add(one.name, one.value) for one in query.columns]
+        inner = [
+            Value(tree.column(alias, name), one.value.type)
+            for name, one in zip(names, query.columns, strict=True)
         ]
+        outer = list(nested.members(context, child).values()) if len(inner) > 1 else [child]
+        if len(outer) != len(inner):
+            return child.node, query.node
+        equality = comparisons.is_equality(node["comparison_type"])
+        left, right = [], []
+        for one, other in zip(outer, inner, strict=True):
+            target = comparisons.comparison_type(context, one.type, other.type, equality)
+            left.append(comparisons.key(context, one, target, equality).node)
+            right.append(comparisons.key(context, other, target, equality).node)
+        made = left[0] if len(left) == 1 else tree.function("row", *left)
+        if right == [one.node for one in inner]:
+            return made, query.node
+        table = {**tree.subquery_table(query.node, alias), "column_name_alias": names}
+        return made, tree.select(right, table)
+
+    def _access(self, node: tree.Node, scope: Scope) -> Column:
+        """A name or another expression, followed by any number of ``.key`` and ``[index]``."""
+        base, chain = steps(node)
+        if base["type"] == "COLUMN_REF":
+            keys = [*map(key_of, chain), None]
+            count = keys.index(None)
+            found = self._name([*base["column_names"], *map(str, keys[:count])], scope)
+            chain = chain[count:]
+        else:
+            found = Column("", self.value(base, scope))
+        value = found.value
         for step in chain:
-            index = self.bound(step["children"][1], scope)
-            packed = {**step, "alias": "", "children": [packed, index]}
-        return packed, ""
+            value, key = _key(value, scope) or value, key_of(step)
+            if key is None:
+                value = nested.element(self.context, value, self.value(step["children"][1], scope))
+            else:
+                value = nested.member(self.context, value, key)
+        return found if node is base else Column("", value)
 
-    def _step(
-        self, current: tree.Node, sql_type: str, step: tree.Node, scope: Scope
-    ) -> tuple[tree.Node, str]:
-        key = key_of(step)
-        if key is not None and sql_type == "JSON":
-            pointer = tree.constant("STRING", paths.json_pointer([key]))
-            return tree.function("json_extract", current, pointer), "JSON"
-        index = self.bound(step["children"][1], scope)
-        within = as_list(current, sql_type) if key is None else current
-        inner_type = "JSON" if sql_type == "JSON" else sql_type.removesuffix("[]")
-        known = inner_type if sql_type.endswith("[]") or sql_type == "JSON" else ""
-        return {**step, "alias": "", "children": [within, index]}, known
+    def _name(self, parts: Sequence[str], scope: Scope) -> Column:
+        found = self._resolved(parts, scope)
+        if scope.keys and (found is None or _key(self._members(found).value, scope) is None):
+            # Of an object that is a group key, only the key can be read.
+            for end in range(len(parts) - 1, 0, -1):
+                outer = self._resolved(parts[:end], scope)
+                key = outer and _key(self._members(outer).value, scope)
+                if key is not None:
+                    found = Column("", key), parts[end:]
+                    break
+        if found is None:
+            tables = [table for level in scope.chain() for table in level.tables]
+            raise unknown_column(tables, parts)
+        return self._members(found)
 
-    def _engine_access(self, node: tree.Node, scope: Scope) -> tree.Node:
-        """An access on a name that the engine resolves: only the parts in brackets are bound."""
-        if node.get("type") not in {"STRUCT_EXTRACT", "ARRAY_EXTRACT"}:
-            return node
-        inner, index = node["children"]
-        return {
-            **node,
-            "children": [self._engine_access(inner, scope), self.bound(index, scope)],
-        }
+    def _members(self, found: Found) -> Column:
+        column, keys = found
+        for key in keys:
+            column = Column(key, nested.member(self.context, column.value, key))
+        return column
+
+    def _resolved(self, parts: Sequence[str], scope: Scope) -> Found | None:
+        chain = scope.chain()
+        parts = _without_schema(chain, parts)
+        first, is_bare = parts[0].lower(), len(parts) == 1
+        for level in chain:
+            if first in level.variables:
+                return Column(parts[0], level.variables[first]), parts[1:]
+            found, position = level.find(parts), level.alias_position(first)
+            if found is not None and position is not None and level.groups is not None and is_bare:
+                value = _key(found[0].value, level) or found[0].value
+                found = found if tree.identity(value.node) in level.groups else None
+            if found is not None:
+                return found
+            if position is not None:
+                return Column(parts[0], self._alias(level, position)), parts[1:]
+            named = level.named(first)
+            if named and is_bare:
+                row = {one.name: one.value for one in named[0].columns()}
+                return Column(parts[0], coercions.packed(row)), ()
+            if is_bare and first in CLOCK_COLUMNS:
+                continue
+            for table in named or level.tables:
+                if table.is_open and (found := table.assume(parts[bool(named) :])):
+                    return found
+        if is_bare and first in CLOCK_COLUMNS:
+            return Column("", Value(tree.column(first), types.named_type(CLOCK[first]))), ()
+        tables = [table for level in chain for table in level.tables]
+        named = [table for table in tables if table.alias.lower() == first]
+        assumed = [one for table in named or tables if (one := table.assume(parts[bool(named) :]))]
+        return assumed[0] if len(assumed) == 1 else None
+
+    def _alias(self, level: Scope, position: int) -> Value:
+        name, node = level.aliases[position]
+        if is_volatile(node):
+            raise AlderError(
+                Reason.WRONG_TYPE,
+                f"the alias {name} can't be used here, because its expression would give another "
+                "value each time; compute it in a subquery",
+            )
+        inner = replace(level, aliases=level.aliases[:position], variables={}, groups=None)
+        return self.value(node, inner)
 
 
-def _as_call(node: tree.Node) -> tree.Node:
-    """Rewrites ``value.function(…)``, which the parser takes for a schema, as a plain call."""
-    *value, name = node["qualified_name"]["path"]
-    first = {"name": "", "expression": tree.column(*value)}
-    return {
-        **node,
-        "schema": "",
-        "catalog": "",
-        "qualified_name": {"path": [name]},
-        "arguments": [first, *node["arguments"]],
-    }
+def _key(value: Value, scope: Scope) -> Value | None:
+    """The group key that stands for a value, if the SELECT groups by that value."""
+    if scope.keys and (value.parts or value.member or value.as_interval or value.type.has_dynamic):
+        return scope.keys.get(tree.identity(value.node))
+    return None
+
+
+def _by_position(index: int, scope: Scope) -> Column:
+    columns = [column for table in scope.tables for column in table.columns()]
+    if not 1 <= index <= len(columns):
+        raise AlderError(
+            Reason.UNKNOWN_COLUMN, f"there is no column #{index}; FROM has {len(columns)} columns"
+        )
+    return columns[index - 1]
+
+
+def _without_schema(chain: Sequence[Scope], parts: Sequence[str]) -> Sequence[str]:
+    """Removes the schema from a name such as ``main.events.kind``."""
+    for end in range(1, min(len(parts) - 1, 3)):
+        if is_default_schema(parts[:end]) and any(level.named(parts[end]) for level in chain):
+            return parts[end:]
+    return parts

@@ -1,60 +1,58 @@
-"""Binds what stands after FROM: collections become gathered tables, the rest stays.
+"""Binds a FROM clause. Tables join the scope in the order written, as a lateral join needs."""
 
-Tables are added to the scope in the order written, since a lateral join sees those before it. Where
-the engine itself finds columns by name (USING, PIVOT), a collection is wrapped in a subquery that
-has them under the user's names.
-"""
-
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
-from aggregator.binding.columns import Columns
-from aggregator.binding.expressions import BindQuery, Expressions
-from aggregator.binding.pivot import Pivoted
-from aggregator.binding.select_list import FunctionSource, column_names, expand
+from aggregator.binding import pivot
+from aggregator.binding.collections import CollectionTable
+from aggregator.binding.ctes import Cte
+from aggregator.binding.expressions import Expressions
+from aggregator.binding.query import Query, renamed
+from aggregator.binding.scope import Column, Joined, Scope, Table, find_in, unknown_column
 from aggregator.statement import published, tree
-from aggregator.statement.scope import Bindings, Reference, Scope, Source
-from aggregator.statement.syntax import Parser
+from aggregator.statement.scope import Reference
 from aggregator.statement.table_name import TableName
+from aggregator.values import coercions, comparisons, nested, types
+from aggregator.values.context import element_example
+from aggregator.values.types import Type
+from aggregator.values.value import Value
 from alder.catalog.field_types import quote
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 
 _UNNAMED: Final = "unnamed_subquery"
-_JSON_COLUMNS: Final = ("key", "value", "type", "atom", "id", "parent", "fullkey", "path")
+_JSON_UNLISTED: Final = {"json": types.EXPLICIT_JSON, "root": types.TEXT, "rowid": types.BIGINT}
 
 
 @dataclass(eq=False, repr=False)
-class Sources:
+class FromClause:
     """Binds the FROM clauses of one statement."""
 
-    bindings: Bindings
     expressions: Expressions
-    query: BindQuery
-    parser: Parser
+    cte_query: Callable[[Cte], Query]
 
     def bound(self, node: tree.Node, scope: Scope) -> tree.Node:
         """The bound table; its columns are added to the scope. Raises AlderError."""
         match node["type"]:
             case "BASE_TABLE":
-                return self._base_table(node, scope)
+                return self._named_table(node, scope)
             case "SUBQUERY":
-                inner, columns = self.query(node["subquery"]["node"], scope, scope.ctes)
-                columns = renamed(columns, node["column_name_alias"])
-                alias = node["alias"] or _unnamed(scope)
-                bound = {**node, "alias": alias, "subquery": {**node["subquery"], "node": inner}}
-                return _derived_table(bound, alias, columns, scope)
+                query = self.expressions.query(node["subquery"]["node"], scope, scope.ctes)
+                return self._subquery(node, query, node["alias"] or _unnamed(scope), scope)
             case "JOIN":
                 return self._join(node, scope)
             case "TABLE_FUNCTION":
                 return self._table_function(node, scope)
             case "EXPRESSION_LIST":
-                bound = tree.mapped(node, lambda child: self.expressions.bound(child, scope))
-                width = len(node["values"][0]) if node["values"] else 0
-                scope.sources.append(Source(node["alias"], [f"col{i}" for i in range(width)]))
-                return bound
+                return self._values(node, scope)
             case "PIVOT":
-                return self._pivot(node, scope)
+                inner = Scope(scope.parent, scope.ctes)
+                query = pivot.bound(
+                    self.expressions, node, self.bound(node["source"], inner), inner
+                )
+                alias = node["alias"] or (inner.tables[0].alias if len(inner.tables) == 1 else "")
+                return self._subquery(node, query, alias, scope)
             case "SHOW_REF":
                 return self._show(node, scope)
             case "EMPTY":
@@ -62,162 +60,243 @@ class Sources:
             case other:
                 raise unsupported(f"{other} is not supported after FROM")
 
-    def _base_table(self, node: tree.Node, scope: Scope) -> tree.Node:
+    def _alias(self, label: str) -> str:
+        return self.expressions.outputs.bindings.generated_name("t", label)
+
+    def _named_table(self, node: tree.Node, scope: Scope) -> tree.Node:
         name = node["table_name"]
         alias = node["alias"] or TableName.decode(name).name
-        if name.lower() in scope.ctes and not node["schema_name"]:
-            columns = renamed(scope.ctes[name.lower()], node["column_name_alias"])
-            return _derived_table(node, alias, columns, scope)
-        reference = self.bindings.add(name)
-        bound = {**tree.table(reference.table, reference.alias), "sample": node["sample"]}
-        names = self.bindings.collections[name]
+        cte = None if node["schema_name"] else scope.ctes.get(name.lower())
+        if cte is not None:
+            own = cte.entry["value"]["aliases"]
+            if cte.read is None:
+                return self._subquery(node, self.cte_query(cte), alias, scope, own)
+            cte.is_used = True
+            table = {**tree.table(cte.table, self._alias(alias)), "sample": node["sample"]}
+            _add(node, alias, renamed(cte.read(table["alias"]), own), scope)
+            return table
+        bindings = self.expressions.outputs.bindings
+        reference, names = bindings.add(name), bindings.collections[name]
         if published.MARK in node:
             names = names.restricted(published.binding_of(node))
         if node["column_name_alias"]:
             names = names.renamed(alias, node["column_name_alias"])
-        scope.sources.append(Source(alias, None, reference, names, node=bound))
-        return bound
+        scope.tables.append(CollectionTable(alias, names, reference, bindings))
+        return {**tree.table(reference.table, reference.alias), "sample": node["sample"]}
+
+    def _subquery(
+        self, node: tree.Node, query: Query, alias: str, scope: Scope, own: Sequence[str] = ()
+    ) -> tree.Node:
+        """``own``: the column aliases that a CTE has itself."""
+        table = {**tree.subquery_table(query.node, self._alias(alias)), "sample": node["sample"]}
+        columns = query.read(table["alias"])
+        _add(node, alias, renamed(columns, own) if own else columns, scope)
+        return table
+
+    def _fixed_columns(self, alias: str, known: dict[str, Type]) -> list[Column]:
+        """The columns of a table that DuckDB names itself."""
+        columns = []
+        for name, one in known.items():
+            node = tree.column(alias, name)
+            self.expressions.context.define(f"{alias}.{name}", Value(node, one))
+            columns.append(Column(name, Value(node, one)))
+        return columns
+
+    def _columns_of(self, table: str) -> dict[str, Type]:
+        """The columns of a table that is the same in every statement."""
+        found = self.expressions.context.parser.type_of(f"SELECT t FROM {table} t")
+        return dict(types.engine_type(found).fields()) if found else {}
+
+    def _values(self, node: tree.Node, scope: Scope) -> tree.Node:
+        context, alias = self.expressions.context, self._alias(node["alias"])
+        rows = [[self.expressions.value(one, scope) for one in row] for row in node["values"]]
+        unified = [nested.unified(context, column) for column in zip(*rows, strict=True)]
+        columns = []
+        for number, (nodes, common) in enumerate(unified):
+            name = f"col{number}"
+            context.define(f"{alias}.{name}", Value(tree.first_of(nodes[:64]), common))
+            columns.append(Column(name, Value(tree.column(alias, name), common)))
+        scope.tables.append(Table(node["alias"], columns))
+        values = [list(row) for row in zip(*(nodes for nodes, _ in unified), strict=True)]
+        return {**node, "alias": alias, "values": values}
 
     def _table_function(self, node: tree.Node, scope: Scope) -> tree.Node:
-        call = self.expressions.bound(node["function"], scope)
+        outputs = self.expressions.outputs
         name = str(node["function"]["function_name"]).lower()
-        alias, aliases = node["alias"] or name, node["column_name_alias"]
+        label, aliases = node["alias"] or name, node["column_name_alias"]
+        alias = self._alias(label)
         if name in {"json_each", "json_tree"}:
-            columns, others = [*_JSON_COLUMNS], ["json", "root"]
+            document, *path = (
+                self.expressions.value(one, scope) for one in tree.arguments(node["function"])
+            )
+            first = coercions.json(document) if document.type.is_dynamic else document.node
+            call = tree.function(name, first, *(coercions.text(one) for one in path))
+            examples = {
+                key: Value(call, types.EXPLICIT_JSON if one.is_dynamic else one)
+                for key, one in self._columns_of(f"{name}('1')").items()
+            }
         else:
-            columns, others = [alias], [] if aliases else [name]
+            value = self.expressions.value(node["function"], scope)
+            call = value.node
+            examples = {label: value if name == "unnest" else element_example(value)}
         if node["with_ordinality"] == "WITH_ORDINALITY":
-            columns.append("ordinality")
-        shown = renamed(columns, aliases) or []
-        scope.sources.append(FunctionSource(alias, shown + others, shown=shown))
-        return {**node, "function": call}
+            examples["ordinality"] = Value(call, types.BIGINT)
+        names = [outputs.add(key, example) for key, example in examples.items()]
+        columns = [
+            Column(key, Value(tree.column(alias, generated), example.type))
+            for generated, (key, example) in zip(names, examples.items(), strict=True)
+        ]
+        unlisted = [] if aliases else [replace(columns[0], name=name)]
+        if name.startswith("json"):
+            unlisted = self._fixed_columns(alias, _JSON_UNLISTED)
+        scope.tables.append(Table(label, renamed(columns, aliases, label), unlisted))
+        return {**node, "function": call, "alias": alias, "column_name_alias": names}
 
     def _show(self, node: tree.Node, scope: Scope) -> tree.Node:
-        """SUMMARIZE and DESCRIBE of a query; the latter reads nothing."""
+        """SUMMARIZE or DESCRIBE of a query. DESCRIBE reads no rows."""
         if node.get("query") is None:
             raise unsupported(
-                "SHOW is not answered inside a query; SHOW TABLES is a statement of its own"
+                "SHOW can't be used inside a query; send it as a statement of its own"
             )
-        begin = len(self.bindings.references)
-        inner, _ = self.query(node["query"], scope, scope.ctes)
-        scope.sources.append(Source(node["alias"], None))
-        if node["show_type"] == "DESCRIBE":
-            inner = self._over_empty_tables(inner, self.bindings.references[begin:])
-            del self.bindings.references[begin:]
-        return {**node, "query": inner}
+        references = self.expressions.outputs.bindings.references
+        begin = len(references)
+        inner = self.expressions.query(node["query"], scope, scope.ctes, closed=True).node
+        describes = node["show_type"] == "DESCRIBE"
+        if describes:
+            empty = [self._empty(reference) for reference in references[begin:]]
+            inner = {**inner, "cte_map": {"map": [*empty, *inner["cte_map"]["map"]]}}
+            del references[begin:]
+        alias = self._alias(node["alias"] or "described")
+        known = self._columns_of(f"({'DESCRIBE' if describes else 'SUMMARIZE'} SELECT 1)")
+        scope.tables.append(Table(node["alias"], self._fixed_columns(alias, known)))
+        return tree.subquery_table(tree.select([tree.star()], {**node, "query": inner}), alias)
 
-    def _over_empty_tables(self, query: tree.Node, references: list[Reference]) -> tree.Node:
-        """The query over empty tables instead of the collections that it reads."""
-        entries = []
-        for reference in references:
-            columns = [
-                f"NULL::{entry.sql_type} AS {quote(name)}"
-                for entry, name in reference.columns.items()
-            ]
-            nothing = self.parser.parse(f"SELECT {', '.join(columns) or 'NULL'} WHERE false").node
-            entries.append(tree.cte(reference.table, nothing))
-        known = query["cte_map"]["map"]
-        return {**query, "cte_map": {"map": [*entries, *known]}}
-
-    def _pivot(self, node: tree.Node, scope: Scope) -> tree.Node:
-        inner = Scope(scope.parent, scope.ctes)
-        source = self.bound(node["source"], inner)
-        alias = inner.sources[0].alias if len(inner.sources) == 1 else ""
-        scope.sources.append(Source(node["alias"] or alias, None))
-
-        def bind(expression: tree.Node) -> tree.Node:
-            return self.expressions.bound(expression, inner)
-
-        if not any(one.names for one in inner.sources):
-            rest = {key: value for key, value in node.items() if key != "source"}
-            return {**tree.mapped(rest, bind), "source": source}
-        every = expand(tree.star(), inner, self.bindings, self.expressions.bound)
-        columns = Columns(inner, self.bindings, self.expressions.bound, self.parser)
-        pivoted = Pivoted(every, bind, columns.repeated, self.bindings, self.parser)
-        return pivoted.bound(node, source, alias)
+    def _empty(self, reference: Reference) -> tree.Node:
+        """A CTE without rows that takes the place of a collection."""
+        columns = [
+            f"NULL::{one.sql_type} AS {quote(name)}" for one, name in reference.columns.items()
+        ]
+        sql = f"SELECT {', '.join(columns) or 'NULL'} WHERE false"
+        return tree.cte(reference.table, self.expressions.context.parser.parse(sql).node)
 
     def _join(self, node: tree.Node, scope: Scope) -> tree.Node:
-        begin = len(scope.sources)
-        left = self.bound(node["left"], scope)
-        middle = len(scope.sources)
-        right = self.bound(node["right"], scope)
+        """Binds a join. USING and NATURAL become an ON, so that their values are coerced too."""
+        begin = len(scope.tables)
+        made = {**node, "left": self.bound(node["left"], scope), "using_columns": []}
+        middle = len(scope.tables)
+        made["right"] = self.bound(node["right"], scope)
+        sides = scope.tables[begin:middle], scope.tables[middle:]
+        using = node["using_columns"]
         if node["ref_type"] == "NATURAL":
-            common = _in_common(scope.sources[begin:middle], scope.sources[middle:])
+            made["ref_type"], using = "REGULAR", _in_common(*sides)
             if published.MARK in node:
-                common = published.known_columns(node, common) or common
-            node = {**node, "ref_type": "REGULAR", "using_columns": common}
-        for side in (scope.sources[begin:middle], scope.sources[middle:]):
-            if len(side) == 1 and column_names(side[0]) is None:
-                side[0].using += node["using_columns"]
-        for name in node["using_columns"]:
-            scope.using[name.lower()] = name
-            for source in scope.sources[begin:]:
-                self._expose(source, name)
-        condition = node["condition"] and self.expressions.bound(node["condition"], scope)
+                using = published.known_columns(node, using) or using
+        conditions = [self._using(node, name, name is using[-1], sides, scope) for name in using]
+        for condition in tree.conjuncts(node["condition"]):
+            conditions.append(self._on(condition, scope, node["ref_type"] == "ASOF"))
+        made["condition"] = tree.conjunction(conditions)
+        if node.get("ranking_expression"):
+            ranking = self.expressions.value(node["ranking_expression"], scope)
+            made["ranking_expression"] = coercions.number(ranking)
         if node["join_type"] in {"SEMI", "ANTI"}:
-            for source in scope.sources[middle:]:
-                source.hidden = True
-        return {**node, "left": left, "right": right, "condition": condition}
+            del scope.tables[middle:]
+        return made
 
-    def _expose(self, source: Source, name: str) -> None:
-        """Gives the table of a collection a column with the user's name, for USING."""
-        if source.names is None or source.reference is None or source.hidden:
-            return
-        wanted = source.names.resolve([name]) or source.names.assumed([name])
-        if wanted is None:
-            return
-        column = tree.column(self.bindings.column(source.reference, wanted))
-        if source.node["type"] == "BASE_TABLE":
-            inner = {**tree.table(source.reference.table), "sample": source.node["sample"]}
-            wrapped = tree.subquery_table(tree.select([tree.star()], inner), source.node["alias"])
-            source.node.clear()
-            source.node.update(wrapped)
-        items = source.node["subquery"]["node"]["select_list"]
-        if all(item["alias"].lower() != name.lower() for item in items):
-            items.append(tree.named(column, name))
+    def _on(self, condition: tree.Node, scope: Scope, is_asof: bool) -> tree.Node:
+        if is_asof and condition["class"] == "COMPARISON":
+            left, right = (
+                self.expressions.value(condition[one], scope) for one in ("left", "right")
+            )
+            if left.literal is None and right.literal is None:
+                return comparisons.by_keys(self.expressions.context, condition["type"], left, right)
+        return self.expressions.condition(condition, scope)
+
+    def _using(
+        self,
+        join: tree.Node,
+        name: str,
+        is_last: bool,
+        sides: tuple[list[Table], list[Table]],
+        scope: Scope,
+    ) -> tree.Node:
+        """The condition for one column of USING, which then stands for the column of both sides."""
+        context = self.expressions.context
+        left, right = (_column_of(side, name, scope) for side in sides)
+        if join["join_type"] not in {"SEMI", "ANTI"}:
+            value = right.value if join["join_type"] == "RIGHT" else left.value
+            if join["join_type"] in {"FULL", "OUTER"}:
+                nodes, common = nested.unified(context, [left.value, right.value])
+                value = Value(tree.first_of(nodes), common)
+            tables = [one for side in sides for one in side if one.is_open or one.find([name])]
+            replaced = [one for one in scope.joined if one.column.name.lower() == name.lower()]
+            scope.joined[:] = [
+                *(
+                    one
+                    for one in scope.joined
+                    if one not in replaced or one.tables.isdisjoint(tables)
+                ),
+                Joined(replace(left, value=value), frozenset(tables)),
+            ]
+        if join["ref_type"] == "ASOF" and is_last:
+            return comparisons.by_keys(context, comparisons.AT_LEAST, left.value, right.value)
+        return comparisons.compared(context, comparisons.EQUAL, left.value, right.value)
 
 
-def _derived_table(
-    table: tree.Node, alias: str, columns: list[str] | None, scope: Scope
-) -> tree.Node:
-    """Adds a subquery or CTE to the scope, and returns its bound table."""
-    if published.MARK in table:
-        table, columns = published.restricted_view(table, alias, columns)
-    scope.sources.append(Source(alias, columns))
-    return table
+def _column_of(side: list[Table], name: str, scope: Scope) -> Column:
+    found = find_in(side, scope.joined, [name])
+    found = found or next(filter(None, (table.assume([name]) for table in side)), None)
+    if found is None or found[1]:
+        raise unknown_column(side, [name])
+    return found[0]
+
+
+def _add(node: tree.Node, alias: str, columns: list[Column], scope: Scope) -> None:
+    """Adds a subquery, CTE or view to the scope."""
+    columns = renamed(columns, node["column_name_alias"], alias)
+    if published.MARK in node:
+        by_name = {column.name: column for column in columns}
+        kept = (by_name[name] for name in published.visible_columns(node, list(by_name)))
+        columns = [replace(column, value=_with_stable_members(column.value)) for column in kept]
+    scope.tables.append(Table(alias, columns))
+
+
+def _with_stable_members(value: Value) -> Value:
+    """Keeps a new member from changing what a name means in a definition that reads a view.
+
+    Such a definition is bound to the view's columns, but not to their members. So of the members
+    that differ only by case, a name always means the first one seen.
+    """
+    inner = value.member
+
+    def member(key: str) -> Value | None:
+        alike = [name for name in value.type.fields() if name.lower() == key.lower()]
+        if key in alike[1:]:
+            raise AlderError(
+                Reason.UNKNOWN_COLUMN,
+                f"the member {key} is ambiguous in a definition that reads a view, because "
+                f"{alike[0]} exists too; select the member in the inner view",
+            )
+        found = inner and inner(alike[0] if alike else key)
+        return found and _with_stable_members(found)
+
+    return value if inner is None else replace(value, member=member)
 
 
 def _unnamed(scope: Scope) -> str:
-    """What the engine calls the next subquery without an alias."""
-    number = 1 + sum(source.alias.startswith(_UNNAMED) for source in scope.sources)
+    """What DuckDB calls the next subquery without an alias."""
+    number = 1 + sum(table.alias.startswith(_UNNAMED) for table in scope.tables)
     return f"{_UNNAMED}{number}" if number > 1 else _UNNAMED
 
 
-def renamed(columns: list[str] | None, aliases: list[str]) -> list[str] | None:
-    """The columns of a table, of which the first ones have aliases."""
-    if columns is None:
-        return None
-    return [*aliases, *columns[len(aliases) :]]
-
-
-def _in_common(left: list[Source], right: list[Source]) -> list[str]:
+def _in_common(left: list[Table], right: list[Table]) -> list[str]:
     """The columns that both sides of a NATURAL JOIN have, with the names on the left side."""
-    sides: list[dict[str, str]] = []
-    for sources in (left, right):
-        side: dict[str, str] = {}
-        for source in sources:
-            names = column_names(source)
-            if names is None:
-                raise unsupported(
-                    "NATURAL JOIN of a table whose columns are known only when it runs is not "
-                    "supported; use USING"
-                )
-            for name in names:
-                side.setdefault(name.lower(), name)
-        sides.append(side)
-    for place, sources in enumerate((left, right)):
-        if any(source.names and source.names.are_open for source in sources):
-            sides[place] = sides[1 - place]
+    sides = [
+        {column.name.lower(): column.name for table in tables for column in table.columns()}
+        for tables in (left, right)
+    ]
+    for position, tables in enumerate((left, right)):
+        if any(table.is_open for table in tables):
+            sides[position] = sides[1 - position]
     common = [name for lower, name in sides[0].items() if lower in sides[1]]
     if not common:
         raise AlderError(

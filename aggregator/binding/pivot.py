@@ -1,119 +1,194 @@
-"""PIVOT and UNPIVOT over collections.
+"""PIVOT and UNPIVOT, rewritten as SELECTs so that their values are coerced like any others.
 
-The engine pivots by column names, and groups by all columns that are not named. So it pivots a
-subquery that has exactly the columns of `*` under the user's names, and the nested paths that the
-statement names. If the statement names a path inside of an object, the rest of the object is left
-out, as the engine does with structs.
+A PIVOT first aggregates by its groups and pivot values, which leaves can do. A second SELECT
+spreads the results over columns. As in DuckDB, pivot values are compared as strings.
 """
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from itertools import product
+from typing import Final
 
-from aggregator.binding.select_list import Item, default_name
+from aggregator.binding.columns import Columns
+from aggregator.binding.expressions import Expressions
+from aggregator.binding.query import Query, renamed
+from aggregator.binding.scope import BOUND, Column, Scope, Table, bound_node
+from aggregator.binding.select import Select
+from aggregator.binding.select_list import default_name, expand
+from aggregator.functions.allowed import AGGREGATE_MACROS
 from aggregator.statement import tree
-from aggregator.statement.names import Field
-from aggregator.statement.scope import Bindings
+from aggregator.statement.security import Catalog
 from aggregator.statement.syntax import Parser
-from alder.catalog import paths
+from alder.common_errors import over_limit, unsupported
+from alder.errors import AlderError, Reason
 
-Repeated = Callable[[tree.Node], Sequence[tuple[str, tree.Node]]]
-"""Repeats an expression for each column that it means; see :meth:`Columns.repeated`."""
-
-
-@dataclass(slots=True)
-class Pivoted:
-    """The subquery that is pivoted, and the expressions of a PIVOT over its columns.
-
-    ``every``: the bound columns of `*` over the source.
-    """
-
-    every: Sequence[Item]
-    bind: Callable[[tree.Node], tree.Node]
-    repeated: Repeated
-    bindings: Bindings
-    parser: Parser
-    _used: set[str] = field(default_factory=set)
-    _extra: dict[str, tuple[str, tree.Node]] = field(default_factory=dict)
-
-    def bound(self, node: tree.Node, source: tree.Node, alias: str) -> tree.Node:
-        """The PIVOT or UNPIVOT over a bound source."""
-        rest = {
-            "aggregates": self._aggregates(node["aggregates"]),
-            "pivots": [self._pivot(entry) for entry in node["pivots"]],
-            "groups": [self._group(name) for name in node["groups"]],
-        }
-        grouped = bool(node["groups"])
-        query = tree.select(self._columns(grouped), source)
-        return {**node, **rest, "source": tree.subquery_table(query, alias)}
-
-    def _aggregates(self, aggregates: list[tree.Node]) -> list[tree.Node]:
-        found = []
-        for one in aggregates:
-            local = self._local(one)
-            renames = len(aggregates) > 1 and not one["alias"] and local != one
-            found.append(tree.named(local, default_name(one, self.parser)) if renames else local)
-        return found
-
-    def _pivot(self, pivot: tree.Node) -> tree.Node:
-        expressions = [self._local(one) for one in pivot["pivot_expressions"]]
-        entries = []
-        for entry in pivot["entries"]:
-            written = entry["star_expr"]
-            if written is None:
-                entries.append(entry)
-                continue
-            for _, one in self.repeated(written):
-                local = self._local(one)
-                alias = entry["alias"] or _other_name(written, local)
-                entries.append({**entry, "star_expr": tree.named(local, alias), "alias": alias})
-        return {**pivot, "pivot_expressions": expressions, "entries": entries}
-
-    def _group(self, name: str) -> str:
-        return str(self._local(tree.column(name))["column_names"][-1])
-
-    def _local(self, node: tree.Node) -> tree.Node:
-        """An expression over the columns of the subquery."""
-        names = {tree.identity(item.node): item.name for item in self.every if item.name}
-
-        def change(part: tree.Node) -> tree.Node:
-            known = tree.identity(part)
-            name = names.get(known)
-            if name is None:
-                found = self.bindings.field_at(part)
-                if found is None:
-                    return part
-                name = self._extra.setdefault(known, (found[1].path, part))[0]
-            self._used.add(known)
-            return {**tree.column(name), "alias": part["alias"]}
-
-        return tree.replaced(self.bind(node), "COLUMN_REF", change)
-
-    def _columns(self, grouped: bool) -> list[tree.Node]:
-        entered = {_first_key(entry) for entry in map(self._field, self._extra_nodes()) if entry}
-        columns = []
-        for item in self.every:
-            used = tree.identity(item.node) in self._used
-            entry = self._field(item.node)
-            named_in_part = entry is not None and entry.path in entered
-            if used or not (grouped or named_in_part):
-                columns.append(item.node if item.name is None else tree.named(item.node, item.name))
-        return columns + [tree.named(part, name) for name, part in self._extra.values()]
-
-    def _extra_nodes(self) -> list[tree.Node]:
-        return [part for _, part in self._extra.values()]
-
-    def _field(self, node: tree.Node) -> Field | None:
-        found = self.bindings.field_at(node)
-        return found[1] if found is not None else None
+COLUMNS_MAX: Final = 10_000
+_ZERO_IF_EMPTY: Final = frozenset(
+    {"count", "count_star", "approx_count_distinct", "regr_count", "entropy"}
+)
+Values = list[str | None]
 
 
-def _first_key(entry: Field) -> str:
-    return paths.join(paths.split(entry.path)[:1])
+def bound(expressions: Expressions, node: tree.Node, source: tree.Node, scope: Scope) -> Query:
+    """Binds a PIVOT or UNPIVOT over a bound source, whose tables are in ``scope``."""
+    rewrite = _unpivot if node["unpivot_names"] else _pivot
+    return rewrite(expressions, node, source, scope)
 
 
-def _other_name(written: tree.Node, local: tree.Node) -> str:
-    """The name of a column that the subquery calls by its whole path."""
-    if written["type"] != "COLUMN_REF" or local["type"] != "COLUMN_REF":
-        return ""
-    last = str(written["column_names"][-1])
-    return last if len(written["column_names"]) > 1 and local["column_names"] != [last] else ""
+def _pivot(expressions: Expressions, node: tree.Node, source: tree.Node, scope: Scope) -> Query:
+    parser = expressions.context.parser
+    results = node["aggregates"] or [tree.function("count_star")]
+    pivots = [one for pivot in node["pivots"] for one in pivot["pivot_expressions"]]
+    groups = [tree.column(name) for name in node["groups"]] or _others([*results, *pivots], scope)
+    calls = list({id(call): call for one in results for call in _aggregates(one)}.values())
+    items = [*groups, *(tree.named(tree.cast(one, "VARCHAR"), "pivot") for one in pivots)]
+    first = tree.select([*items, *calls], source, groups=_positions(len(items)))
+    table, columns = Select(expressions, first, scope, source, False).bound().as_table()
+    nodes = [bound_node(column) for column in columns]
+    seen = tree.function("list", tree.function("list_value", *nodes[len(groups) : len(items)]))
+    lists = {
+        id(call): tree.function("list", one)
+        for call, one in zip(calls, nodes[len(items) :], strict=True)
+    }
+
+    def cell(part: tree.Node, values: Values) -> tree.Node:
+        if id(part) not in lists:
+            return tree.mapped(part, lambda child: cell(child, values))
+        position = tree.function(
+            "list_position", seen, tree.function("list_value", *map(_text, values))
+        )
+        found = tree.operation("ARRAY_EXTRACT", lists[id(part)], position)
+        zero = [tree.constant("INTEGER", "0")] * (tree.function_name(part) in _ZERO_IF_EMPTY)
+        return tree.first_of([found, *zero])
+
+    entries = [[_entry(one, pivot, parser) for one in pivot["entries"]] for pivot in node["pivots"]]
+    spread = [
+        tree.named(one, column.name)
+        for one, column in zip(nodes, columns[: len(groups)], strict=False)
+    ]
+    for combination in product(*entries):
+        values = [value for _, own in combination for value in own]
+        for result in results:
+            suffix = result["alias"] or (default_name(result, parser) if len(results) > 1 else "")
+            name = "_".join([*(label for label, _ in combination), *filter(None, [suffix])])
+            spread.append(tree.named(cell(result, values), name or "_"))
+        if len(spread) > COLUMNS_MAX:
+            raise over_limit(
+                f"PIVOT would create more than {COLUMNS_MAX} columns; list fewer values"
+            )
+    second = tree.select(spread, table, groups=_positions(len(groups)))
+    return Select(expressions, second, _over(columns, scope), table, False).bound()
+
+
+def _unpivot(expressions: Expressions, node: tree.Node, source: tree.Node, scope: Scope) -> Query:
+    [pivot] = node["pivots"]
+    labels, rows = [], []
+    for entry in pivot["entries"]:
+        for name, row in _unpivoted(entry, scope, expressions):
+            labels.append(entry["alias"] or name)
+            rows.append(row)
+    value_names = node["unpivot_names"]
+    if any(len(row) != len(value_names) for row in rows):
+        raise AlderError(
+            Reason.WRONG_TYPE,
+            f"UNPIVOT has {len(value_names)} value columns, so each entry must have as many; "
+            "name them all after VALUE",
+        )
+    used = [one for row in rows for one in row]
+    lists = [[*map(_text, labels)], *zip(*rows, strict=True)]
+    items = [
+        tree.named(tree.function("unnest", tree.function("list_value", *one)), name)
+        for one, name in zip(lists, [pivot["unpivot_names"][0], *value_names], strict=True)
+    ]
+    select = tree.select([*_others(used, scope), *items], source)
+    query = Select(expressions, select, scope, source, False).bound()
+    if node["include_nulls"]:
+        return query
+    table, columns = query.as_table()
+    values = [bound_node(column) for column in columns[-len(value_names) :]]
+    present = tree.conjunction([tree.operation("OPERATOR_IS_NOT_NULL", one) for one in values])
+    select = tree.select([tree.star()], table, present)
+    return Select(expressions, select, _over(columns, scope), table, False).bound()
+
+
+def _unpivoted(
+    entry: tree.Node, scope: Scope, expressions: Expressions
+) -> list[tuple[str, list[tree.Node]]]:
+    """The name and the expressions of each row that an entry of UNPIVOT makes of a source row."""
+    written = entry["star_expr"]
+    if written is None:
+        names = [str(one["value"]) for one in entry["values"]]
+        return [("_".join(names), [tree.column(name) for name in names])]
+    if written["type"] == "STAR" and not written["columns"]:
+        return [(one.name, [one.node]) for one in expand(written, scope, expressions)]
+    found = []
+    for name, one in Columns(scope, expressions).repeated(tree.named(written, "")):
+        row = tree.arguments(one) if tree.function_name(one) == "row" else [one]
+        row = [tree.column(text[1]) if (text := tree.literal(part)) else part for part in row]
+        names = [parts[-1] for part in row for parts in tree.column_names(part)[:1]]
+        found.append((name or "_".join(names), row))
+    return found
+
+
+def _others(used: Sequence[tree.Node], scope: Scope) -> list[tree.Node]:
+    """The columns of the source that these expressions don't read, in whole or in part."""
+    read = set()
+    for part in (part for node in used for part in tree.walk(node)):
+        if names := part.get("column_names"):
+            found = scope.find(names[: 2 if len(names) > 1 and scope.named(names[0]) else 1])
+            read |= {found[0].name} if found else set()
+        elif part.get("type") == BOUND:
+            read.add(part["column"].name)
+    return [bound_node(column) for _, column in scope.star() if column.name not in read]
+
+
+def _over(columns: list[Column], scope: Scope) -> Scope:
+    return Scope(scope.parent, scope.ctes, [Table("", renamed(columns, ()))])
+
+
+def _positions(count: int) -> list[tree.Node]:
+    return [tree.constant("INTEGER", str(position + 1)) for position in range(count)]
+
+
+def _aggregates(node: tree.Node) -> list[tree.Node]:
+    if tree.function_name(node) in Catalog.of_engine().aggregates | AGGREGATE_MACROS:
+        return [node]
+    return [call for child in tree.children(node) for call in _aggregates(child)]
+
+
+def _text(value: str | None) -> tree.Node:
+    """A string that is never taken for a time."""
+    kind = "NULL_LITERAL" if value is None else "STRING"
+    return tree.cast(tree.constant(kind, value or ""), "VARCHAR")
+
+
+def _entry(entry: tree.Node, pivot: tree.Node, parser: Parser) -> tuple[str, Values]:
+    """The name and the values of an entry in the IN list of a PIVOT."""
+    written = entry["star_expr"]
+    if written is None:
+        values = [None if one["is_null"] else str(one["value"]) for one in entry["values"]]
+    elif len(pivot["pivot_expressions"]) > 1 and tree.function_name(written) == "row":
+        values = [_constant(one, parser) for one in tree.arguments(written)]
+    else:
+        values = [_constant(written, parser)]
+    if len(values) != len(pivot["pivot_expressions"]):
+        raise AlderError(
+            Reason.WRONG_TYPE,
+            f"this PIVOT is on {len(pivot['pivot_expressions'])} expressions, so each entry after "
+            f"IN needs as many values, not {len(values)}",
+        )
+    return entry["alias"] or "_".join("NULL" if one is None else one for one in values), values
+
+
+def _constant(node: tree.Node, parser: Parser) -> str | None:
+    found = tree.literal(node)
+    if found is not None and found[0] == "STRING":
+        return found[1]
+    if node["type"] == "COLUMN_REF":
+        return str(node["column_names"][-1])
+    # A function could take long, and planning can't be interrupted.
+    parts = [part for part in tree.walk(node) if "class" in part]
+    if not all(
+        one["class"] in {"CONSTANT", "CAST", "TYPE"} or one.get("is_operator") for one in parts
+    ):
+        raise unsupported("the values after IN of a PIVOT must be literals; write them out")
+    return parser.constant_text(node)

@@ -1,229 +1,158 @@
-"""Select lists: the columns of a `*` over documents, and the names of columns without an alias.
+"""Select lists: the columns of `*` and of ``unnest(object)``, and names for other expressions.
 
 `*` over a collection gives the top-level fields of its documents in the order in which they were
-first seen: scalars and lists as they are, an object as one JSON column. `object.*` gives the fields
-of an object.
+first seen. `object.*` gives the members of an object.
 """
 
-from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from typing import Final
 
+from aggregator.binding.expressions import Expressions
+from aggregator.binding.scope import Scope, bound_node
 from aggregator.statement import tree
-from aggregator.statement.access import key_of, steps
-from aggregator.statement.names import Field, Names, nearest_of
-from aggregator.statement.scope import Bindings, Reference, Scope, Source
-from aggregator.statement.syntax import Parser
+from aggregator.statement.names import did_you_mean, nearest_of
+from aggregator.statement.syntax import EXPRESSION_DEPTH_MAX, Parser
+from aggregator.values.types import Kind, Type, position_of
+from alder.catalog import paths
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 
-Bind = Callable[[tree.Node, Scope], tree.Node]
+_TRUE: Final = frozenset({"true", "t", "1"})
 
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """An item of a select list and its columns; None if only the engine knows them.
+    """An item of a select list that is not bound yet. ``name`` is "" if it has none so far.
 
-    ``table``: the alias of the table that a column of a `*` comes from.
+    ``table``: the alias of the table that a column of `*` comes from. ``is_alias``: the user gave
+    the name, so other expressions can use it. ``is_field``: the name is a key in the documents.
     """
 
-    names: tuple[str, ...] | None
+    name: str
     node: tree.Node
     table: str = ""
-
-    @property
-    def name(self) -> str | None:
-        """The name of its column; None if it has several columns or unknown ones."""
-        return self.names[0] if self.names is not None and len(self.names) == 1 else None
-
-
-@dataclass(slots=True)
-class FunctionSource(Source):
-    """A table function. All its ``columns`` can be named, but a `*` gives only those ``shown``."""
-
-    shown: list[str] = field(default_factory=list)
+    is_alias: bool = False
+    is_field: bool = False
 
 
 def default_name(item: tree.Node, parser: Parser) -> str:
-    """The name that the engine gives to an expression without alias."""
+    """The name that DuckDB gives to an expression without an alias."""
     if item["type"] == "COLUMN_REF":
         return str(item["column_names"][-1])
     return parser.expression_text(item)
 
 
-def column_names(source: Source) -> list[str] | None:
-    """The names of a table's columns; None if only the engine knows them."""
-    if source.hidden:
-        return []
-    if source.names is not None:
-        return [name for name, _ in _fields(source.names)]
-    return source.shown if isinstance(source, FunctionSource) else source.columns
-
-
-def expand(item: tree.Node, scope: Scope, bindings: Bindings, bind: Bind) -> list[Item]:
+def expand(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Item]:
     """The columns of a `*`, with its EXCLUDE, REPLACE and RENAME."""
-    relation = item["relation_name"].lower()
-    sources = [
-        source
-        for source in scope.sources
-        if not source.hidden and (not relation or source.alias.lower() == relation)
+    relation = star["relation_name"]
+    if not scope.tables:
+        raise AlderError(Reason.WRONG_TYPE, "* needs a FROM clause; name a table or the columns")
+    tables = scope.named(relation) if relation else scope.tables
+    if not tables:
+        return _edited(_inside(relation, scope, expressions), star, False)
+    columns = [(table, one) for table in tables for one in table.columns()] if relation else None
+    items = [
+        Item(column.name, bound_node(column), table.alias, is_field=column.is_field)
+        for table, column in columns or scope.star()
     ]
-    if relation and not sources:
-        inside = _inside(item, scope, bindings, bind)
-        if inside is not None:
-            return inside
-        known = [source.alias for source in scope.sources]
-        near = nearest_of(relation, known)
-        hint = f"; did you mean {near[0]}?" if near else ""
-        raise AlderError(
-            Reason.UNKNOWN_COLLECTION, f"there is no {item['relation_name']} after FROM{hint}"
+    return _edited(items, star, any(table.is_open for table in tables))
+
+
+def _inside(name: str, scope: Scope, expressions: Expressions) -> list[Item]:
+    """The columns of ``object.*``."""
+    found = scope.find([name])
+    if found is None:
+        if empty := next((table for table in scope.tables if table.is_open), None):
+            return [Item(one.name, bound_node(one)) for one in empty.columns()]
+        hint = did_you_mean(nearest_of(name, (table.alias for table in scope.tables))[:1])
+        raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no {name} after FROM{hint}")
+    known = found[0].value.type
+    if not _has_members(known):
+        raise unsupported(
+            f"{name}.* needs a struct or an object whose members are known, which those inside "
+            f"lists are not; name the members, as in {name}.member"
         )
-    if not any(source.names for source in sources):
-        return _left_to_engine(item, sources, scope, bind)
-    columns: list[Item] = []
-    merged: set[str] = set()
-    for source in sources:
-        if column_names(source) is None and not relation:
-            columns.append(_unknown(source, merged))
-            continue
-        for column in _columns(source, bindings):
-            name = (column.name or "").lower()
-            if not relation and name in scope.using:
-                if name in merged:
-                    continue
-                merged.add(name)
-                column = replace(column, node=tree.named(tree.column(scope.using[name]), name))
-            columns.append(column)
-    are_open = any(source.names and source.names.are_open for source in sources)
-    return _edited(columns, item, lambda node: bind(node, scope), are_open)
+    return _members(tree.column(name), known, 1, "", False)
 
 
-def unnested(item: tree.Node, scope: Scope, bindings: Bindings) -> list[Item]:
-    """The columns of ``unnest(object)``, one for each member; none for any other expression."""
-    if tree.function_name(item) != "unnest":
-        return []
-    value, *options = tree.arguments(item)
-    base, chain = steps(value)
-    keys = [key_of(step) for step in chain]
-    if options or base["type"] != "COLUMN_REF" or None in keys:
-        return []
-    name = [*base["column_names"], *(key for key in keys if key is not None)]
-    for source in scope.sources:
-        if source.hidden or source.names is None or source.reference is None:
-            continue
-        qualified = len(name) > 1 and name[0].lower() == source.alias.lower()
-        fields = source.names.inside(name[qualified:], lists=False)
-        if fields:
-            return _bound(fields, source, source.reference, bindings)
-    return []
+def _has_members(known: Type) -> bool:
+    return (known.kind is Kind.STRUCT or known.is_dynamic) and bool(known.fields())
 
 
-def _unknown(source: Source, merged: set[str]) -> Item:
-    """The part of a `*` for a table with unknown columns, without those merged by USING."""
-    using = {name.lower(): name for name in source.using}
-    new = [name for lower, name in using.items() if lower not in merged]
-    star = {
-        **tree.star(),
-        "relation_name": source.alias,
-        "exclude_list": [name for lower, name in using.items() if lower in merged],
-        "replace_list": [{"key": name, "value": tree.column(name)} for name in new],
-    }
-    merged.update(using)
-    return Item(None, star, source.alias)
-
-
-def _left_to_engine(item: tree.Node, sources: list[Source], scope: Scope, bind: Bind) -> list[Item]:
-    plain = not (item["exclude_list"] or item["replace_list"] or item["rename_list"])
-    known = [names for names in map(column_names, sources) if names is not None]
-    if not plain or len(known) != len(sources) or scope.using:
-        return [Item(None, tree.mapped(item, lambda child: bind(child, scope)))]
-    return [Item(tuple(name for names in known for name in names), item)]
-
-
-def _inside(item: tree.Node, scope: Scope, bindings: Bindings, bind: Bind) -> list[Item] | None:
-    """The columns of ``object.*``; None if no table has such an object."""
-    name = item["relation_name"]
-    for source in scope.sources:
-        if source.hidden:
-            continue
-        if source.names is None or source.reference is None:
-            if source.columns is None or name.lower() in map(str.lower, source.columns):
-                return [Item(None, tree.mapped(item, lambda child: bind(child, scope)))]
-            continue
-        fields = source.names.inside([name])
-        if source.names.are_open:
-            fields = _fields(source.names)
-        if fields:
-            columns = _bound(fields, source, source.reference, bindings)
-            return _edited(columns, item, lambda node: bind(node, scope))
-    return None
-
-
-def _columns(source: Source, bindings: Bindings) -> list[Item]:
-    if source.names is None or source.reference is None:
-        if (names := column_names(source)) is None:
-            return [Item(None, {**tree.star(), "relation_name": source.alias}, source.alias)]
-        alias = source.alias
-        return [Item((name,), tree.column(alias, name), alias) for name in names]
-    return _bound(_fields(source.names), source, source.reference, bindings)
-
-
-def _fields(names: Names) -> list[tuple[str, Field]]:
-    return names.top_level() or [("_doc", Field("_doc", "JSON"))]
-
-
-def _bound(
-    fields: list[tuple[str, Field]], source: Source, reference: Reference, bindings: Bindings
-) -> list[Item]:
-    return [
-        Item(
-            (name,),
-            tree.named(tree.column(reference.alias, bindings.column(reference, entry)), name),
-            source.alias,
+def _members(node: tree.Node, known: Type, depth: int, prefix: str, qualify: bool) -> list[Item]:
+    """The members of a struct or object, and those of nested ones down to ``depth``."""
+    found = []
+    for key, inner in known.fields().items():
+        position = position_of(key)
+        index = (
+            tree.constant("INTEGER", str(position)) if position else tree.constant("STRING", key)
         )
-        for name, entry in fields
-    ]
+        member = tree.operation("ARRAY_EXTRACT", node, index)
+        name = prefix + (f"element{position}" if position else key or paths.escape(key))
+        if depth > 1 and _has_members(inner) and inner.element is None:
+            found += _members(member, inner, depth - 1, f"{name}." if qualify else "", qualify)
+        else:
+            found.append(Item(name, member, is_field=known.is_dynamic))
+    return found
 
 
-def _edited(
-    columns: list[Item],
-    item: tree.Node,
-    bind: Callable[[tree.Node], tree.Node],
-    are_open: bool = False,
-) -> list[Item]:
+def unnested(item: tree.Node, scope: Scope, expressions: Expressions) -> list[Item]:
+    """The columns of an UNNEST that reaches a struct or object; none for any other expression."""
+    if tree.function_name(item) != "unnest" or not item["arguments"]:
+        return []
+    first, *others = item["arguments"]
+    options = {one["name"].lower(): _option(one["expression"]) for one in others}
+    node = first["expression"]
+    if any(part.get("type") == "STAR" for part in tree.walk(node)):
+        return []
+    depth = EXPRESSION_DEPTH_MAX if options.get("recursive") in _TRUE else 1
+    if options.get("max_depth", "").isdecimal():
+        depth = int(options["max_depth"])
+    known, lists = expressions.value(node, scope).type, 0
+    while known.kind is Kind.LIST and known.element is not None and lists < depth:
+        known, lists = known.element, lists + 1
+    if lists == depth or known.element is not None or not _has_members(known):
+        return []
+    if lists:
+        levels = {"name": "max_depth", "expression": tree.constant("INTEGER", str(lists))}
+        node = {**item, "alias": "", "arguments": [first, levels] if lists > 1 else [first]}
+    return _members(node, known, depth - lists, "", options.get("keep_parent_names") in _TRUE)
+
+
+def _option(node: tree.Node) -> str:
+    found = tree.literal(node.get("child") or node)
+    return found[1].lower() if found else ""
+
+
+def _edited(items: list[Item], star: tree.Node, are_open: bool) -> list[Item]:
     """The columns after EXCLUDE, REPLACE and RENAME.
 
     ``are_open``: these may name columns that are not known yet.
     """
 
     def meant(name: str, table: str = "") -> list[int]:
-        """The places of the columns with this name; one with exactly this spelling wins."""
+        """The positions of the columns with this name; one with exactly this spelling wins."""
         alike = [
-            place
-            for place, column in enumerate(columns)
-            if column.name is not None
-            and column.name.lower() == name.lower()
-            and table.lower() in {"", column.table.lower()}
+            position
+            for position, item in enumerate(items)
+            if item.name.lower() == name.lower() and table.lower() in {"", item.table.lower()}
         ]
-        if not alike and not are_open and all(column.name is not None for column in columns):
+        if not alike and not are_open:
             raise AlderError(Reason.UNKNOWN_COLUMN, f"there is no column {name} among those of *")
-        return [place for place in alike if columns[place].name == name] or alike
+        return [position for position in alike if items[position].name == name] or alike
 
-    excluded = {place for name in item["exclude_list"] for place in meant(name)}
-    for entry in item["qualified_exclude_list"]:
-        excluded.update(meant(entry["column"], entry["table"]))
-    replaced = {place: entry for entry in item["replace_list"] for place in meant(entry["key"])}
-    renamed = {
-        place: entry["value"]
-        for entry in item["rename_list"]
-        for place in meant(entry["key"]["column"], entry["key"]["table"])
-    }
-    edited = []
-    for place, column in enumerate(columns):
-        if place in replaced:
-            name = replaced[place]["key"]
-            edited.append(Item((name,), tree.named(bind(replaced[place]["value"]), name)))
-        elif place in renamed:
-            name = renamed[place]
-            edited.append(Item((name,), tree.named(column.node, name)))
-        elif place not in excluded:
-            edited.append(column)
-    return edited
+    edited: list[Item | None] = list(items)
+    for name in star["exclude_list"]:
+        for position in meant(name):
+            edited[position] = None
+    for entry in star["qualified_exclude_list"]:
+        for position in meant(entry["column"], entry["table"]):
+            edited[position] = None
+    for entry in star["rename_list"]:
+        for position in meant(entry["key"]["column"], entry["key"]["table"]):
+            renamed = replace(items[position], name=entry["value"], is_alias=True, is_field=False)
+            edited[position] = renamed
+    for entry in star["replace_list"]:
+        for position in meant(entry["key"]):
+            edited[position] = Item(entry["key"], entry["value"], is_alias=True)
+    return [item for item in edited if item is not None]

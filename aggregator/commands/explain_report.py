@@ -52,7 +52,7 @@ _ENGINES: Final = {
     leaf_pb2.FRAGMENT_ENGINE_STORED: "stored partials",
 }
 _GENERATED: Final = re.compile(r"__c_*([akpdgs])(\d*)\Z")
-_ALIAS: Final = "__t"
+_LAMBDA_PARAMETER: Final = "__l"
 _KINDS: Final = {
     "a": "state",
     "k": "key",
@@ -300,22 +300,30 @@ class _Names:
         found = tree.mapped(node, lambda child: self._node(child, tables))
         for key in ("alias", "key", "cte_name"):
             if isinstance(found.get(key), str):
-                found[key] = tables.get(found[key], _plain(found[key]))
+                found[key] = self._name(found[key], tables)
+        for key in ("column_name_alias", "aliases"):
+            if found.get(key):
+                found[key] = [self._name(one, {}) for one in found[key]]
         match found.get("type"):
             case "COLUMN_REF":
                 found["column_names"] = self._column(found["column_names"], tables)
             case "BASE_TABLE":
-                name = tables.get(found["table_name"], found["table_name"])
+                name = self._name(found["table_name"], tables)
                 found = tree.renamed_table(found, name)
                 if found["alias"] == name:
                     found["alias"] = ""
         return found
 
+    def _name(self, name: str, tables: Mapping[str, str]) -> str:
+        return tables.get(name) or ".".join(
+            paths.split(self._plan.user_names.get(name) or paths.escape(_plain(name)))
+        )
+
     def _column(self, names: Sequence[str], tables: Mapping[str, str]) -> list[str]:
         *qualifier, name = names
         path = self._plan.user_names.get(name)
         parts = [_plain(name)] if path is None else _parts(path)
-        return [*(tables.get(part, part) for part in qualifier), *parts]
+        return [*(self._name(part, tables) for part in qualifier), *parts]
 
 
 def _labels(plan: Plan) -> dict[str, str]:
@@ -333,17 +341,12 @@ def _labels(plan: Plan) -> dict[str, str]:
 
 
 def _aliases(node: tree.Node, labels: Mapping[str, str]) -> dict[str, str]:
-    """Maps the SQL aliases of gathered tables to the labels that the report shows.
-
-    This includes aliases in the subqueries that the planner generates for a join with USING.
-    """
-    found: dict[str, str] = {}
-    for part in tree.walk(node):
-        source = part
-        if part.get("type") == "SUBQUERY" and str(part.get("alias")).startswith(_ALIAS):
-            source = part["subquery"]["node"].get("from_table", {})
-        if source.get("type") == "BASE_TABLE" and source["table_name"] in labels:
-            found[part["alias"]] = labels[source["table_name"]]
+    """Maps the SQL aliases of gathered tables to the labels that the report shows."""
+    found = {
+        part["alias"]: labels[part["table_name"]]
+        for part in tree.walk(node)
+        if part.get("type") == "BASE_TABLE" and part["table_name"] in labels
+    }
     found.pop("", None)
     return found
 
@@ -357,6 +360,8 @@ def _innermost(query: tree.Node) -> tree.Node:
 
 def _plain(name: str) -> str:
     """A readable name for a generated column, such as a group key. Other names are unchanged."""
+    if name.startswith(_LAMBDA_PARAMETER):
+        return f"element_{name.removeprefix(_LAMBDA_PARAMETER)}"
     generated = _GENERATED.match(name)
     return f"{_KINDS[generated[1]]}{generated[2]}" if generated else name
 

@@ -12,11 +12,12 @@ GEO: Final = frozenset({DISTANCE, WITHIN_RADIUS, WITHIN_BOX, WITHIN_POLYGON})
 OWN: Final = frozenset({MATCH, SCORE}) | GEO
 """Alder's own functions, which are rewritten as plain SQL before anything runs."""
 
-CHANGING_ROWS: Final = frozenset(
-    {"unnest", "generate_subscripts", "regexp_split_to_table"}
-    | {"geomean", "geometric_mean", "wavg", "weighted_avg", "variant_group_array"}
+VOLATILE: Final = frozenset({"random", "uuid", "gen_random_uuid", "uuidv4", "uuidv7"})
+AGGREGATE_MACROS: Final = frozenset(
+    {"geomean", "geometric_mean", "wavg", "weighted_avg", "variant_group_array"}
     | {"json_group_array", "json_group_object", "json_group_structure"}
 )
+CHANGING_ROWS: Final = AGGREGATE_MACROS | {"unnest", "generate_subscripts", "regexp_split_to_table"}
 """Functions that change the number of rows: UNNEST, and DuckDB macros that expand to UNNEST or to
 an aggregate.
 """

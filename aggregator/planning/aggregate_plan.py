@@ -89,7 +89,7 @@ def _split(
     node = bound.node
     items = [
         tree.named(item, name)
-        for item, name in zip(node["select_list"], bound.columns or [], strict=True)
+        for item, name in zip(node["select_list"], bound.columns, strict=True)
     ]
     splitter = Splitter({reference.alias}, functions, bound.bindings.prefix, distribution, items)
     for key in _keys(node, items, splitter):
@@ -199,7 +199,7 @@ def _with_ending(made: Split, outer: tree.Node, bound: Bound, parser: Parser) ->
             made.aggregation.top.CopyFrom(best)
             ordering = best.result
     results = {**dict.fromkeys(made.keys, ""), **functions}
-    return replace(made, direct=direct_finish(end, bound.columns or [], results, ordering))
+    return replace(made, direct=direct_finish(end, bound.columns, results, ordering))
 
 
 def _orders_by_all(entry: tree.Node) -> bool:
@@ -215,8 +215,6 @@ def _keys(node: tree.Node, items: list[tree.Node], splitter: Splitter) -> list[t
 
     aggregates = partial(tree.calls, functions=splitter.functions)
 
-    if node["aggregate_handling"] == "FORCE_AGGREGATES":
-        return [item for item in items if not aggregates(item)]
     if groups:
         found = [explicit(group, items) for group in groups]
         known = [key for key in found if key is not None]

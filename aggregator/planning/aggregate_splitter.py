@@ -47,6 +47,12 @@ class NoSplitError(Exception):
     """The statement has a part that can't be split between leaves and aggregator."""
 
 
+def _check_collation(*nodes: tree.Node) -> None:
+    """Raises NoSplitError for a COLLATE, because the columns that leaves send have none."""
+    if any(part.get("class") == "COLLATE" for node in nodes for part in tree.walk(node)):
+        raise NoSplitError
+
+
 @dataclass(slots=True)
 class Splitter:
     """Replaces the keys and aggregates of a statement by columns of the final groups.
@@ -70,6 +76,7 @@ class Splitter:
     def add_key(self, node: tree.Node) -> None:
         if any(part.get("class") in {"WINDOW", "STAR"} for part in tree.walk(node)):
             raise NoSplitError
+        _check_collation(node)
         if tree.calls(node, self.functions | {"unnest"}):
             raise NoSplitError
         if pushdown.only_alias(node, self.aliases) is None:
@@ -140,6 +147,7 @@ class Splitter:
         if name not in EXPORTED or node["order_bys"]["orders"]:
             raise NoSplitError
         arguments = tree.arguments(node)
+        _check_collation(*arguments)
         parts = [*arguments, *([node["filter"]] if node["filter"] else [])]
         for part in parts:
             if tree.literal(part) is None and pushdown.only_alias(part, self.aliases) is None:

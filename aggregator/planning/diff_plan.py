@@ -16,11 +16,10 @@ from typing import Final
 
 import pyarrow as pa
 
-from aggregator.reads import scan
 from aggregator.statement import tables_read, tree
 from aggregator.statement.aliases import unaliased
 from aggregator.statement.names import Names
-from aggregator.statement.security import is_volatile
+from aggregator.statement.security import is_scan, is_volatile
 from aggregator.statement.table_name import POSITION, AsOf, TableName
 from alder.catalog.paths import CAUSES
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
@@ -109,7 +108,7 @@ def difference(node: tree.Node, aggregates: frozenset[str], names: Names | None)
         return whole
     collection = node["from_table"]["table_name"]
     limited = tree.modifier(node, "LIMIT_MODIFIER") is not None
-    if scan.is_scan(node, aggregates):
+    if is_scan(node):
         return whole if limited else Difference(node, collection, None, False, where)
     keys = _keys(node, aliased, aggregates)
     if keys is None:

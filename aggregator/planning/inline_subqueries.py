@@ -1,306 +1,282 @@
-"""Merges subqueries into their outer SELECT, so that views are planned as if written inline.
+"""Merges subqueries into their outer SELECT, so that views are planned as if written out.
 
-Two rewrites are applied after names are resolved, innermost subquery first:
+Two rewrites are applied to the subqueries in a FROM clause, the innermost first:
 
-1. A subquery that only selects columns and filters rows of one collection is flattened. Its columns
-   are replaced by their expressions, and its condition is added to the outer one.
-2. If a subquery aggregates, outer conditions that use only its group keys move into its WHERE, so
-   that leaves read fewer rows. The conditions are not moved if leaves cache the subquery's
-   partials.
+1. A subquery that only computes columns and filters rows is merged. Its columns are replaced by
+   their expressions, and its condition is added to the outer one.
+2. Into any other subquery the outer conditions are moved that give the same result there, such as
+   those on its group keys or on the inputs of a UNION.
 
-If a name is ambiguous, the tree stays as it is. A condition that can raise an error must not see
-the rows that a security barrier hides (:mod:`aggregator.statement.barriers`). Such a condition
-either stays outside the barrier, or is wrapped in a CASE that tests the barrier's own conditions
-first.
+Bound names are unique, so no name can change its meaning. A condition that can raise an error must
+not see the rows that a security barrier hides (:mod:`aggregator.statement.barriers`). Such a
+condition either stays outside the barrier, or is wrapped in a CASE that tests the barrier's own
+conditions first.
 """
 
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import Final
 
 from aggregator.binding.binder import Bound
-from aggregator.binding.select_list import default_name
-from aggregator.functions.allowed import CHANGING_ROWS
-from aggregator.planning import inline_ctes
-from aggregator.reads import index_terms, pushdown, scan
+from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
+from aggregator.reads import index_terms, pushdown
 from aggregator.statement import barriers, tree
-from aggregator.statement.aliases import explicit, unaliased
+from aggregator.statement.aliases import explicit
 from aggregator.statement.scope import Bindings
-from aggregator.statement.security import is_volatile
-from aggregator.statement.syntax import Parser
-from aggregator.values.families import spelled_time
+from aggregator.statement.security import Catalog, is_scan, is_volatile
+from aggregator.statement.syntax import NODES_MAX
+from alder.sql.text_times import key_of
 
-_PLAIN_STAR = (
-    "relation_name", "exclude_list", "qualified_exclude_list", "replace_list", "rename_list",
-    "columns", "expr",
-)  # fmt: skip
-_PLAIN_TIME = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
+_PLAIN_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
+_MERGED_NODES_MAX: Final = NODES_MAX
+"""A subquery stays if merging would copy more nodes, since each level can multiply their number."""
 Columns = Mapping[str, tree.Node]
-"""The expression behind each column of a subquery, by lowercase column name."""
+"""The expression behind each column of a subquery."""
 
 
-class _AmbiguousNameError(Exception):
-    """A name could resolve differently after inlining, so the subquery is not inlined."""
-
-
-def _without_aliases(node: tree.Node, items: list[tree.Node]) -> tree.Node:
-    """Expands the column aliases of a SELECT wherever they occur in an expression.
-
-    The aliases are undefined outside that SELECT, but the expanded expression can be used there.
-    Raises _AmbiguousNameError if an alias can't be replaced.
-    """
-    found = unaliased(node, items)
-    if found is None:
-        raise _AmbiguousNameError
-    # Aliases inside lambdas were not expanded, and would resolve to names of the outer SELECT.
-    left = {names[0].lower() for names in tree.column_names(found)}
-    if any(item["alias"].lower() in left for item in items):
-        raise _AmbiguousNameError
-    return found
-
-
-@dataclass(frozen=True, slots=True)
-class Inliner:
-    """Inlines the subqueries and CTEs of statements whose names are already resolved.
+def inlined(bound: Bound, below_groups: bool = True) -> Bound:
+    """The statement with merged subqueries.
 
     If ``below_groups`` is true, conditions may move into subqueries that aggregate.
     """
-
-    parser: Parser
-    aggregates: frozenset[str]
-    below_groups: bool = True
-
-    def inlined(self, bound: Bound) -> Bound:
-        """Merges the subqueries of a statement where that is possible.
-
-        Columns that are then unused are removed from the table references, so that leaves don't
-        read them.
-        """
-        node = self._inlined(bound.node, bound.bindings)
-        for _ in range(inline_ctes.ENTRIES_MAX):
-            placed = inline_ctes.in_place(node, bound.bindings)
-            if placed is None:
-                break
-            node = self._inlined(placed, bound.bindings)
-        gone = tree.last_names(bound.node) - tree.last_names(node)
-        for reference in bound.bindings.references:
-            for field, name in list(reference.columns.items()):
-                if name in gone:
-                    del reference.columns[field]
-        return replace(bound, node=node)
-
-    def _inlined(self, node: tree.Node, bindings: Bindings) -> tree.Node:
-        node = tree.mapped(node, lambda child: self._inlined(child, bindings))
-        if node.get("type") != "SELECT_NODE" or node["from_table"]["type"] != "SUBQUERY":
-            return node
-        table = node["from_table"]
-        inner = table["subquery"]["node"]
-        if table["sample"] is not None or node["sample"] is not None:
-            return node
-        if pushdown.lone_reference(inner, bindings) is None:
-            return node
-        try:
-            names = self._names(inner, table["column_name_alias"])
-            if not inner["modifiers"] and scan.is_scan(inner, self.aggregates):
-                merged = self._dissolved(node, inner, names)
-                return (
-                    self._guarded(merged, inner, bindings) if barriers.is_marked(inner) else merged
-                )
-            if self.below_groups and _groups_plainly(inner):
-                return self._filtered(node, inner, names, bindings)
-        except _AmbiguousNameError:
-            return node
-        return node
-
-    def _names(self, inner: tree.Node, renamed: list[str]) -> list[str]:
-        """Returns a subquery's column names. Raises _AmbiguousNameError if two are equal."""
-        items = inner["select_list"]
-        if any(part.get("class") == "STAR" for item in items for part in tree.walk(item)):
-            raise _AmbiguousNameError
-        own = [item["alias"] or default_name(item, self.parser) for item in items]
-        names = [*renamed, *own[len(renamed) :]]
-        if len({name.lower() for name in names}) < len(names):
-            raise _AmbiguousNameError
-        return names
-
-    def _dissolved(self, node: tree.Node, inner: tree.Node, names: list[str]) -> tree.Node:
-        """Flattens a subquery: rewrites the outer SELECT to read the subquery's table directly."""
-        if node["cte_map"]["map"]:
-            raise _AmbiguousNameError
-        within = inner["select_list"]
-        bare = [_without_aliases(tree.named(item, ""), within) for item in within]
-        columns = {name.lower(): item for name, item in zip(names, bare, strict=True)}
-        aliases = {item["alias"].lower() for item in node["select_list"]} - {""}
-        swap = _ColumnReplacer(node["from_table"]["alias"].lower(), columns, aliases)
-        for part in ("having", "qualify"):
-            if node[part] and any(
-                len(name) == 1 and name[0].lower() in aliases & columns.keys()
-                for name in tree.column_names(node[part])
-            ):
-                raise _AmbiguousNameError
-        items: list[tree.Node] = []
-        for item in node["select_list"]:
-            if item["type"] == "STAR" and not any(item[key] for key in _PLAIN_STAR):
-                items += [tree.named(one, name) for name, one in zip(names, bare, strict=True)]
-            else:
-                name = item["alias"] or default_name(item, self.parser)
-                items.append(tree.named(swap.replaced(item), name))
-        conditions = [
-            _without_aliases(one, within) for one in tree.conjuncts(inner["where_clause"])
-        ]
-        conditions += [swap.replaced(one) for one in tree.conjuncts(node["where_clause"])]
-        return {
-            **node,
-            "select_list": items,
-            "from_table": inner["from_table"],
-            "where_clause": tree.conjunction(conditions),
-            "group_expressions": [swap.replaced(one) for one in node["group_expressions"]],
-            "having": node["having"] and swap.replaced(node["having"]),
-            "qualify": node["qualify"] and swap.replaced(node["qualify"]),
-            "modifiers": [swap.modifier(one) for one in node["modifiers"]],
-        }
-
-    def _guarded(self, merged: tree.Node, inner: tree.Node, bindings: Bindings) -> tree.Node:
-        """Marks a SELECT as a security barrier, after a barrier subquery was merged into it.
-
-        Outer conditions that could raise an error are wrapped in a CASE, so that they see only rows
-        that meet the subquery's own conditions. Raises _AmbiguousNameError if hidden rows can't be
-        protected in this way.
-        """
-        items = merged["select_list"]
-        having = merged["having"] and _without_aliases(merged["having"], items)
-        # DuckDB moves conditions on group and window keys into the WHERE, where they would see the
-        # rows that the barrier hides.
-        if merged["qualify"] or (having and self._reads_keys(having)):
-            raise _AmbiguousNameError
-        # No alias may shadow a name in the view, or be mistaken for the leaf's table `rows`.
-        taken = {pushdown.ROWS, *(names[0].lower() for names in tree.column_names(inner))}
-        if any(item["alias"].lower() in taken for item in items):
-            raise _AmbiguousNameError
-        where = inner["where_clause"]
-        own = tree.conjuncts(where and _without_aliases(where, inner["select_list"]))
-        added = tree.conjuncts(merged["where_clause"])[len(own) :]
-        safe = [one for one in added if _cannot_fail(one, bindings)]
-        others = [one for one in added if not _cannot_fail(one, bindings)]
-        if others and any(map(barriers.is_guarded, own)):
-            raise _AmbiguousNameError  # Each further guard would double the condition.
-        conditions = [*own, *safe, *barriers.guarded(own, others)]
-        return barriers.marked({**merged, "where_clause": tree.conjunction(conditions)})
-
-    def _reads_keys(self, node: tree.Node) -> bool:
-        """True if an expression refers to a column anywhere except inside an aggregate call."""
-        if str(node.get("function_name")).lower() in self.aggregates:
-            return False
-        return node.get("type") == "COLUMN_REF" or any(map(self._reads_keys, tree.children(node)))
-
-    def _filtered(
-        self, node: tree.Node, inner: tree.Node, names: list[str], bindings: Bindings
-    ) -> tree.Node:
-        """Moves the outer SELECT's conditions on group keys into the aggregating subquery."""
-        items = inner["select_list"]
-        keys = self._keys(inner)
-        columns = {
-            name.lower(): tree.named(item, "")
-            for name, item in zip(names, items, strict=True)
-            if tree.identity(item) in keys
-        }
-        swap = _ColumnReplacer(node["from_table"]["alias"].lower(), columns, set())
-        rest, below = [], tree.conjuncts(inner["where_clause"])
-        for condition in tree.conjuncts(node["where_clause"]):
-            try:
-                moved = swap.replaced(condition)
-            except _AmbiguousNameError:
-                rest.append(condition)
-                continue
-            barred = barriers.is_marked(inner) and not _cannot_fail(moved, bindings)
-            if barred or is_volatile(condition) or not any(tree.column_names(condition)):
-                rest.append(condition)
-            else:
-                below.append(moved)
-        filtered = {**inner, "where_clause": tree.conjunction(below)}
-        table = node["from_table"]
-        subquery = {**table["subquery"], "node": filtered}
-        return {
-            **node,
-            "from_table": {**table, "subquery": subquery},
-            "where_clause": tree.conjunction(rest),
-        }
-
-    def _keys(self, inner: tree.Node) -> set[str]:
-        """Returns the group keys, in the form of :func:`aggregator.statement.tree.identity`."""
-        items = inner["select_list"]
-        if inner["aggregate_handling"] == "FORCE_AGGREGATES":
-            functions = self.aggregates | CHANGING_ROWS
-            return {tree.identity(item) for item in items if not tree.calls(item, functions)}
-        found = [explicit(group, items) for group in inner["group_expressions"]]
-        return {tree.identity(one) for one in found if one is not None}
+    node = _Inliner(bound.bindings, below_groups).inlined(bound.node)
+    return bound if node is bound.node else replace(bound, node=node)
 
 
 @dataclass(frozen=True, slots=True)
-class _ColumnReplacer:
-    """Replaces the columns of a subquery by their expressions. Raises _AmbiguousNameError."""
+class _Inliner:
+    bindings: Bindings
+    below_groups: bool
 
-    alias: str
-    columns: Columns
-    aliases: set[str]
+    def inlined(self, statement: tree.Node) -> tree.Node:
+        if not any(
+            "column_name_alias" in one and "subquery" in one for one in tree.walk(statement)
+        ):
+            return statement
+        return self._inlined(statement)
 
-    def replaced(self, node: tree.Node) -> tree.Node:
-        """Rewrites an expression to read the subquery's table, keeping the expression's alias."""
-        if node.get("type") == "COLUMN_REF":
-            return tree.named(self._replacement(node), node["alias"])
-        if tree.is_kind(node, "SUBQUERY", "LAMBDA", "STAR", "POSITIONAL_REFERENCE"):
-            raise _AmbiguousNameError
-        return tree.mapped(node, self.replaced)
-
-    def modifier(self, node: tree.Node) -> tree.Node:
-        """Rewrites an ORDER BY, LIMIT or DISTINCT. A sort term that is an alias is unchanged."""
-        if node["type"] != "ORDER_MODIFIER":
-            return self.replaced(node)
-        if tree.orders_by_all(node):
+    def _inlined(self, node: tree.Node) -> tree.Node:
+        node = tree.mapped(node, self._inlined)
+        if node.get("type") != "SELECT_NODE" or node["sample"] is not None:
             return node
-        return {**node, "orders": [self._order(order) for order in node["orders"]]}
+        for table in _subqueries(node["from_table"]):
+            node = self._merged(node, table["alias"]) or node
+        return self._with_moved_conditions(node)
 
-    def _order(self, order: tree.Node) -> tree.Node:
-        term = order["expression"]
-        names = term["column_names"] if term["type"] == "COLUMN_REF" else []
-        if len(names) == 1 and names[0].lower() in self.aliases:
-            return order
-        return {**order, "expression": self.replaced(term)}
+    def _merged(self, node: tree.Node, alias: str) -> tree.Node | None:
+        """The SELECT that reads the subquery's tables directly; None if it can't."""
+        table = next(one for one in _subqueries(node["from_table"]) if one["alias"] == alias)
+        inner, is_alone = table["subquery"]["node"], table is node["from_table"]
+        if not _can_merge(inner) or (not is_alone and inner["from_table"]["type"] != "BASE_TABLE"):
+            return None
+        columns = {item["alias"]: tree.named(item, "") for item in inner["select_list"]}
+        own = tree.conjuncts(inner["where_clause"])
+        are_columns = all(one["type"] == "COLUMN_REF" for one in columns.values())
+        in_where = alias in pushdown.kept_whole(node["from_table"], {alias})
+        source = _with_table(
+            node["from_table"], table, inner["from_table"], [] if in_where else own
+        )
+        if source is None or not (in_where or are_columns):
+            return None
+        outer = {**node, "from_table": source}
+        if not are_columns and _copied_nodes(outer, alias, columns) > _MERGED_NODES_MAX:
+            return None
+        merged = _substituted(outer, alias, columns)
+        added = tree.conjuncts(merged["where_clause"])
+        if barriers.is_marked(inner):
+            return self._guarded(merged, own, added) if is_alone else None
+        return {**merged, "where_clause": tree.conjunction([*own, *added] if in_where else added)}
 
-    def _replacement(self, node: tree.Node) -> tree.Node:
-        names = [name.lower() for name in node["column_names"]]
-        if len(names) == 2 and names[0] == self.alias and names[1] in self.columns:
-            if self.alias in self.columns:
-                raise _AmbiguousNameError
-            return self.columns[names[1]]
-        if len(names) != 1:
-            raise _AmbiguousNameError
-        if names[0] in self.columns:
-            return self.columns[names[0]]
-        if names[0] in self.aliases:
+    def _guarded(
+        self, merged: tree.Node, own: list[tree.Node], added: list[tree.Node]
+    ) -> tree.Node | None:
+        """Marks a SELECT as a security barrier, after a barrier was merged into it.
+
+        Outer conditions that could raise an error are wrapped in a CASE, so that they see only rows
+        that meet the barrier's ``own`` conditions. None if hidden rows can't be protected so.
+        """
+        whole = {**merged, "where_clause": tree.conjunction([*own, *added])}
+        if pushdown.lone_reference(whole, self.bindings) is None:
+            return None
+        # DuckDB moves conditions on group and window keys into the WHERE, where they would see the
+        # rows that the barrier hides.
+        if merged["qualify"] or (merged["having"] and _reads_keys(merged["having"])):
+            return None
+        # No alias may be mistaken for the leaf's table `rows`.
+        if any(item["alias"].lower() == pushdown.ROWS for item in merged["select_list"]):
+            return None
+        safe = [one for one in added if self._cannot_fail(one)]
+        others = [one for one in added if not self._cannot_fail(one)]
+        if others and any(map(barriers.is_guarded, own)):
+            return None  # Each further guard would double the condition.
+        conditions = [*own, *safe, *barriers.guarded(own, others)]
+        return barriers.marked({**merged, "where_clause": tree.conjunction(conditions)})
+
+    def _with_moved_conditions(self, node: tree.Node) -> tree.Node:
+        """Moves each condition that reads only one subquery into it, where that is possible."""
+        tables = {table["alias"]: table for table in _subqueries(node["from_table"])}
+        if not tables or node["where_clause"] is None:
             return node
-        raise _AmbiguousNameError
+        reachable, source, rest = (
+            pushdown.kept_whole(node["from_table"], set(tables)),
+            node["from_table"],
+            [],
+        )
+        for condition in tree.conjuncts(node["where_clause"]):
+            alias = pushdown.only_alias(condition, reachable)
+            table = tables.get(alias or "")
+            can_move = table and not (is_volatile(condition) or barriers.is_guarded(condition))
+            inner = (
+                table
+                and can_move
+                and self._filtered(table["subquery"]["node"], table["alias"], condition)
+            )
+            if not (table and inner):
+                rest.append(condition)
+                continue
+            tables[table["alias"]] = {**table, "subquery": {**table["subquery"], "node": inner}}
+            source = _with_table(source, table, tables[table["alias"]], []) or source
+        return {**node, "from_table": source, "where_clause": tree.conjunction(rest)}
+
+    def _filtered(self, query: tree.Node, alias: str, condition: tree.Node) -> tree.Node | None:
+        """The query with a condition on its columns; None if that would change its rows."""
+        if any(one["type"] != "ORDER_MODIFIER" for one in query["modifiers"]):
+            return None
+        if query["type"] == "SET_OPERATION_NODE":
+            # DuckDB casts the inputs to a common type, which could change a condition's meaning.
+            names = tree.last_names(condition)
+            if any(len(self._input_types(query, name)) != 1 for name in names & _outputs(query)):
+                return None
+            children = [self._filtered(child, alias, condition) for child in query["children"]]
+            return {**query, "children": children} if all(children) else None
+        if query["qualify"] or query["sample"] or tree.has_window({**query, "from_table": None}):
+            return None
+        columns = self._filterable(query)
+        if (
+            not {names[-1] for names in tree.column_names(condition) if names[0] == alias}
+            <= columns.keys()
+        ):
+            return None
+        moved = _substituted(condition, alias, columns)
+        if barriers.is_marked(query) and not self._cannot_fail(moved):
+            return None
+        where = tree.conjunction([*tree.conjuncts(query["where_clause"]), moved])
+        return self._with_moved_conditions({**query, "where_clause": where})
+
+    def _input_types(self, operation: tree.Node, name: str) -> set[object]:
+        """The SQL types of a column in the inputs of a set operation; unique if not known."""
+        items = [
+            one
+            for child in operation["children"]
+            for one in child["select_list"]
+            if one["alias"] == name
+        ]
+        found = (self.bindings.field_at(item) for item in items)
+        return {object() if one is None else one[1].sql_type for one in found}
+
+    def _filterable(self, query: tree.Node) -> Columns:
+        """The columns of a SELECT on which a condition can be tested before its aggregates."""
+        items = query["select_list"]
+        functions = Catalog.of_engine().aggregates | CHANGING_ROWS
+        plain = [one for one in items if not (tree.calls(one, functions) or _cannot_copy(one))]
+        groups = query["group_expressions"]
+        if not (groups or query["having"]):
+            is_aggregate = any(
+                tree.calls(one, Catalog.of_engine().aggregates | AGGREGATE_MACROS) for one in items
+            )
+            plain = [] if is_aggregate else plain
+        elif not self.below_groups:
+            return {}
+        else:
+            if query["group_sets"] != [list(range(len(groups)))]:
+                return {}
+            keys = {tree.identity(key) for group in groups if (key := explicit(group, items))}
+            plain = [one for one in plain if tree.identity(one) in keys]
+        return {item["alias"]: tree.named(item, "") for item in plain if tree.column_names(item)}
+
+    def _cannot_fail(self, condition: tree.Node) -> bool:
+        """True if a condition can't raise an error: it compares a column with fitting literals."""
+        terms = index_terms.exact(condition, self.bindings.field_of)
+        fields = [self.bindings.field_of(name) for name in tree.last_names(condition)]
+        if terms and any(one and one.sql_type.startswith("TIMESTAMP") for one in fields):
+            # An invalid timestamp string raises an error only when a row reaches this condition.
+            texts = [value.strip('"') for term in terms for value in term.values_json]
+            return all(_PLAIN_TIME.fullmatch(text) and key_of(text) for text in texts)
+        return bool(terms)
 
 
-def _cannot_fail(condition: tree.Node, bindings: Bindings) -> bool:
-    """True if a condition can't raise an error: it compares a column with literals of its type."""
-    terms = index_terms.exact(condition, bindings.field_of)
-    fields = [bindings.field_of(name) for name in tree.last_names(condition)]
-    if terms and any(one and one.sql_type.startswith("TIMESTAMP") for one in fields):
-        # An invalid timestamp string raises an error only when a row reaches this condition.
-        texts = [value.strip('"') for term in terms for value in term.values_json]
-        return all(_PLAIN_TIME.fullmatch(text) and spelled_time(text) for text in texts)
-    return bool(terms)
+def _outputs(operation: tree.Node) -> set[str]:
+    return {item["alias"] for item in operation["children"][0]["select_list"]}
 
 
-def _groups_plainly(inner: tree.Node) -> bool:
-    """True if a subquery has a plain GROUP BY and returns its groups as they are.
+def _subqueries(table: tree.Node) -> list[tree.Node]:
+    """The subqueries of a FROM clause whose columns have their own generated names."""
+    if table["type"] == "JOIN":
+        return [*_subqueries(table["left"]), *_subqueries(table["right"])]
+    is_plain = table["type"] == "SUBQUERY" and not (table["sample"] or table["column_name_alias"])
+    return [table] if is_plain else []
 
-    That excludes window functions, QUALIFY, DISTINCT, ORDER BY and LIMIT.
-    """
-    if inner["qualify"] or inner["modifiers"] or tree.has_window(inner):
+
+def _cannot_copy(node: tree.Node) -> bool:
+    return is_volatile(node) or any(part.get("type") == "SUBQUERY" for part in tree.walk(node))
+
+
+def _can_merge(query: tree.Node) -> bool:
+    if query["type"] != "SELECT_NODE" or query["modifiers"] or query["sample"]:
         return False
-    if inner["aggregate_handling"] == "FORCE_AGGREGATES":
-        return True
-    groups = inner["group_expressions"]
-    return bool(groups) and inner["group_sets"] == [list(range(len(groups)))]
+    if query["cte_map"]["map"] or query["from_table"]["type"] in {"EMPTY", "SHOW_REF"}:
+        return False
+    if query["where_clause"] and is_volatile(query["where_clause"]):
+        return False
+    own = {**query, "from_table": None, "where_clause": None}
+    return is_scan(own) and not _cannot_copy(own)
+
+
+def _with_table(
+    source: tree.Node, old: tree.Node, new: tree.Node, conditions: list[tree.Node]
+) -> tree.Node | None:
+    """The FROM clause with another table. ``conditions`` are added to the ON that filters it.
+
+    None if the table is not there, or if no ON can take the conditions.
+    """
+    if source is old:
+        return None if conditions else new
+    if source["type"] != "JOIN":
+        return None
+    filtered = "left" if source["join_type"] == "RIGHT" else "right"
+    has_on = source["ref_type"] == "REGULAR" and source["join_type"] not in {"FULL", "OUTER"}
+    if conditions and has_on and source[filtered] is old:
+        on = tree.conjunction([*tree.conjuncts(source["condition"]), *conditions])
+        return {**source, filtered: new, "condition": on}
+    for side in ("left", "right"):
+        if (changed := _with_table(source[side], old, new, conditions)) is not None:
+            return {**source, side: changed}
+    return None
+
+
+def _copied_nodes(node: tree.Node, alias: str, columns: Columns) -> int:
+    sizes = {name: sum(1 for _ in tree.walk(one)) for name, one in columns.items()}
+    return sum(sizes[names[1]] for names in tree.column_names(node) if names[0] == alias)
+
+
+def _substituted(node: tree.Node, alias: str, columns: Columns) -> tree.Node:
+    """Replaces the columns of the table ``alias`` by their expressions."""
+
+    def replacement(column: tree.Node) -> tree.Node:
+        if column["column_names"][0] != alias or len(column["column_names"]) != 2:
+            return column
+        found = columns[column["column_names"][1]]
+        if tree.literal(found):
+            # In GROUP BY or ORDER BY, a bare number would mean a position.
+            found = tree.when(tree.constant("BOOLEAN", "true"), found)
+        return tree.named(found, column["alias"])
+
+    return tree.replaced(node, "COLUMN_REF", replacement)
+
+
+def _reads_keys(node: tree.Node) -> bool:
+    """True if an expression refers to a column anywhere except inside an aggregate."""
+    if tree.function_name(node) in Catalog.of_engine().aggregates:
+        return False
+    return node.get("type") == "COLUMN_REF" or any(map(_reads_keys, tree.children(node)))

@@ -14,10 +14,9 @@ from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
 from aggregator.binding.binder import Bound, bind
-from aggregator.binding.bounded_functions import with_bounds
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
 from aggregator.planning import statement_shapes
-from aggregator.planning.inline_subqueries import Inliner
+from aggregator.planning.inline_subqueries import inlined
 from aggregator.planning.planner import Planner
 from aggregator.planning.statement_shapes import Shape, Template
 from aggregator.reads.distribution import Distribution, slots_of
@@ -34,11 +33,11 @@ from aggregator.statement import (
     views,
 )
 from aggregator.statement.assumptions import Assumptions, KnownSpellings, StringPath
+from aggregator.statement.bounded_functions import with_bounds
 from aggregator.statement.names import Names
 from aggregator.statement.open_pivots import OpenPivot
 from aggregator.statement.syntax import Parser, Statement, too_deep
 from aggregator.statement.table_name import TableName
-from aggregator.values.reader import Reader
 from alder.catalog.definitions import Version
 from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
@@ -128,7 +127,6 @@ class PlanCache:
         self._thread = ThreadPoolExecutor(1, "alder-plan")
         self._parser = Parser()
         self._functions = security.Catalog.of_engine()
-        self._reader = Reader(self._parser, self._functions.aggregates)
         self._planner = Planner(self._parser, self._functions)
         self._statements: LruCache[str, ParsedStatement] = LruCache(PLANS_MAX)
         self._expanded: LruCache[Hashable, ParsedStatement] = LruCache(PLANS_MAX)
@@ -373,11 +371,9 @@ class PlanCache:
             name: self._names_of(spec.states[one.collection_id].schema, _reads_changes(name))
             for name, one in spec.collections.items()
         }
-        bound = self._reader.read(bind(node, sql, names, self._parser, spec.texts, assumptions))
-        if spec.plan_class == PlanClass.GATHER:
-            return bound
-        below_groups = not spec.parsed.accelerated
-        return Inliner(self._parser, self._functions.aggregates, below_groups).inlined(bound)
+        as_written = spec.plan_class == PlanClass.GATHER
+        bound = bind(node, sql, names, self._parser, spec.texts, assumptions, not as_written)
+        return bound if as_written else inlined(bound, below_groups=not spec.parsed.accelerated)
 
     def _names_of(self, schema: Schema, changes: bool) -> Names:
         """Returns the column names of a schema, cached by the schema's ``id()``.

@@ -19,7 +19,6 @@ from aggregator.binding.binder import Bound
 from aggregator.binding.select_list import default_name
 from aggregator.planning import aggregate_plan, broadcast_join
 from aggregator.planning.finishing_sql import Types
-from aggregator.planning.prune_columns import ColumnPruner
 from aggregator.reads import fragments, pushdown, scan
 from aggregator.reads.distribution import NO_DISTRIBUTIONS, UNKNOWN, Distribution
 from aggregator.reads.join_reduction import reductions
@@ -82,7 +81,7 @@ class Planner:
     def _aggregated(self, bound: Bound, distributions: Mapping[str, Distribution]) -> Plan | None:
         """The plan of an aggregate over one collection; None for any other query."""
         reference = pushdown.lone_reference(bound.node, bound.bindings)
-        if reference is None or bound.columns is None:
+        if reference is None:
             return None
         distribution = distributions.get(reference.collection, UNKNOWN)
         split = aggregate_plan.split(
@@ -119,7 +118,7 @@ class Planner:
 
     def _scan(self, bound: Bound) -> Plan | None:
         reference = pushdown.lone_reference(bound.node, bound.bindings)
-        if reference is None or not scan.picks_rows(bound.node, self._catalog.aggregates):
+        if reference is None or not scan.picks_rows(bound.node):
             return None
         pushed = pushdown.pushed(bound.node, bound.bindings)
         orders = self._leaf_order(pushed.rest, reference)
@@ -140,7 +139,7 @@ class Planner:
 
         Returns None if leaves can't apply one of these clauses.
         """
-        if rest["where_clause"] or not scan.picks_rows(rest, self._catalog.aggregates):
+        if rest["where_clause"] or not scan.picks_rows(rest):
             return None
         return scan.top(rest, reference.alias)
 
@@ -157,9 +156,7 @@ class Planner:
             finishing = self._parser.parse(found.sql).node
             return barriers.marked(finishing) if barriers.is_marked(node) else finishing
 
-        tables = frozenset(reference.table for reference in bound.bindings.references)
-        node = ColumnPruner(self._catalog.aggregates, tables).pruned(part(bound.node))
-        pushed = pushdown.pushed(node, bound.bindings)
+        pushed = pushdown.pushed(part(bound.node), bound.bindings)
         best: dict[str, list[tree.Node]] = {}
         for node in tree.walk(pushed.rest):
             reference = pushdown.lone_reference(node, bound.bindings)
@@ -183,9 +180,7 @@ class Planner:
         plan = self._finished(bound, pushed.rest, reads)
         whole = [read for read in reads if read.table not in made and not best.get(read.table)]
         plan = self._with_reductions(plan, bound, pushed, whole)
-        return (
-            plan if bound.columns is None else self._with_joins(plan, bound, pushed, distributions)
-        )
+        return self._with_joins(plan, bound, pushed, distributions)
 
     def _with_joins(
         self,

@@ -18,7 +18,7 @@ import orjson
 from aggregator.binding.binder import Bound
 from aggregator.reads.plan import Plan
 from aggregator.statement import tree
-from aggregator.values.families import spelled_time
+from alder.sql.text_times import key_of
 from alder.v1 import leaf_pb2
 
 Literal = tuple[str, str]
@@ -324,7 +324,7 @@ def _slot_of(node: tree.Node) -> str | None:
 def _can_be_replaced(value: Literal) -> bool:
     kind, text = value
     if kind == "STRING":
-        return text.isprintable() and spelled_time(text) is None
+        return text.isprintable() and key_of(text) is None
     return kind == "INTEGER" and len(text) < 18 and abs(int(text)) < _INTEGER_MAX
 
 

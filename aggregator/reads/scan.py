@@ -9,12 +9,12 @@ rank.
 from typing import Final
 
 from aggregator.binding.binder import Bound
-from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_select
 from aggregator.statement import tree
 from aggregator.statement.aliases import explicit
 from aggregator.statement.scope import Reference
+from aggregator.statement.security import is_scan
 
 _ROWS_MAX: Final = 1 << 62
 
@@ -23,27 +23,12 @@ class _NotKnown(Exception):
     """Raised if leaves can't compute the top-N rows for a statement."""
 
 
-def is_scan(node: tree.Node, aggregates: frozenset[str]) -> bool:
-    """True if each row of the result comes from one row of the table."""
-    if node["group_expressions"] or node["group_sets"] or node["having"] or node["qualify"]:
-        return False
-    if node["aggregate_handling"] != "STANDARD_HANDLING":
-        return False
-    if tree.modifier(node, "DISTINCT_MODIFIER") is not None:
-        return False
-    for part in tree.walk(node):
-        name = tree.function_name(part)
-        if part.get("class") == "WINDOW" or name in CHANGING_ROWS or name in aggregates:
-            return False
-    return True
-
-
-def picks_rows(node: tree.Node, aggregates: frozenset[str]) -> bool:
+def picks_rows(node: tree.Node) -> bool:
     """Like :func:`is_scan`, but also true for a scan with DISTINCT ON."""
     distinct = tree.modifier(node, "DISTINCT_MODIFIER")
     if distinct is not None and distinct["distinct_on_targets"]:
         node = {**node, "modifiers": [one for one in node["modifiers"] if one is not distinct]}
-    return is_scan(node, aggregates)
+    return is_scan(node)
 
 
 def top(node: tree.Node, alias: str) -> list[tree.Node] | None:
@@ -99,7 +84,7 @@ def finished_rows(
 ) -> tuple[DirectFinish, tuple[str, ...]] | None:
     """Plans how to build the result without DuckDB. None if it needs more computation."""
     end = final_select(bound.node, reference.alias)
-    if end is None or bound.columns is None:
+    if end is None:
         return None
     types = {name: entry.sql_type for entry, name in reference.columns.items()}
     found = direct_finish(end, bound.columns, dict.fromkeys(types, ""))

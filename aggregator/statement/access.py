@@ -16,8 +16,3 @@ def key_of(step: tree.Node) -> str | None:
     """The constant key of a member access; None for an index or a computed key."""
     found = tree.literal(step["children"][1])
     return found[1] if found is not None and found[0] == "STRING" else None
-
-
-def as_list(node: tree.Node, sql_type: str) -> tree.Node:
-    """Casts a JSON value to JSON[], which is NULL for a non-list. Other types are unchanged."""
-    return tree.cast(node, "JSON[]", attempt=True) if sql_type == "JSON" else node

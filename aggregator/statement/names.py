@@ -168,24 +168,21 @@ class Names:
         keys = _tree_keys(entry.path)
         return self._aliases.get(keys[0], _user_name(keys[0]))
 
-    def inside(self, parts: Sequence[str], lists: bool = True) -> list[tuple[str, Field]]:
-        """Returns the direct members of the JSON object that the dotted name ``parts`` refers to.
+    def members(self, entry: Field) -> tuple[list[str], frozenset[str]]:
+        """The keys of the objects at a field's path, and the stored types of its other values."""
+        if entry.path in SYSTEM_TYPES:
+            return [], frozenset()
+        key: _Key | None = self._root
+        for name in _tree_keys(entry.path):
+            key = key and key.inside.get(name)
+        return ([], frozenset()) if key is None else (list(key.inside), key.types)
 
-        If ``lists`` is False and some documents have a list at that path, the result is empty.
-        """
-        keys: list[str] = []
-        level = self._root
-        for part in self._unaliased(parts) or ():
-            found = level.find(part)
-            if found is None:
-                return []
-            keys.append(found)
-            level = level.inside[found]
-        if not lists and any(tag.startswith("list") for tag in level.types):
-            return []
-        return [
-            (key or paths.escape(key), self._field([*keys, key])) for key in level.inside if keys
-        ]
+    def member(self, entry: Field, key: str) -> Field:
+        """The field for a member of an object. One without a column is read from the document."""
+        if entry.path == "_doc":
+            return self._system([entry.path, key]) or entry
+        keys = [*_tree_keys(entry.path), key]
+        return self._known(keys) or Field(_path(keys), "JSON")
 
     def by_path(self) -> list[tuple[str, Field]]:
         """Every path that has values or nulls, in the order first seen.

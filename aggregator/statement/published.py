@@ -71,40 +71,22 @@ def known_columns(node: tree.Node, columns: Iterable[str]) -> list[str]:
     return sorted(known, key=lambda name: order[folded([name])])
 
 
-def restricted_view(
-    table: tree.Node, alias: str, columns: list[str] | None
-) -> tuple[tree.Node, list[str] | None]:
-    """Hides each new column of a nested view if the column's name is reserved.
+def visible_columns(table: tree.Node, columns: Sequence[str]) -> list[str]:
+    """The columns of a nested view that the outer view or saved query sees.
 
-    A name is reserved if it already has another meaning in the outer view or saved query.
-
-    ``table`` is the nested view's node, from :func:`marked`. Returns the rewritten node and its
-    columns. ``columns`` is None if only DuckDB can derive them. Raises AlderError(UNKNOWN_COLUMN)
-    if all columns are hidden.
+    A new column is hidden if its name already has another meaning there. ``table`` is the nested
+    view's node, from :func:`marked`. Raises AlderError(UNKNOWN_COLUMN) if all columns are hidden.
     """
-    bound = binding_of(table)
-    view = {key: value for key, value in table.items() if key != MARK}
-    if columns is not None:
-        known = known_columns(table, columns)
-        hidden = {name for name in columns if is_reserved([name], bound.reserved)} - {*known}
-        ordered = [*known, *(name for name in columns if name not in known)]
-        kept = [name for name in (ordered if bound.by_position else columns) if name not in hidden]
-        if kept == columns:
-            return view, columns
-        if not kept:
-            raise needs_publishing(bound.name)
-        kept = list({name.lower(): name for name in kept}.values())
-        items = [tree.named(tree.column(alias, name), name) for name in kept]
-        return tree.subquery_table(tree.select(items, view), alias), kept
-    only_known = bound.by_position or ANY_KEY in bound.reserved
-    listed = bound.paths if only_known else [one for one in bound.reserved if ANY_KEY not in one]
-    if not listed:
-        return view, None
-    names = [tree.constant("STRING", ".".join(paths.split(one)).lower()) for one in listed]
-    test = tree.one_of(tree.function("lower", tree.column("name")), names)
-    keep = tree.lambda_of("name", test if only_known else tree.operation("OPERATOR_NOT", test))
-    star = {**tree.star(), "columns": True, "expr": tree.function("list_filter", tree.star(), keep)}
-    return tree.subquery_table(tree.select([star], view), alias), None
+    bound, known = binding_of(table), known_columns(table, columns)
+    exact = {paths.split(path)[0] for path in bound.paths}
+    spellings = {name.lower() for name in exact}
+    hidden = {name for name in columns if is_reserved([name], bound.reserved)} - {*known}
+    hidden |= {name for name in columns if name not in exact and name.lower() in spellings}
+    ordered = [*known, *(name for name in columns if name not in known)]
+    kept = [name for name in (ordered if bound.by_position else columns) if name not in hidden]
+    if not kept:
+        raise needs_publishing(bound.name)
+    return kept
 
 
 def marks(query: tree.Node) -> tuple[str, ...]:

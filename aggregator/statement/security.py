@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Final
 
-from aggregator.functions.allowed import OWN
+from aggregator.functions.allowed import CHANGING_ROWS, OWN, VOLATILE
 from aggregator.functions.engine_functions import engine_functions
 from aggregator.statement import tree
 from aggregator.statement.parameters import timestamp_literal
@@ -22,7 +22,6 @@ from alder.errors import AlderError
 from alder.sql.refused_functions import is_refused
 
 TABLE_FUNCTIONS: Final = frozenset({"unnest", "range", "generate_series", "json_each", "json_tree"})
-VOLATILE: Final = frozenset({"random", "uuid", "gen_random_uuid", "uuidv4", "uuidv7"})
 CLOCK: Final[Mapping[str, str]] = {
     "now": "TIMESTAMP",
     "get_current_timestamp": "TIMESTAMP",
@@ -124,6 +123,22 @@ def reads_clock(node: tree.Node) -> bool:
 def is_volatile(node: tree.Node) -> bool:
     """True if an expression calls random() or similar, so only the aggregator may evaluate it."""
     return tree.calls(node, VOLATILE)
+
+
+def is_scan(node: tree.Node) -> bool:
+    """True if each row of a SELECT's result comes from one row of its FROM clause."""
+    if node["group_expressions"] or node["group_sets"] or node["having"] or node["qualify"]:
+        return False
+    if node["aggregate_handling"] != "STANDARD_HANDLING":
+        return False
+    if tree.modifier(node, "DISTINCT_MODIFIER") is not None:
+        return False
+    aggregates = Catalog.of_engine().aggregates
+    for part in tree.walk(node):
+        name = tree.function_name(part)
+        if part.get("class") == "WINDOW" or name in CHANGING_ROWS or name in aggregates:
+            return False
+    return True
 
 
 def _check_table_function(call: tree.Node) -> None:

@@ -11,8 +11,10 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 import duckdb
+from duckdb.sqltypes import DuckDBPyType
 
 from aggregator.statement import tree
+from aggregator.statement.templates import TEMPLATE, Templates
 from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
@@ -47,6 +49,8 @@ class Parser:
             settings={"max_expression_depth": EXPRESSION_DEPTH_MAX}
         )
         self._printed: LruCache[str, str] = LruCache(_PRINTED_MAX)
+        self.templates = Templates(lambda sql: self.parse(sql).node)
+        self._types: LruCache[str, DuckDBPyType] = LruCache(_PRINTED_MAX)
 
     def close(self) -> None:
         """Closes the DuckDB connection."""
@@ -79,13 +83,14 @@ class Parser:
 
     def to_sql(self, query: tree.Node) -> str:
         """Prints a query tree as SQL. Raises AlderError(LIMIT) if it is nested too deeply."""
-        statement = {"error": False, "statements": [{"node": query, "named_param_map": []}]}
         try:
-            text = json.dumps(statement)
+            text = json.dumps(query)
             known = self._printed.get(text)
             if known is not None:
                 return known
-            sql = str(self._value("SELECT json_deserialize_sql(?::JSON)", text))
+            whole = json.dumps(self.templates.written_out(query)) if TEMPLATE in text else text
+            statement = f'{{"error":false,"statements":[{{"node":{whole},"named_param_map":[]}}]}}'
+            sql = str(self._value("SELECT json_deserialize_sql(?::JSON)", statement))
         except (duckdb.ParserException, RecursionError) as error:
             if isinstance(error, RecursionError) or _DEPTH_EXCEEDED in str(error):
                 raise too_deep() from error
@@ -114,6 +119,27 @@ class Parser:
         sql = self.to_sql(tree.select([with_names], tree.empty_table()))
         try:
             found: list[str] = self._value(sql)
+        except duckdb.Error as error:
+            raise AlderError(Reason.WRONG_TYPE, str(error).splitlines()[0]) from error
+        return found
+
+    def type_of(self, sql: str) -> DuckDBPyType | None:
+        """The type of a query's first column, without running it; None if DuckDB rejects it."""
+        found = self._types.get(sql)
+        if found is None:
+            try:
+                found = self._connection.sql(sql).types[0]
+            except duckdb.Error:
+                return None
+            if len(sql) <= _PRINTED_BYTES_MAX:
+                self._types.put(sql, found)
+        return found
+
+    def constant_text(self, constant: tree.Node) -> str | None:
+        """Evaluates an expression without columns as text. Raises AlderError(WRONG_TYPE)."""
+        sql = self.to_sql(tree.select([tree.cast(constant, "VARCHAR")], tree.empty_table()))
+        try:
+            found: str | None = self._value(sql)
         except duckdb.Error as error:
             raise AlderError(Reason.WRONG_TYPE, str(error).splitlines()[0]) from error
         return found

@@ -1,1 +1,1 @@
-"""Reads each value as its place in the statement asks for it: as a number, a text or a time."""
+"""Types of values, and the coercions that turn each value into what its expression needs."""

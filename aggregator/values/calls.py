@@ -1,115 +1,167 @@
-"""Calls of functions, whose arguments are read as the function takes them."""
+"""Calls of functions whose overloads say what each argument must be.
 
-from collections.abc import Sequence, Set
+A parameter that takes any type says nothing. For these, :mod:`aggregator.values.generic_calls` has
+rules. A call that would pass a dynamic value to such a parameter without a rule is refused.
+"""
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 from aggregator.statement import tree
-from aggregator.values.families import Family
-from aggregator.values.signatures import Signatures
-from aggregator.values.value import Parts, Readings, Value
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, comparisons, nested, types
+from aggregator.values.context import Context
+from aggregator.values.signatures import Argument, Choice, choose, is_generic
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Value
+from alder.catalog.field_types import NULL_TYPE
+from alder.errors import AlderError, Reason
+from alder.sql import text_times
 
-_EXTREMES: Final = frozenset({"min", "max"})
-_BY_ANOTHER: Final = ("arg_max", "arg_min", "argmax", "argmin", "max_by", "min_by")
-_ONE_OF: Final = frozenset({"greatest", "least"})
-_PASSED_ON: Final = frozenset(
-    {*_EXTREMES, *_BY_ANOTHER, *_ONE_OF, "any_value", "arbitrary", "first", "last", "nullif"}
+_CARRIERS: Final = re.compile(
+    r"(json_|variant_|struct_|map|union_|enum_).*|.*_to_json|to_json|from_json.*|alias|cardinality"
+    r"|can_cast_implicitly|constant_or_null|count|get_type|is_histogram_other_bin|length|list_zip"
+    r"|array_length|remap_struct|replace_type|typeof|flatten|repeat|list_select|list_where"
 )
-"""Functions that give one of the values of their first argument."""
-_OF_NUMBERS: Final = dict.fromkeys(_BY_ANOTHER, 1) | dict.fromkeys(
-    ("median", "quantile", "quantile_disc", "quantile_cont", "mad"), 0
-)
-"""Functions that take anything with an order, and at which place people mean numbers."""
-_JSON: Final = frozenset({"json_extract", "->"})
-_INDEFINITE: Final = frozenset({Family.MIXED, Family.JSON, Family.ABSENT, Family.UNKNOWN})
-_TIMES: Final = frozenset({Family.TIME, Family.TIME_OF_DAY, Family.INTERVAL})
+"""Functions that pass dynamic values on, or whose purpose is to look at their representation."""
+_KEEP_INTEGERS: Final = frozenset({"+", "-", "*", "%", "//", "@", "sum", "product", "sign"})
+_NANOSECONDS: Final = frozenset({"epoch_ns", "nanosecond"})
+_LOOKS_LIKE_TIME: Final = "a0 LIKE '____-__-__%' AND try_cast(a0 AS TIMESTAMP) IS NOT NULL"
 
 
-class Calls:
-    """Reads the arguments of calls."""
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A call whose arguments are bound, but not yet coerced.
 
-    def __init__(
-        self, signatures: Signatures, aggregates: frozenset[str], readings: Readings
-    ) -> None:
-        """``aggregates``: the names of all aggregates."""
-        self._signatures = signatures
-        self._aggregates = aggregates
-        self._read = readings
+    ``name``: the function's name, or the one that it is an alias of. ``build``: makes the call
+    with other arguments. ``describe``: returns the call as the user wrote it, for errors.
+    ``labels``: the names of the arguments, "" for those that have none.
+    """
 
-    def aggregates(self, node: tree.Node) -> bool:
-        """True for a call of an aggregate."""
-        return str(node["function_name"]).lower() in self._aggregates
+    name: str
+    arguments: Sequence[Value]
+    build: Callable[[Sequence[Value]], tree.Node]
+    describe: Callable[[], str]
+    labels: Sequence[str] = ()
+    distinct: bool = False
 
-    def call(self, node: tree.Node, values: Sequence[Value]) -> Value:
-        """The call with these arguments."""
-        name = str(node["function_name"]).lower()
-        first = values[0] if values else None
-        if first is not None and first.mixed and name in _EXTREMES and len(values) == 1:
-            return self._extreme(node, first)
-        if first is not None and first.parts and name == "count" and node.get("distinct"):
-            return Value(_with(node, [self._read.distinct(first)]), Family.NUMBER)
-        families = {one.family for one in values}
-        is_mixed = any(one.mixed for one in values)
-        if name == "nullif" and is_mixed and families != {Family.JSON}:
-            return self._read.whole(_with(node, self.alike(values)[0]), Family.JSON)
-        if name in _ONE_OF and is_mixed:
-            definite = families - _INDEFINITE
-            asked = definite if len(definite) == 1 else {Family.NUMBER}
-            values = [self._taken(one, asked) for one in values]
-        places, _ = self._signatures.asked(name, [one.family for one in values])
-        place = _OF_NUMBERS.get(name, len(values))
-        if place < len(values) and values[place].mixed:
-            places[place] = frozenset({Family.NUMBER})
-        made = [self._taken(value, place) for value, place in zip(values, places, strict=True)]
-        _, result = self._signatures.asked(name, [one.family for one in made])
-        if name in _PASSED_ON:
-            result = made[0].family
-        result = Family.JSON if name in _JSON else result
-        result = Family.UNKNOWN if result is Family.ANY else result
-        return self._read.whole(_with(node, [one.node for one in made]), result)
-
-    def alike(self, values: Sequence[Value]) -> tuple[list[tree.Node], Family]:
-        """Values of which one is the result; beside a mixed one, all are given as JSON."""
-        if any(one.mixed for one in values):
-            return [self._read.json(one) for one in values], Family.JSON
-        families = {one.family for one in values} - _INDEFINITE
-        family = families.pop() if len(families) == 1 else Family.UNKNOWN
-        return [one.node for one in values], family
-
-    def as_asked(self, value: Value, asked: Set[Family]) -> tree.Node:
-        """The value as one of the families that a place takes."""
-        return self._taken(value, asked).node
-
-    def _taken(self, value: Value, asked: Set[Family]) -> Value:
-        if value.literal is not None or value.family in asked or Family.ANY in asked:
-            return value
-        if value.mixed and Family.JSON in asked:
-            return value
-        if value.family is Family.ABSENT:
-            # The engine can't choose among the functions of several kinds of times.
-            is_time = Family.TIME in asked and asked <= _TIMES
-            return Value(tree.cast(value.node, "TIMESTAMP"), Family.TIME) if is_time else value
-        if Family.TEXT in asked and value.family is not Family.UNKNOWN:
-            return Value(self._read.text(value), Family.TEXT)
-        if value.mixed or value.family is Family.TEXT:
-            if Family.NUMBER in asked:
-                return Value(self._read.number(value), Family.NUMBER)
-            if Family.TIME in asked:
-                return Value(self._read.time(value), Family.TIME)
-        return value
-
-    def _extreme(self, node: tree.Node, value: Value) -> Value:
-        """The least or greatest number; where there is no number, that of the texts."""
-        number = _with(node, [self._read.number(value)])
-        text = _with(node, [self._read.text(value)])
-        whole = tree.first_of([tree.cast(number, "VARIANT"), tree.cast(text, "VARIANT")])
-        either = tree.first_of([tree.cast(number, "VARCHAR"), text])
-        return Value(whole, Family.MIXED, Parts(either, (number,)), either)
+    def having(self, *first: Value) -> "Call":
+        """The call in which the first arguments are replaced."""
+        return replace(self, arguments=[*first, *self.arguments[len(first) :]])
 
 
-def _with(node: tree.Node, arguments: Sequence[tree.Node]) -> tree.Node:
-    """The call with other arguments."""
-    entries = [
-        {**entry, "expression": tree.named(one, "")}
-        for entry, one in zip(node["arguments"], arguments, strict=True)
+def refusal(call: Call) -> AlderError:
+    """The error for a call that could give a wrong result over a dynamic value."""
+    return AlderError(
+        Reason.WRONG_TYPE,
+        f"{call.describe()} has an argument that is JSON or has mixed types, and "
+        f"{call.name.removeprefix('table ')} does not say which type it needs; cast the argument, "
+        "as in TRY_CAST(value AS DOUBLE) or CAST(value AS VARCHAR)",
+    )
+
+
+def by_signature(
+    context: Context, call: Call, result: Type | None = None, checked: bool = False
+) -> Value:
+    """The call in which each argument is coerced to its parameter. Raises AlderError(WRONG_TYPE).
+
+    ``result``: the type of the result, if a rule knows it. ``checked``: a rule has prepared the
+    arguments of generic parameters.
+    """
+    described = tuple(map(Argument.of, call.arguments))
+    choice = choose(call.name, described)
+    if choice is not None and any(map(coercions.is_flexible, call.arguments)):
+        as_times = choose(call.name, described, Kind.TIME)
+        if as_times is not None and (unclear := _numbers_or_times(choice, as_times)):
+            return _number_or_time(context, call, (choice, as_times), unclear)
+    return _chosen(context, call, choice, result, checked)
+
+
+def _chosen(
+    context: Context, call: Call, choice: Choice | None, result: Type | None, checked: bool
+) -> Value:
+    parameters = (None,) * len(call.arguments) if choice is None else choice.parameters
+    is_coerced = any(map(coercions.is_flexible, call.arguments))
+    made = []
+    for value, parameter in zip(call.arguments, parameters, strict=True):
+        passed = value if parameter is None else _passed(context, call, value, parameter)
+        is_time = is_coerced and parameter is not None and parameter.kind is Kind.TIME
+        if is_time and value.literal and (moment := text_times.key_of(value.literal)):
+            literal = comparisons.time_literal(value.literal, moment)
+            passed = Value(tree.cast(literal, "TIMESTAMP"), types.TIMESTAMP)
+        is_meant = parameter is not None and not is_generic(parameter) and parameter.has_dynamic
+        if passed.type.has_dynamic and not (checked or is_meant or _CARRIERS.fullmatch(call.name)):
+            raise refusal(call)
+        made.append(passed)
+    node = call.build(made)
+    result = result or (choice.result if choice else None)
+    if result is None:
+        result = context.engine_type(node).made_from(one.type for one in made)
+    if call.name in _KEEP_INTEGERS and result.kind is Kind.NUMBER:
+        result = replace(result, coerced=any(one.type.coerced for one in made))
+    return Value(node, result)
+
+
+def _passed(context: Context, call: Call, value: Value, parameter: Type) -> Value:
+    if value.kind is Kind.NULL:
+        needs_type = value.type.sql == NULL_TYPE and parameter.kind is Kind.TIME
+        return Value(tree.cast(value.node, "TIMESTAMP"), parameter) if needs_type else value
+    if parameter.kind is Kind.STRUCT:
+        return nested.as_struct(context, value)
+    if is_generic(parameter):
+        return coercions.as_list(value) if parameter.kind is Kind.LIST else value
+    if parameter.kind is Kind.TIME:
+        parameter = types.named_type("TIMESTAMP_NS" if call.name in _NANOSECONDS else "TIMESTAMP")
+    return coercions.to(context, value, parameter)
+
+
+def _numbers_or_times(choice: Choice, as_times: Choice) -> list[int]:
+    """The positions of the arguments that the function takes as numbers or as times."""
+    pairs = enumerate(zip(choice.parameters, as_times.parameters, strict=True))
+    return [
+        position
+        for position, (one, other) in pairs
+        if one and other and (one.kind, other.kind) == (Kind.NUMBER, Kind.TIME)
     ]
-    return {**node, "arguments": entries}
+
+
+def _number_or_time(
+    context: Context, call: Call, choices: tuple[Choice, Choice], positions: list[int]
+) -> Value:
+    """A call, such as ``a - b`` or ``avg(a)``, that has another result type for times.
+
+    The arguments are times if their columns have times and no numbers. If that is not known, they
+    are numbers, and a row in which all are times fails the query.
+    """
+    unclear = [call.arguments[at] for at in positions if coercions.is_flexible(call.arguments[at])]
+    contents = []
+    for value in unclear:
+        origins = value.type.origins or types.UNKNOWN_ORIGIN
+        has_strings = not value.parts or "VARCHAR" in value.parts
+        spellings = context.spellings(origins) if has_strings else frozenset()
+        times = text_times.has_times(spellings) or coercions.parts_of(value, Kind.TIME)
+        numbers = text_times.has_numbers(spellings) or coercions.parts_of(value, Kind.NUMBER)
+        contents.append((bool(times), bool(numbers)))
+    if not all(times for times, _ in contents):
+        return _chosen(context, call, choices[0], None, False)
+    if any(not numbers for _, numbers in contents):
+        return _chosen(context, call, choices[1], None, False)
+    if len(unclear) == 1 and coercions.parts_of(unclear[0], Kind.NUMBER):
+        # One odd event must not break a query over a column of numbers.
+        return _chosen(context, call, choices[0], None, False)
+    message = tree.constant(
+        "STRING",
+        f"{call.describe()} takes numbers or times, and its arguments could be either; "
+        "cast them, as in TRY_CAST(value AS TIMESTAMP) or TRY_CAST(value AS DOUBLE)",
+    )
+    tests = [filled(_LOOKS_LIKE_TIME, coercions.text(one)) for one in unclear]
+    fails = tree.when(tree.conjunction(tests) or {}, tree.function("error", message))
+    number = coercions.to(context, unclear[0], types.NUMBER)
+    guarded = Value(tree.first_of([number.node, fails]), number.type)
+    arguments = [guarded if one is unclear[0] else one for one in call.arguments]
+    found = _chosen(context, replace(call, arguments=arguments), choices[0], None, False)
+    if call.name != "-":
+        return found
+    return replace(found, as_interval=_chosen(context, call, choices[1], None, False).node)

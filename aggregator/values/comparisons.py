@@ -1,174 +1,293 @@
-"""Comparisons: both sides are read as the more definite one of the two asks.
+"""Comparisons: both sides are coerced to the more definite of their two types.
 
-A text in quotes follows the value that it meets, row by row: beside a number it is a number if it
-spells one, beside text that spells a time it is a time if it spells one, else both are text.
+A string literal takes the type of the value that it meets, row by row. It is compared as a number
+with numbers, as a time with times, and as a string with everything else.
 """
 
+import json
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from dataclasses import replace
+from datetime import date, timedelta
 from typing import Final
 
-from aggregator.statement import tree
-from aggregator.values.families import Family, spelled_number, spelled_time
-from aggregator.values.value import Readings, Value
+from aggregator.statement import templates, tree
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, nested, ordering, types
+from aggregator.values.coercions import spelled_number
+from aggregator.values.context import Context
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Value
+from alder.sql import text_times
 
+EQUAL: Final = "COMPARE_EQUAL"
+AT_LEAST: Final = "COMPARE_GREATERTHANOREQUALTO"
+_AT_MOST: Final = "COMPARE_LESSTHANOREQUALTO"
+_LESS: Final = "COMPARE_LESSTHAN"
+_GREATER: Final = "COMPARE_GREATERTHAN"
+_MIRRORED: Final = {_LESS: _GREATER, _GREATER: _LESS, _AT_MOST: AT_LEAST, AT_LEAST: _AT_MOST}
+_NULL_SAFE: Final = frozenset({"COMPARE_DISTINCT_FROM", "COMPARE_NOT_DISTINCT_FROM"})
 _EXACT_IN_DOUBLE: Final = 1 << 53
-_MIRRORED: Final = {
-    "COMPARE_LESSTHAN": "COMPARE_GREATERTHAN",
-    "COMPARE_GREATERTHAN": "COMPARE_LESSTHAN",
-    "COMPARE_LESSTHANOREQUALTO": "COMPARE_GREATERTHANOREQUALTO",
-    "COMPARE_GREATERTHANOREQUALTO": "COMPARE_LESSTHANOREQUALTO",
-}
-_EQUALITY: Final = frozenset(
-    {"COMPARE_EQUAL", "COMPARE_NOTEQUAL", "COMPARE_DISTINCT_FROM", "COMPARE_NOT_DISTINCT_FROM"}
+_CONTAINERS: Final = frozenset({Kind.STRUCT, Kind.OBJECT})
+_EQUAL_JSON: Final = (
+    "CASE json_type(a0) WHEN 'DOUBLE' THEN "
+    f"{ordering.EQUAL_DOUBLE.replace('a0', 'CAST(a0 AS DOUBLE)')} ELSE a0 ->> '$' END"
 )
-_FROM: Final = frozenset({"COMPARE_GREATERTHAN", "COMPARE_GREATERTHANOREQUALTO"})
-_TO: Final = frozenset({"COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO"})
+_MICROSECONDS: Final = len("2026-03-01T08:00:00.000000")
 
 
-class Comparisons:
-    """Builds comparisons of values."""
+def is_equality(operator: str) -> bool:
+    """True if a comparison does not depend on the order of values."""
+    return operator not in _MIRRORED
 
-    def __init__(self, readings: Readings) -> None:
-        self._read = readings
 
-    def compared(self, operator: str, left: Value, right: Value) -> tree.Node:
-        """``left operator right``, where the operator is the engine's name of a comparison."""
-        if right.literal is None and left.literal is not None:
-            return self.compared(_MIRRORED.get(operator, operator), right, left)
-        if right.literal is not None and left.literal is None:
-            return self._with_literal(operator, left, right.literal, right.node)
-        families = {left.family, right.family}
-        if left.mixed and right.mixed:
-            return self._both_mixed(operator, left, right)
-        beside = families == {Family.NUMBER} and (left.parts or right.parts)
-        if operator in _EQUALITY and beside and left.equal and right.equal:
-            # As DOUBLE, large integers would equal their neighbours.
-            return tree.comparison(operator, left.equal, right.equal)
-        if Family.NUMBER in families:
-            exact = self._exactly(operator, left, right)
-            return exact or tree.comparison(
-                operator, self._read.number(left), self._read.number(right)
-            )
-        if Family.TIME in families:
-            return tree.comparison(operator, self._read.time(left), self._read.time(right))
-        if Family.TEXT in families and (left.mixed or right.mixed):
-            return tree.comparison(operator, self._read.text(left), self._read.text(right))
-        if Family.BOOLEAN in families and (left.mixed or right.mixed):
-            sides = [self._read.boolean(one) if one.mixed else one.node for one in (left, right)]
-            return tree.comparison(operator, *sides)
+def compared(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
+    """``left operator right``, where the operator is DuckDB's name of a comparison."""
+    if left.literal is not None and right.literal is not None:
         return tree.comparison(operator, left.node, right.node)
-
-    def between(self, value: Value, lower: Value, upper: Value) -> tree.Node | None:
-        """``value BETWEEN lower AND upper`` as two comparisons; None if nothing is read."""
-        signs = ("COMPARE_GREATERTHANOREQUALTO", "COMPARE_LESSTHANOREQUALTO")
-        bounds = (lower, upper)
-        made = [self.compared(*one) for one in zip(signs, (value, value), bounds, strict=True)]
-        plain = [
-            tree.comparison(sign, value.node, bound.node)
-            for sign, bound in zip(signs, bounds, strict=True)
-        ]
-        return None if made == plain else tree.conjunction(made)
-
-    def among(self, value: Value, others: Sequence[Value]) -> tree.Node:
-        """``value IN (others)``."""
-        options = [one.node for one in others]
-        if all(one.literal is not None for one in others) and value.family is not Family.TIME:
-            return self._among_texts(value, [str(one.literal) for one in others], options)
-        if all(one.family is Family.NUMBER for one in others) and not any(
-            self._exactly("COMPARE_EQUAL", value, one) for one in others
-        ):
-            return tree.one_of(self._read.number(value), options)
-        compared = [self.compared("COMPARE_EQUAL", value, one) for one in others]
-        plain = [tree.comparison("COMPARE_EQUAL", value.node, option) for option in options]
-        return tree.one_of(value.node, options) if compared == plain else tree.disjunction(compared)
-
-    def _among_texts(
-        self, value: Value, texts: Sequence[str], options: list[tree.Node]
-    ) -> tree.Node:
-        """``value IN (texts in quotes)``."""
-        numbers = [_number(one) for one in map(spelled_number, texts) if one is not None]
-        times = [_timestamp(one) for one in map(spelled_time, texts) if one is not None]
-        if value.family is Family.NUMBER and numbers:
-            return tree.one_of(value.node, numbers)
-        if not value.mixed and value.family not in {Family.TEXT, Family.NUMBER}:
-            return tree.one_of(value.node, options)
-        found = []
-        if value.mixed and value.parts is not None and numbers:
-            found += [tree.one_of(one, numbers) for one in value.parts.numbers]
-        if times and value.family is not Family.NUMBER:
-            found.append(tree.one_of(self._read.time(value), times))
-        return tree.first_of([*found, tree.one_of(self._read.text(value), options)])
-
-    def _with_literal(
-        self, operator: str, value: Value, text: str, literal: tree.Node
-    ) -> tree.Node:
-        number, moment = spelled_number(text), spelled_time(text)
-        if value.family is Family.NUMBER:
-            if number is None:
-                return tree.comparison(operator, self._read.text(value), literal)
-            other = Value(_number(number), Family.NUMBER)
-            exact = self._exactly(operator, value, other)
-            return exact or tree.comparison(operator, value.node, other.node)
-        if value.family is Family.TIME and moment is not None:
-            return tree.comparison(operator, value.node, _spelled(moment, text))
-        if not value.mixed and (value.family is not Family.TEXT or moment is None):
-            return tree.comparison(operator, value.node, literal)
-        found: list[tree.Node] = []
-        if value.parts is not None and value.mixed and number is not None:
-            found += [
-                tree.comparison(operator, one, _number(number)) for one in value.parts.numbers
-            ]
-        if moment is not None:
-            found.append(tree.comparison(operator, self._read.time(value), _timestamp(moment)))
-        exact = tree.first_of([*found, tree.comparison(operator, self._read.text(value), literal)])
-        if value.family is not Family.TEXT or moment is None:
-            return exact
-        return tree.conjunction([*_days_around(operator, value.node, moment), exact]) or exact
-
-    def _both_mixed(self, operator: str, left: Value, right: Value) -> tree.Node:
-        """Numbers with numbers, everything else as text.
-
-        Equality compares one expression of each side, so that the engine can join by it.
-        """
-        if left.parts is None or right.parts is None:
+    if left.literal is not None:
+        return compared(context, _MIRRORED.get(operator, operator), right, left)
+    if operator in _NULL_SAFE and right.literal is not None:
+        equal = _with_literal(context, EQUAL, left, right.literal)
+        if equal == tree.comparison(EQUAL, left.node, right.node):
             return tree.comparison(operator, left.node, right.node)
-        if operator in _EQUALITY and left.equal and right.equal:
-            return tree.comparison(operator, left.equal, right.equal)
-        found = [
-            tree.comparison(operator, one, other)
-            for one in left.parts.numbers
-            for other in right.parts.numbers
-        ]
-        return tree.first_of([*found, tree.comparison(operator, left.parts.text, right.parts.text)])
-
-    def _exactly(self, operator: str, left: Value, right: Value) -> tree.Node | None:
-        """The comparison with a large integer, which no DOUBLE holds, where values are read."""
-        for value, other, sign in (
-            (left, right, operator),
-            (right, left, _MIRRORED.get(operator, operator)),
-        ):
-            found = tree.literal(other.node)
-            if found is None or found[0] != "INTEGER" or abs(int(found[1])) < _EXACT_IN_DOUBLE:
-                continue
-            if value.parts is not None or value.family is Family.TEXT:
-                numbers = (self._read.integer(value), self._read.number(value))
-                return tree.first_of([tree.comparison(sign, one, other.node) for one in numbers])
-        return None
+        return tree.comparison(operator, equal, tree.constant("BOOLEAN", "true"))
+    if right.literal is not None:
+        return _with_literal(context, operator, left, right.literal)
+    if exact := _exactly(operator, left, right):
+        return exact
+    if left.kind is right.kind is Kind.MIXED and not is_equality(operator):
+        return _both_mixed(context, operator, left, right)
+    return by_keys(context, operator, left, right)
 
 
-def _days_around(operator: str, text: tree.Node, moment: datetime) -> list[tree.Node]:
-    """What every text has to meet that spells such a time with any offset: indexes can serve it."""
-    day = timedelta(days=1)
-    if not datetime.min + day < moment.replace(tzinfo=None) < datetime.max - 3 * day:
-        return []
+def by_keys(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
+    """A comparison of one expression of each side, so that DuckDB can join by it."""
+    if Kind.INTERVAL in (left.kind, right.kind):
+        interval = types.named_type("INTERVAL")
+        left, right = (coercions.to(context, one, interval) for one in (left, right))
+    equality = is_equality(operator)
+    target = comparison_type(context, left.type, right.type, equality)
+    sides = [key(context, one, target, equality).node for one in (left, right)]
+    return tree.comparison(operator, *sides)
+
+
+def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Value]) -> tree.Node:
+    """``value BETWEEN lower AND upper``. It stays a BETWEEN if nothing is coerced."""
+    pairs = list(zip((AT_LEAST, _AT_MOST), bounds, strict=True))
+    made = [compared(context, operator, value, bound) for operator, bound in pairs]
+    if made == [tree.comparison(operator, value.node, bound.node) for operator, bound in pairs]:
+        return {**node, "input": value.node, "lower": bounds[0].node, "upper": bounds[1].node}
+    return tree.operation("CONJUNCTION_AND", *made)
+
+
+def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
+    """``value IN (others)``."""
+    options = [one.node for one in others]
+    literals = [one.literal for one in others if one.literal is not None]
+    if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
+        return _among_literals(context, value, literals, options)
+    if all(one.kind is Kind.NUMBER for one in others) and not any(
+        _exactly(EQUAL, value, one) for one in others
+    ):
+        return tree.one_of(coercions.number(value), options)
+    made = [compared(context, EQUAL, value, one) for one in others]
+    plain = [tree.comparison(EQUAL, value.node, option) for option in options]
+    return tree.one_of(value.node, options) if made == plain else tree.disjunction(made)
+
+
+def comparison_type(context: Context, left: Type, right: Type, equality: bool) -> Type:
+    """The type in which values of two types are compared."""
+    both = [one for one in (left, right) if one.kind is not Kind.NULL]
+    kinds = {one.kind for one in both}
+    if len(both) < 2 or (equality and all(one.explicit for one in both)):
+        return types.NULL
+
+    def combine(pair: list[Type]) -> Type:
+        return comparison_type(context, pair[0], pair[-1], equality)
+
+    if Kind.LIST in kinds and kinds <= {Kind.LIST, Kind.MIXED}:
+        return types.list_of(combine([one.element or types.JSON for one in both]))
+    if kinds <= _CONTAINERS:
+        return types.struct_of(types.paired_fields(both, combine, Kind.STRUCT not in kinds))
+    if kinds == {Kind.STRUCT, Kind.MIXED}:
+        fields = {name: one for side in both for name, one in side.fields().items()}
+        return types.struct_of({name: combine([one, types.JSON]) for name, one in fields.items()})
+    definite = [one for one in both if not one.is_dynamic and one.kind is not Kind.TEXT]
+    if definite:
+        return definite[-1]
+    origins = left.origins | right.origins if left.origins and right.origins else frozenset()
+    if equality and origins:
+        # A time can only equal another time. Check literals first, which costs the plan nothing.
+        sides = sorted(both, key=lambda one: any(isinstance(at, tuple) for at in one.origins))
+        if not all(text_times.has_times(context.spellings(one.origins)) for one in sides):
+            origins = frozenset()
+    return replace(types.TEXT if Kind.TEXT in kinds else types.JSON, origins=origins)
+
+
+def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
+    """The expression by which a value is compared, given the :func:`comparison_type`."""
+    if Kind.NULL in (target.kind, value.kind):
+        return value
+    if target.kind is Kind.LIST and (inner := target.element) is not None:
+        listed = coercions.as_list(value)
+        if listed.kind is not Kind.LIST:
+            return value
+        return context.mapped(listed, lambda one: key(context, one, inner, equality))
+    if target.kind is Kind.STRUCT and value.kind is not Kind.TEXT:
+        if value.type.is_plain and target.is_plain:
+            return value
+        return nested.with_members(
+            context, value, target.fields(), lambda one, to: key(context, one, to, equality)
+        )
+    if target.kind is Kind.MIXED and not equality:
+        return ordering.sort_key(context, Value(coercions.json(value), types.JSON))
+    if target.kind in {Kind.TEXT, Kind.MIXED}:
+        is_text = target.kind is Kind.TEXT
+        string = coercions.text(value) if is_text else _equal_text(value)
+        node = ordering.text_key(context, string, target.origins)
+        return value if node is value.node else Value(node, types.TEXT)
+    if target.kind is Kind.NUMBER:
+        return coercions.to(context, value, types.NUMBER)
+    found = coercions.to(context, value, target)
+    if found.type.is_dynamic:
+        string = coercions.text(value)
+        sql = target.sql or ("INTERVAL" if target.kind is Kind.INTERVAL else "VARCHAR")
+        return Value(templates.cast(string, sql, attempt=True), target)
+    return found
+
+
+def _equal_text(value: Value) -> tree.Node:
+    """The text of a number or a dynamic value, which is the same for equal numbers."""
+    if value.parts:
+        parts = (Value(one, types.named_type(sql)) for sql, one in value.parts.items())
+        return tree.first_of([_equal_text(one) for one in parts])
+    if value.type.is_dynamic:
+        return filled(_EQUAL_JSON, coercions.json(value))
+    if value.type.sql == "DOUBLE":
+        return filled(ordering.EQUAL_DOUBLE, value.node)
+    return coercions.text(value)
+
+
+def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
+    """Orders numbers with numbers, lists and objects by their elements, and the rest as strings."""
+    numbers = (coercions.number(one) for one in (left, right))
+    found = [tree.comparison(operator, *numbers)]
+    rests = [coercions.sent_rest(one) for one in (left, right)]
+    if all(rests):
+        keys = (ordering.tokens(one) for one in rests if one)
+        found.append(tree.comparison(operator, *keys))
+    strings = [
+        Value(coercions.text(one), replace(types.TEXT, origins=one.type.origins))
+        for one in (left, right)
+    ]
+    return tree.first_of([*found, by_keys(context, operator, *strings)])
+
+
+def _exactly(operator: str, left: Value, right: Value) -> tree.Node | None:
+    """Compares integers that a DOUBLE can't tell apart. None if that is not necessary."""
+    for value, other, sign in (
+        (left, right, operator),
+        (right, left, _MIRRORED.get(operator, operator)),
+    ):
+        if not (value.parts or coercions.is_flexible(value)):
+            continue
+        found = tree.literal(other.node)
+        if found is not None and found[0] == "INTEGER" and abs(int(found[1])) >= _EXACT_IN_DOUBLE:
+            numbers = (coercions.exact_integer(value), coercions.number(value))
+            return tree.first_of([tree.comparison(sign, one, other.node) for one in numbers])
+        is_stored = other.node["type"] == "COLUMN_REF" and other.type.sql in {"BIGINT", "DOUBLE"}
+        are_numbers = value.kind is other.kind is Kind.NUMBER
+        if is_equality(operator) and are_numbers and (is_stored or other.parts):
+            return tree.comparison(operator, *(_equal_text(one) for one in (left, right)))
+    return None
+
+
+def _among_literals(
+    context: Context, value: Value, texts: Sequence[str], options: list[tree.Node]
+) -> tree.Node:
+    numbers = [_number(one) for one in map(spelled_number, texts) if one is not None]
+    if value.kind is Kind.NUMBER and numbers:
+        return tree.one_of(value.node, numbers)
+    if not (coercions.is_flexible(value) or value.kind is Kind.NUMBER):
+        return tree.one_of(value.node, options)
+    if value.type.explicit:
+        return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
     found = []
-    if operator in {"COMPARE_EQUAL", *_FROM}:
-        first = tree.constant("STRING", str((moment - day).date()))
-        found.append(tree.comparison("COMPARE_GREATERTHANOREQUALTO", text, first))
-    if operator in {"COMPARE_EQUAL", *_TO}:
-        after = tree.constant("STRING", str((moment + 2 * day).date()))
-        found.append(tree.comparison("COMPARE_LESSTHAN", text, after))
+    if numbers and value.kind is Kind.MIXED:
+        found += [tree.one_of(one, numbers) for one in coercions.sent_numbers(value)]
+    times = {one: key for one in texts if (key := text_times.key_of(one))}
+    string = coercions.text(value)
+    if times and (template := _time_key(context, value, list(times))):
+        keys = [tree.constant("STRING", one) for one in times.values()]
+        found.append(tree.one_of(filled(template, string), keys))
+    return tree.first_of([*found, tree.one_of(string, options)])
+
+
+def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
+    """The template for the value's time key; "" if its bytes can be compared with these times."""
+    if value.kind not in {Kind.TEXT, Kind.MIXED}:
+        return ""
+    origins = value.type.string_origins
+    spellings = context.spellings(origins)
+    with_times = context.spellings(origins.union(map(text_times.spellings_of_text, times)))
+    if not text_times.has_times(spellings) or text_times.sorts_as_bytes(with_times):
+        return ""
+    return text_times.key_sql("a0", spellings)
+
+
+def _with_literal(context: Context, operator: str, value: Value, text: str) -> tree.Node:
+    literal = tree.constant("STRING", text)
+    number, moment = spelled_number(text), text_times.key_of(text)
+    if value.as_interval is not None and number is None:
+        return tree.comparison(operator, value.as_interval, literal)
+    if value.kind is Kind.NUMBER and number is not None:
+        return compared(context, operator, value, Value(_number(number), types.NUMBER))
+    if value.kind is Kind.TIME and moment is not None:
+        return tree.comparison(operator, value.node, time_literal(text, moment))
+    if value.type.explicit and _is_json(text):
+        return tree.comparison(operator, tree.cast(value.node, "VARCHAR"), literal)
+    if not (coercions.is_flexible(value) or value.kind is Kind.NUMBER):
+        return tree.comparison(operator, value.node, literal)
+    if value.type.explicit:
+        value = Value(value.node, types.JSON)
+    found: list[tree.Node] = []
+    if number is not None and value.kind is Kind.MIXED:
+        sent = coercions.sent_numbers(value)
+        found += [tree.comparison(operator, one, _number(number)) for one in sent]
+    string = coercions.text(value)
+    as_text = tree.comparison(operator, string, literal)
+    template = moment and _time_key(context, value, [text])
+    if not (moment and template):
+        return tree.first_of([*found, as_text])
+    as_time = filled(template, string)
+    found.append(tree.comparison(operator, as_time, tree.constant("STRING", moment)))
+    exact = tree.first_of([*found, as_text])
+    origins = value.type.string_origins | {text_times.spellings_of_text(text)}
+    if value.kind is Kind.TEXT and text_times.begins_with_date(context.spellings(origins)):
+        return tree.conjunction([*_days_around(operator, string, moment), exact]) or exact
+    return exact
+
+
+def _is_json(text: str) -> bool:
+    try:
+        json.loads(text)
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+def _days_around(operator: str, string: tree.Node, moment: str) -> list[tree.Node]:
+    """Conditions that indexes can serve, and that hold for matching times with any offset."""
+    if not "0002" < moment < "9999":
+        return []
+    day = date.fromisoformat(moment[:10])
+    found = []
+    if operator in {EQUAL, _GREATER, AT_LEAST}:
+        first = tree.constant("STRING", str(day - timedelta(days=1)))
+        found.append(tree.comparison(AT_LEAST, string, first))
+    if operator in {EQUAL, _LESS, _AT_MOST}:
+        after = tree.constant("STRING", str(day + timedelta(days=2)))
+        found.append(tree.comparison(_LESS, string, after))
     return found
 
 
@@ -176,16 +295,14 @@ def _number(text: str) -> tree.Node:
     return tree.constant("INTEGER" if text.lstrip("+-").isdigit() else "NUMERIC", text.lstrip("+"))
 
 
-def _timestamp(moment: datetime) -> tree.Node:
-    return tree.cast(tree.constant("STRING", _text(moment)), "TIMESTAMP")
+def time_literal(text: str, moment: str) -> tree.Node:
+    """A literal in UTC for a time whose canonical form is ``moment``.
 
-
-def _spelled(moment: datetime, text: str) -> tree.Node:
-    """The time beside a DATE or TIMESTAMP: a date stays one, so that indexes can serve."""
-    if len(text) == len("2026-03-01"):
+    A plain date stays a string, so that DuckDB gives it the type of the other side.
+    """
+    if text == moment[:10]:
         return tree.constant("STRING", text)
-    return _timestamp(moment)
-
-
-def _text(moment: datetime) -> str:
-    return str(moment.replace(tzinfo=None))
+    has_nanoseconds = moment[_MICROSECONDS:] != "000Z"
+    written = moment[:-1] if has_nanoseconds else moment[:_MICROSECONDS].removesuffix(".000000")
+    literal = tree.constant("STRING", written.replace("T", " "))
+    return tree.cast(literal, "TIMESTAMP_NS" if has_nanoseconds else "TIMESTAMP")

@@ -99,7 +99,7 @@ class FragmentCalls:
     async def _spellings_of(
         self, request: leaf_pb2.PositionsRequest, keys: Sequence[ShardKey], timeout_s: float | None
     ) -> list[leaf_pb2.Spellings]:
-        with self.shards.using(keys) as shards:
+        with self.shards.using(list(keys)) as shards:
             if len(shards) < len(keys):
                 raise self.readiness.refusal(request.collection, keys)
             views = [shard.view for shard in shards.values()]

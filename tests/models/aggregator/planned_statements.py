@@ -93,6 +93,7 @@ select distinct on (k) n % 3 as k, n from ev where n > 8 order by k, n desc
 with t as (select n as k, type from ev) select k from t where type = 'push' order by k limit 3
 select n from ev order by n limit 1000 offset 55
 from ev select n where n = 7
+select t.* exclude (n) from (select type, n, x from ev where n < 2) t order by x
 select date_trunc('month', day::date), extract(day from day::date) from ev order by n limit 1
 """.strip().splitlines()
 GATHERED = """
@@ -130,7 +131,6 @@ select n, unnest(tags) as t from ev where n < 6 order by all
 select n, t from ev, unnest(tags) as u(t) where n < 4 order by all
 select e.n, l.m from ev e, lateral (select e.n * 2 as m) l where e.n < 3 order by 1
 select i, count(n) from range(3) r(i) left join ev on n = i group by i order by i
-select t.* exclude (n) from (select type, n, x from ev where n < 2) t order by x
 select sum(a.c) from (select type, count(*) as c from ev group by type) a
 select max(s) from (select sum(n) as s from ev group by actor.login)
 select n from ev where n > all (select id from pe) order by n limit 1

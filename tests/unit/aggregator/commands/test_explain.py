@@ -63,7 +63,7 @@ def test_an_aggregate_is_explained_with_the_users_names(cluster: Cluster) -> Non
         lines[-1],
     ]
     assert lines[-1].startswith("└─ finish: WITH grouped AS (SELECT key0, finalize(")
-    assert lines[-1].endswith('AS "sum(n)" FROM grouped ORDER BY c')
+    assert lines[-1].endswith('AS "sum(n)" FROM grouped ORDER BY 2')
     assert fragments_run(cluster) == before, "EXPLAIN runs nothing"
 
 
@@ -122,7 +122,7 @@ def test_explain_keeps_plan_class_parameters_and_error_positions(cluster: Cluste
     assert "│  ├─ for indexes: n = 5" in lines
     assert plan_of(cluster, "explain select 1") == [
         "class gather: leaves send the data for each read; the statement runs here",
-        "└─ finish: SELECT 1",
+        '└─ finish: SELECT 1 AS "1"',
     ]
     for sql, reason, sentence in [
         ("explain select tipe from ev", Reason.UNKNOWN_COLUMN, "did you mean type"),

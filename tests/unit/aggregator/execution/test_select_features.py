@@ -48,6 +48,7 @@ select p.name, t.n from pe p, lateral (select n from ev where ev.actor.id = p.id
 select p.name, t.n from pe p cross join lateral (select max(n) as n from ev where ev.actor.id =
     p.id) t order by all
 select count(*) from pe a natural join pe b natural join pe c
+select * from pe natural join (select unnest({'id': 1}))
 select id from pe natural full join (select n as id from ev where n < 3) order by id
 with t as (select n as id, type from ev) select id, name, type from t natural join pe order by id
 """,

@@ -114,7 +114,7 @@ UNUSED = [
     ("select t.a from (select n, type from ev) t(a, b)", "n"),
     ("select distinct_types from (select distinct type as t, n as distinct_types from ev) u",
      "n type"),
-    ("select n from (select n, type from ev union all select id, name from pe) t", "n type"),
+    ("select n from (select n, type from ev union all select id, name from pe) t", "n"),
     ("select n from (select n, type from ev order by type limit 2) t", "n type"),
     ("select k from (select n as k, type from ev) t join (values (1)) v(k) using (k)", "n"),
 ]  # fmt: skip

@@ -80,6 +80,7 @@ select o.word, count(*) from o anti join p on o.who = p.id group by 1
 select p.name, q.t, count(*) from o join p on o.who = p.id join q on q.word = o.word group by 1, 2
 select count(*), sum(p.id) from o join p on o.n > p.id * 10
 select count(*) from o cross join p
+select count(*) from o join p using (word)
 select count(distinct p.name), count(distinct o.word) d from o join p on o.who = p.id
 select p.name, count(distinct o.word) from o join p on o.who = p.id group by 1 having count(*) > 2
 select p.name || o.word as k, max(o.f) from o join p on o.who = p.id group by k order by k limit 4
@@ -207,6 +208,7 @@ BROADCAST = [
     "select p.name, count(o.n) from o left join p on o.who = p.id where o.n > 3 group by p.name",
     "select p.name k, sum(o.n) s from o, p where o.n > p.id * 10 group by k order by s, k limit 3",
     "select count(*) from o cross join p",
+    "select count(*) from o join p using (word)",
     "select o.word, count(*) from o anti join p on o.who = p.id group by 1",
 ]
 
@@ -227,7 +229,6 @@ def test_leaves_send_groups_when_the_small_side_is_broadcast(cluster: Cluster, s
     [
         "select p.name, count(*) from o full join p on o.who = p.id group by 1",
         "select p.name, count(*) from o positional join p group by 1",
-        "select count(*) from o join p using (word)",
         "select count(*) from o join p on o.who = p.id where o.n in (select t from q)",
         "select p.name, count(*), random() from o join p on o.who = p.id group by 1",
     ],

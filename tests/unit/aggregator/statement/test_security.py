@@ -111,10 +111,7 @@ SENTENCES = {
     "select n from ev order by zzz": (Reason.UNKNOWN_COLUMN, "there is no column zzz in ev"),
     "select n.x from ev": (Reason.UNKNOWN_COLUMN, "there is no column n.x in ev"),
     "select n from ev, pe": (Reason.UNKNOWN_COLUMN, "n is ambiguous; write ev.n or pe.n"),
-    "with t as (select 1 a) select b from t": (
-        Reason.UNKNOWN_COLUMN,
-        'Referenced column "b" not found in FROM clause!',
-    ),
+    "with t as (select 1 a) select b from t": (Reason.UNKNOWN_COLUMN, "there is no column b in t"),
     "select * exclude (zzz) from ev": (
         Reason.UNKNOWN_COLUMN,
         "there is no column zzz among those of *",
@@ -167,11 +164,6 @@ SENTENCES = {
         Reason.WRONG_TYPE,
         "the sides of NATURAL JOIN have no column in common; use CROSS JOIN for every pair of rows",
     ),
-    "select * from ev natural join (select unnest({'n': 1}))": (
-        Reason.UNSUPPORTED,
-        "NATURAL JOIN of a table whose columns are known only when it runs is not supported; "
-        "use USING",
-    ),
     "select * from ev e(a, b, c, d)": (
         Reason.WRONG_TYPE,
         "e has 3 columns, but 4 column aliases are given",
@@ -202,7 +194,7 @@ SENTENCES = {
     ),
     "select count(ev.*) from ev": (
         Reason.UNSUPPORTED,
-        "* and COLUMNS(…) of a collection are not supported here; name the columns",
+        "* and COLUMNS(…) are not supported here; name the columns",
     ),
 }
 

@@ -11,7 +11,7 @@ import pyarrow as pa
 import pytest
 from volume import IS_LONG
 
-from aggregator.values.families import spelled_number
+from aggregator.values.coercions import spelled_number
 from alder.sql import spellings as spellings_module
 from alder.sql.text_times import (
     ANY,

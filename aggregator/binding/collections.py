@@ -1,0 +1,114 @@
+"""A collection as a table: its fields become values that are read from stored columns."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import cache
+
+from aggregator.binding.scope import Column, Found, Table
+from aggregator.statement import tree
+from aggregator.statement.names import Field, Names
+from aggregator.statement.scope import Bindings, Reference
+from aggregator.values import types
+from aggregator.values.types import Kind, Type, named_type
+from aggregator.values.value import Value
+from alder.catalog import paths
+from alder.catalog.field_types import single_sql_type
+
+
+class CollectionTable(Table):
+    """One occurrence of a collection in a FROM clause."""
+
+    def __init__(self, alias: str, names: Names, reference: Reference, bindings: Bindings) -> None:
+        super().__init__(alias)
+        self._names = names
+        self._reference = reference
+        self._bindings = bindings
+
+    def columns(self) -> Sequence[Column]:
+        fields = self._names.top_level() or [("_doc", Field("_doc", "JSON"))]
+        return [Column(name, self._value(entry), True) for name, entry in fields]
+
+    def find(self, parts: Sequence[str]) -> Found | None:
+        return self._found(parts, self._names.resolve(parts))
+
+    def assume(self, parts: Sequence[str]) -> Found | None:
+        return self._found(parts, self._names.assumed(parts) or self._names.resolve_overflow(parts))
+
+    @property
+    def is_open(self) -> bool:
+        return self._names.are_open
+
+    def unknown(self, parts: Sequence[str]) -> tuple[str, list[str], bool]:
+        return self._reference.name.name, self._names.nearest(parts), self._names.hides_fields
+
+    def _found(self, parts: Sequence[str], entry: Field | None) -> Found | None:
+        if entry is None:
+            return None
+        is_top_level = entry.path != paths.CAUSES and len(paths.split(entry.path)) == 1
+        name = self._names.spelled(entry) if is_top_level else parts[-1]
+        return Column(name, self._value(entry), True), ()
+
+    def _value(self, entry: Field) -> Value:
+        known, node = self._type(entry), self._column(entry)
+        if entry.overflow and known.sql == "VARIANT":
+            # Some values are only in the documents, where they can be told apart as JSON.
+            return self._value(Field(entry.path, "JSON"))
+        parts = {}
+        if len(entry.types) > 1 and not entry.overflow and known.sql != "JSON":
+            parts = self._parts(entry) if known.kind in {Kind.MIXED, Kind.NUMBER} else {}
+        has_members = known.is_dynamic or known.kind is Kind.NULL
+        return Value(
+            node, known, parts, (lambda key: self._member(entry, key)) if has_members else None
+        )
+
+    def _member(self, entry: Field, key: str) -> Value:
+        return self._value(self._names.member(entry, key))
+
+    def _parts(self, entry: Field) -> dict[str, tree.Node]:
+        """A column for each type of number, string and time, and one JSON column for the rest."""
+        tags: dict[str, list[str]] = {}
+        for tag in entry.types:
+            sql_type = single_sql_type(tag)
+            is_scalar = named_type(sql_type).kind in {Kind.NUMBER, Kind.TEXT, Kind.TIME}
+            tags.setdefault(sql_type if is_scalar else "JSON", []).append(tag)
+        return {
+            sql_type: self._column(
+                Field(
+                    entry.path, sql_type, tuple(own), others=tuple(sorted({*entry.types} - {*own}))
+                )
+            )
+            for sql_type, own in tags.items()
+        }
+
+    def _column(self, entry: Field) -> tree.Node:
+        return tree.column(self._reference.alias, self._bindings.column(self._reference, entry))
+
+    def _type(self, entry: Field) -> Type:
+        known = named_type(entry.sql_type)
+        if known.sql == "JSON":
+            return self._json_type(entry)
+        if not entry.types:
+            return known
+        if entry.overflow or known.kind is Kind.LIST:
+            return known.with_origins(types.UNKNOWN_ORIGIN)
+        if known.kind is Kind.MIXED and any(
+            tag.startswith(("time", "date")) for tag in entry.types
+        ):
+            return known
+        if "string" in entry.types:
+            return replace(known, origins=frozenset({(self._reference.collection, entry.path)}))
+        return replace(known, origins=known.origins and types.NUMBER.string_origins)
+
+    def _json_type(self, entry: Field) -> Type:
+        members, tags = self._names.members(entry)
+        if not members:
+            return replace(types.JSON, element=types.JSON) if entry.types else types.JSON
+
+        @cache
+        def fields() -> Mapping[str, Type]:
+            return {key: self._type(self._names.member(entry, key)) for key in members}
+
+        if not (tags or self._names.overflow):
+            return Type(Kind.OBJECT, "JSON", fields=fields)
+        has_lists = any(tag.startswith("list") for tag in tags)
+        return replace(types.JSON, fields=fields, element=types.JSON if has_lists else None)

@@ -1,0 +1,233 @@
+"""Binds calls: Alder's own functions, macros, lambdas, aggregates and window functions."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from aggregator.binding import geo_functions, text_functions
+from aggregator.binding.scope import BOUND, Scope
+from aggregator.functions.allowed import GEO, MATCH, SCORE
+from aggregator.statement import tree
+from aggregator.statement.security import Catalog
+from aggregator.values import coercions, generic_calls, ordering, types
+from aggregator.values.calls import Call
+from aggregator.values.context import element_example
+from aggregator.values.signatures import overloads
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
+
+if TYPE_CHECKING:
+    from aggregator.binding.expressions import Expressions
+
+_LAMBDA_FUNCTIONS: Final = frozenset({"list_transform", "list_filter", "list_reduce"})
+_WITHIN_GROUP: Final = {"mode": 0, "quantile_cont": 1, "quantile_disc": 1}
+"""Aggregates whose ORDER BY is their first argument, if they have only this many arguments."""
+_INDEX: Final = Value(tree.cast(tree.constant("INTEGER", "1"), "BIGINT"), types.BIGINT)
+
+
+def called(expressions: "Expressions", node: tree.Node, scope: Scope) -> Value:
+    """Binds a call. Raises AlderError."""
+    if len(node["qualified_name"]["path"]) > 1:
+        node = _without_receiver(node)
+    written = str(node["function_name"]).lower()
+    if written in GEO or written in {MATCH, SCORE}:
+        return _own(expressions, written, node, scope)
+    name = generic_calls.canonical_name(written)
+    arguments = tree.arguments(node)
+    if name in _LAMBDA_FUNCTIONS and len(arguments) > 1 and arguments[1]["type"] == "LAMBDA":
+        return _with_lambda(expressions, name, node, scope)
+    if node["class"] == "FUNCTION" and written in Catalog.of_engine().aggregates:
+        # The arguments of an aggregate are the rows' own values, not group keys.
+        scope = replace(scope, keys=scope.parent.keys if scope.parent else {}, groups=None)
+    columns = [expressions.column(one, scope) for one in arguments]
+    values = [column.value for column in columns]
+    if macro := _macro(expressions, node, values, scope):
+        return macro
+    labels = [entry["name"] for entry in node["arguments"]]
+    if name == "struct_pack":
+        labels = [label or column.name for label, column in zip(labels, columns, strict=True)]
+    builder = _Builder(expressions, node, scope, values, labels)
+    if len(values) == _WITHIN_GROUP.get(name) and len(builder.orders) == 1:
+        builder.within_group = True
+        values = [builder.orders[0][1], *values]
+    describe = partial(_described, expressions, node)
+    call = Call(name, values, builder.built, describe, labels, node["distinct"])
+    return generic_calls.called(expressions.context, call)
+
+
+def _described(expressions: "Expressions", node: tree.Node) -> str:
+    if any(part.get("type") == BOUND for part in tree.walk(node)):
+        return f"{node['function_name']}(…)"
+    return expressions.context.parser.expression_text(node)
+
+
+class _Builder:
+    """Binds what a call has besides its arguments, and builds the call with coerced arguments."""
+
+    def __init__(
+        self,
+        expressions: "Expressions",
+        node: tree.Node,
+        scope: Scope,
+        values: Sequence[Value],
+        labels: Sequence[str],
+    ) -> None:
+        self._context = expressions.context
+        self._values = values
+        self._labels = labels
+        self._node = dict(node)
+        self.within_group = False
+        is_window = node["class"] == "WINDOW"
+        orders = node["arg_orders"] if is_window else node["order_bys"]["orders"]
+        self.orders = [(one, expressions.value(one["expression"], scope)) for one in orders]
+        only = "filter_expr" if is_window else "filter"
+        self._node[only] = node[only] and expressions.condition(node[only], scope)
+        if is_window:
+            self._node |= _window(expressions, node, scope)
+
+    def built(self, values: Sequence[Value]) -> tree.Node:
+        if self.within_group:
+            orders, values = [{**self.orders[0][0], "expression": values[0].node}], values[1:]
+        else:
+            orders = [
+                term
+                for order, value in self.orders
+                for term in ordering.orders(self._context, order, self._ordered(value, values))
+            ]
+        pairs = zip(self._labels, values, strict=True)
+        arguments = [{"name": label, "expression": value.node} for label, value in pairs]
+        if self._node["class"] == "WINDOW":
+            return {**self._node, "arguments": arguments, "arg_orders": orders}
+        order_bys = {**self._node["order_bys"], "orders": orders}
+        return {**self._node, "arguments": arguments, "order_bys": order_bys}
+
+    def _ordered(self, value: Value, coerced: Sequence[Value]) -> Value:
+        """With DISTINCT, DuckDB can order only by what it computes from the arguments."""
+        for before, after in zip(self._values, coerced, strict=True):
+            if self._node["distinct"] and tree.identity(before.node) == tree.identity(value.node):
+                return Value(after.node, after.type.with_origins(value.type.origins))
+        return value
+
+
+def _window(expressions: "Expressions", node: tree.Node, scope: Scope) -> tree.Node:
+    """The bound PARTITION BY, ORDER BY and frame of a window."""
+    context = expressions.context
+    partitions = [expressions.value(one, scope) for one in node["partitions"]]
+    made: tree.Node = {"partitions": [ordering.group_key(context, one).node for one in partitions]}
+    distance = None
+    for end in ("start", "end"):
+        if node[f"{end}_expr"] is not None:
+            bound = expressions.value(node[f"{end}_expr"], scope)
+            made[f"{end}_expr"] = coercions.number(bound)
+            if node[end].endswith("_RANGE"):
+                distance = (
+                    types.NUMBER if bound.kind in {Kind.NUMBER, Kind.MIXED} else types.TIMESTAMP
+                )
+    made["orders"] = []
+    for order in node["orders"]:
+        value = expressions.value(order["expression"], scope)
+        if distance is not None:
+            value = coercions.to(context, value, distance)
+        made["orders"] += ordering.orders(context, order, value)
+    return made
+
+
+def _own(expressions: "Expressions", name: str, node: tree.Node, scope: Scope) -> Value:
+    """One of Alder's own functions, as plain SQL."""
+    parser = expressions.context.parser
+
+    def typed(argument: tree.Node) -> tuple[tree.Node, str]:
+        value = expressions.value(argument, scope)
+        return value.node, "" if name == MATCH and value.kind is Kind.NULL else value.type.sql
+
+    if name == MATCH:
+        return Value(text_functions.matched(node, typed, parser), types.BOOLEAN)
+    if name == SCORE:
+        bindings = expressions.outputs.bindings
+        made = text_functions.scored(node, scope.searches, typed, bindings, parser)
+        return Value(made, types.NUMBER)
+    result = types.NUMBER if name == "geo_distance" else types.BOOLEAN
+    return Value(geo_functions.expanded(node, typed, parser), result)
+
+
+def _macro(
+    expressions: "Expressions", node: tree.Node, values: Sequence[Value], scope: Scope
+) -> Value | None:
+    """Binds one of DuckDB's macros by its definition; None for any other call."""
+    name, context = str(node["function_name"]).lower(), expressions.context
+    known = [one for one in overloads().get(name, ()) if len(one.parameters) == len(values)]
+    if len(known) != 1 or not known[0].definition or name.startswith(("json", "variant")):
+        return None
+    is_plain = node["class"] == "FUNCTION" and not (node["distinct"] or node["filter"])
+    if not is_plain or node["order_bys"]["orders"] or any(one["name"] for one in node["arguments"]):
+        return None
+    body = context.parser.templates.parsed(known[0].definition)
+    if "SELECT" in known[0].definition:
+        return None
+    by_name = dict(zip(known[0].parameter_names, values, strict=True))
+    found = expressions.value(body, Scope(variables=by_name))
+    if found.node != _substituted(body, by_name):
+        context.measure(found.node)
+        return found
+    arguments = [{"name": "", "expression": value.node} for value in values]
+    return Value({**node, "arguments": arguments}, found.type)
+
+
+def _substituted(body: tree.Node, values: Mapping[str, Value]) -> tree.Node:
+    def argument(column: tree.Node) -> tree.Node:
+        value = values.get(column["column_names"][0])
+        return column if value is None else value.node
+
+    return tree.replaced(body, "COLUMN_REF", argument)
+
+
+def _with_lambda(expressions: "Expressions", name: str, node: tree.Node, scope: Scope) -> Value:
+    """list_transform, list_filter or list_reduce."""
+    context = expressions.context
+    first, function, *others = tree.arguments(node)
+    listed = coercions.as_list(expressions.value(first, scope))
+    initial = [expressions.value(one, scope) for one in others]
+    lhs = function["lhs"]
+    written = tree.arguments(lhs) if lhs["type"] == "FUNCTION" else [lhs]
+    names = [str(one.get("column_names", [""])[0]).lower() for one in written]
+
+    def applied(examples: list[Value]) -> tuple[Value, tree.Node]:
+        with context.variables([*examples, *[_INDEX] * len(names)][: len(names)]) as variables:
+            inner = {**scope.variables, **dict(zip(names, variables, strict=True))}
+            body = expressions.value(function["expr"], replace(scope, variables=inner))
+        nodes = [one.node for one in variables]
+        return body, nodes[0] if len(nodes) == 1 else tree.function("row", *nodes)
+
+    if name == "list_reduce":
+        element = element_example(listed)
+        body, parameters = applied([*initial[:1], element, element][:2])
+        result = types.common_type([body.type, *(one.type for one in initial or [element])])
+        if result.has_dynamic:
+            # DuckDB gives the start, the elements and the result of each step one type.
+            def as_json(one: Value) -> Value:
+                return Value(coercions.json(one), types.JSON)
+
+            listed, initial = context.mapped(listed, as_json), [*map(as_json, initial)]
+            body, parameters = applied([as_json(element)] * 2)
+            body, result = as_json(body), types.JSON
+    else:
+        body, parameters = applied([element_example(listed)])
+        result = listed.type if name == "list_filter" else types.list_of(body.type)
+    step = coercions.boolean(body) if name == "list_filter" else body.node
+    nodes = [listed.node, {**function, "lhs": parameters, "expr": step}]
+    nodes += [one.node for one in initial]
+    return Value({**node, "arguments": [{"name": "", "expression": one} for one in nodes]}, result)
+
+
+def _without_receiver(node: tree.Node) -> tree.Node:
+    """Rewrites ``value.function(…)``, which the parser takes for a schema, as a plain call."""
+    *value, name = node["qualified_name"]["path"]
+    first = {"name": "", "expression": tree.column(*value)}
+    return {
+        **node,
+        "schema": "",
+        "catalog": "",
+        "qualified_name": {"path": [name]},
+        "arguments": [first, *node["arguments"]],
+    }

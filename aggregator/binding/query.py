@@ -1,0 +1,139 @@
+"""A bound query, and how an outer query reads its columns.
+
+The select list of a subquery stays open while the outer query is bound. Whatever the outer query
+needs is added to it under a generated name: a column, but also one stored type of a mixed column,
+or one member of an object. So ``u.age`` reads its stored column through any number of subqueries.
+Items that nothing reads are removed at the end.
+"""
+
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+
+from aggregator.binding.scope import Column
+from aggregator.statement import tree
+from aggregator.statement.scope import Bindings
+from aggregator.values import types
+from aggregator.values.context import Context
+from aggregator.values.value import Value
+from alder.common_errors import unsupported
+from alder.errors import AlderError, Reason
+
+
+@dataclass(eq=False)
+class Outputs:
+    """The generated columns of a statement's subqueries.
+
+    ``optional``: those that can be removed without changing the rows of their subquery.
+    """
+
+    bindings: Bindings
+    context: Context
+    optional: set[str] = field(default_factory=set)
+
+    def add(self, label: str, example: Value) -> str:
+        """Generates the name of a column. ``label`` is the name that messages show instead."""
+        name = self.bindings.generated_name("v", label)
+        self.context.define(name, example)
+        return name
+
+    def remove_unused(self, statement: tree.Node) -> None:
+        """Removes the select items, stored columns and references that a statement never reads.
+
+        Raises AlderError: LIMIT if the statement is too large, UNSUPPORTED for an unbound table.
+        """
+        used: set[str] = set()
+        waiting, deferred, lists = [statement], dict[str, list[tree.Node]](), []
+        while waiting:
+            node = waiting.pop()
+            self.context.spend(1)
+            name = (
+                node["column_names"][-1] if "column_names" in node else node.get("table_name", "")
+            )
+            if "table_name" in node and not node.get("query") and not self.bindings.is_table(name):
+                # In a place that is not bound, it would be looked up among DuckDB's own tables.
+                raise unsupported(
+                    "a subquery can't read a table in this place; move it into a WITH"
+                )
+            if name and name not in used:
+                used.add(name)
+                waiting += deferred.pop(name, ())
+            if "select_list" in node:
+                lists.append(node["select_list"])
+                for item in node["select_list"]:
+                    is_unused = item["alias"] in self.optional and item["alias"] not in used
+                    (deferred.setdefault(item["alias"], []) if is_unused else waiting).append(item)
+                node = {**node, "select_list": None}
+            waiting += tree.children(node)
+        for items in lists:
+            kept = [item for item in items if item["alias"] not in deferred]
+            items[:] = kept or [tree.named(tree.constant("BOOLEAN", "true"), "__row")]
+        self.bindings.keep_only(used)
+
+
+@dataclass(eq=False)
+class Query:
+    """A bound SELECT. The values of ``columns`` are expressions over its FROM clause."""
+
+    node: tree.Node
+    outputs: Outputs
+    columns: Sequence[Column] = ()
+    _exported: dict[Hashable, tuple[str, tree.Node]] = field(default_factory=dict)
+
+    def export(self, node: tree.Node, label: str, optional: bool = True) -> str:
+        """Adds an expression to the select list unless it is there already; returns its name."""
+        key = tuple(node["column_names"]) if node["type"] == "COLUMN_REF" else id(node)
+        if key not in self._exported:
+            name = self.outputs.add(label, Value(node, types.OTHER))
+            self.node["select_list"].append(tree.named(node, name))
+            self._exported[key] = name, node
+            self.outputs.optional.add(name)
+        name = self._exported[key][0]
+        if not optional:
+            self.outputs.optional.discard(name)
+        return name
+
+    def read(self, alias: str) -> list[Column]:
+        """The columns as an outer query sees them, where the query is the table ``alias``."""
+
+        def outside(column: Column) -> Column:
+            value = column.value
+            if value.node["type"] != "COLUMN_REF":
+                # Evaluating one member again could give another value, as with random().
+                value = replace(value, member=None)
+            moved = value.moved(lambda node: tree.column(alias, self.export(node, column.name)))
+            return replace(column, value=moved)
+
+        return [outside(column) for column in self.columns]
+
+    def as_table(self) -> tuple[tree.Node, list[Column]]:
+        """The query as a subquery in a FROM clause, and its columns."""
+        alias = self.outputs.bindings.generated_name("t", "subquery")
+        return tree.subquery_table(self.node, alias), self.read(alias)
+
+
+def renamed(columns: Iterable[Column], aliases: Sequence[str], table: str = "") -> list[Column]:
+    """The columns of a table, of which the first ones have aliases, with distinct names.
+
+    Raises AlderError(WRONG_TYPE) if ``table`` is set and has fewer columns than aliases.
+    """
+    found: list[Column] = []
+    taken: dict[str, list[Column]] = {}
+    for position, column in enumerate(columns):
+        if position < len(aliases):
+            column = Column(aliases[position], column.value)
+        name, number = column.name, 0
+        # As in DuckDB, except that fields whose names differ only by case stay as they are.
+        while any(
+            one.name == name or not (one.is_field and column.is_field)
+            for one in taken.get(name.lower(), ())
+        ):
+            number += 1
+            name = f"{column.name}_{number}"
+        found.append(replace(column, name=name) if number else column)
+        taken.setdefault(name.lower(), []).append(found[-1])
+    if table and len(aliases) > len(found):
+        raise AlderError(
+            Reason.WRONG_TYPE,
+            f"{table} has {len(found)} columns, but {len(aliases)} column aliases are given",
+        )
+    return found

@@ -1,0 +1,171 @@
+"""Scopes: the tables, aliases and lambda parameters that a name can refer to.
+
+If a name is both a column and an alias in the select list, DuckDB's rules apply: the name normally
+means the column. It means the alias if it is a whole ORDER BY term, or if it is in HAVING and the
+column is not a group key.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from aggregator.statement import tree
+from aggregator.statement.names import did_you_mean, nearest_of
+from aggregator.values.types import matching
+from aggregator.values.value import Value
+from alder.errors import AlderError, Reason
+
+if TYPE_CHECKING:
+    from aggregator.binding.ctes import Cte
+
+BOUND: Final = "BOUND_VALUE"
+"""The type of a node that stands for an expression that is already bound."""
+
+
+def bound_node(column: "Column") -> tree.Node:
+    """A node for a bound column, for use inside an expression that is not bound yet."""
+    return {"class": BOUND, "type": BOUND, "alias": "", "column": column}
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """A column of a table or query. ``is_field``: its name is a key in the documents."""
+
+    name: str
+    value: Value
+    is_field: bool = False
+
+
+Found = tuple[Column, Sequence[str]]
+"""The column that a dotted name begins with, and the keys of the members that follow."""
+
+
+@dataclass(eq=False)
+class Table:
+    """A table in a FROM clause. ``unlisted``: columns that can be named, but are not in `*`."""
+
+    alias: str
+    listed: Sequence[Column] = ()
+    unlisted: Sequence[Column] = ()
+
+    def columns(self) -> Sequence[Column]:
+        """The columns of `*`."""
+        return self.listed
+
+    def find(self, parts: Sequence[str]) -> Found | None:
+        """Resolves a dotted name; None if the table has no such column."""
+        for columns in (self.listed, self.unlisted):
+            name = matching(parts[0], [one.name for one in columns])
+            if name is not None:
+                return next(one for one in columns if one.name == name), parts[1:]
+        # A whole path in quotes, as DESCRIBE prints it.
+        found = self.find(parts[0].split(".")) if len(parts) == 1 and "." in parts[0] else None
+        return found if found and found[0].value.type.fields() else None
+
+    def assume(self, parts: Sequence[str]) -> Found | None:
+        """Resolves a name that nothing else has, if the table may have such a column anyway."""
+        return None
+
+    @property
+    def is_open(self) -> bool:
+        """True for a collection without fields, in which any name may be a future field."""
+        return False
+
+    def unknown(self, parts: Sequence[str]) -> tuple[str, list[str], bool]:
+        """For an error: the table's name, similar names, and whether a view hides new fields."""
+        return self.alias, nearest_of(parts[0], (one.name for one in self.listed)), False
+
+
+@dataclass(frozen=True, slots=True)
+class Joined:
+    """A column of USING, which stands for the columns of that name in several tables."""
+
+    column: Column
+    tables: frozenset[Table]
+
+
+@dataclass(slots=True)
+class Scope:
+    """The names that one SELECT can use.
+
+    ``aliases``: the aliases and expressions of the select list. ``keys``: the group keys that
+    replace dynamic values, by the identity of such a value. ``groups``: set in HAVING, to the
+    identities of all group keys. ``searches``: the calls of `match` in the WHERE.
+    """
+
+    parent: "Scope | None" = None
+    ctes: Mapping[str, "Cte"] = field(default_factory=dict)
+    tables: list[Table] = field(default_factory=list)
+    joined: list[Joined] = field(default_factory=list)
+    aliases: Sequence[tuple[str, tree.Node]] = ()
+    variables: Mapping[str, Value] = field(default_factory=dict)
+    keys: Mapping[str, Value] = field(default_factory=dict)
+    groups: frozenset[str] | None = None
+    searches: Sequence[tree.Node] = ()
+
+    def chain(self) -> "list[Scope]":
+        """This scope and those around it, the innermost first."""
+        return [self] if self.parent is None else [self, *self.parent.chain()]
+
+    def named(self, alias: str) -> list[Table]:
+        """The tables of this scope that have an alias."""
+        return [table for table in self.tables if table.alias.lower() == alias.lower()]
+
+    def alias_position(self, name: str) -> int | None:
+        """The position in the select list of the last item with this alias."""
+        positions = [at for at, one in enumerate(self.aliases) if one[0].lower() == name.lower()]
+        return positions[-1] if positions else None
+
+    def find(self, parts: Sequence[str]) -> Found | None:
+        """Resolves a name to a column of this scope's tables. Raises AlderError if ambiguous."""
+        if len(parts) > 1:
+            qualified = find_in(self.named(parts[0]), (), parts[1:])
+            if qualified is not None:
+                return qualified
+        return find_in(self.tables, self.joined, parts)
+
+    def star(self) -> list[tuple[Table, Column]]:
+        """The columns of `*`, in which a column of USING occurs once."""
+        found: list[tuple[Table, Column]] = []
+        seen: list[Joined] = []
+        for table in self.tables:
+            shared = {one.column.name.lower(): one for one in self.joined if table in one.tables}
+            for column in table.columns():
+                joined = shared.pop(column.name.lower(), None)
+                if joined is None:
+                    found.append((table, column))
+                elif all(joined is not one for one in seen):
+                    seen.append(joined)
+                    found.append((table, joined.column))
+        return found
+
+
+def find_in(
+    tables: Sequence[Table], joined: Sequence[Joined], parts: Sequence[str]
+) -> Found | None:
+    """Resolves an unqualified name among tables. Raises AlderError(UNKNOWN_COLUMN) if ambiguous."""
+    found = {table: one for table in tables if (one := table.find(parts)) is not None}
+    for using in reversed(joined):
+        is_among = using.tables.issubset(tables) and using.tables.issuperset(found)
+        if is_among and using.column.name.lower() == parts[0].lower():
+            return using.column, parts[1:]
+    if len(found) > 1:
+        name = ".".join(parts)
+        candidates = " or ".join(f"{table.alias}.{name}" for table in found)
+        raise AlderError(Reason.UNKNOWN_COLUMN, f"{name} is ambiguous; write {candidates}")
+    return next(iter(found.values()), None)
+
+
+def unknown_column(tables: Sequence[Table], parts: Sequence[str]) -> AlderError:
+    """Builds the error for an unknown name, with suggestions of similar names."""
+    qualified = [one for one in tables if len(parts) > 1 and one.alias.lower() == parts[0].lower()]
+    described = [one.unknown(parts[bool(qualified) :]) for one in qualified or tables]
+    where = " or ".join(sorted({name for name, _, _ in described}))
+    hint = did_you_mean(list(dict.fromkeys(one for _, near, _ in described for one in near))[:3])
+    if any(hides for _, _, hides in described):
+        hint = (
+            "; if the column is newer than the view or saved query, run CREATE OR REPLACE on the "
+            "view or saved query to publish it again"
+        )
+    message = f"there is no column {'.'.join(parts)}{where and f' in {where}'}{hint}"
+    return AlderError(Reason.UNKNOWN_COLUMN, message)

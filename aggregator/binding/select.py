@@ -1,0 +1,269 @@
+"""Binds one SELECT, after its FROM clause: the select list, grouping, conditions and order."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from aggregator.binding import text_functions
+from aggregator.binding.columns import Columns
+from aggregator.binding.expressions import Expressions
+from aggregator.binding.query import Query
+from aggregator.binding.scope import BOUND, Column, Scope
+from aggregator.binding.select_list import Item, default_name, expand, unnested
+from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
+from aggregator.statement import tree
+from aggregator.statement.security import Catalog, is_volatile
+from aggregator.values import coercions, ordering
+from aggregator.values.value import Value
+from alder.errors import AlderError, Reason
+
+
+class Select:
+    """One SELECT that is being bound. ``scope`` has the tables of ``table``, its FROM clause."""
+
+    def __init__(
+        self,
+        expressions: Expressions,
+        node: tree.Node,
+        scope: Scope,
+        table: tree.Node,
+        closed: bool,
+    ) -> None:
+        self._expressions = expressions
+        self._context = expressions.context
+        self._node = node
+        self._scope = scope
+        self._closed = closed
+        self._query = Query({**node, "from_table": table, "select_list": []}, expressions.outputs)
+        self._query.node["cte_map"] = {"map": []}
+        self._columns = Columns(scope, expressions)
+        self._items: list[Item] = []
+        self._bound: dict[int, Column] = {}
+        self._keys: dict[str, Value] = {}
+        self._outer = scope.keys
+
+    def bound(self) -> Query:
+        """The bound query. Raises AlderError."""
+        node, scope, made = self._node, self._scope, self._query.node
+        scope.searches = text_functions.searched(node["where_clause"])
+        self._expand()
+        groups = self._group()
+        for position in range(len(self._items)):
+            self._item(position)
+        made["where_clause"] = self._condition(
+            node["where_clause"], replace(scope, keys=self._outer)
+        )
+        groups = self._with_implicit_keys(groups)
+        if node["having"]:
+            identities = frozenset(tree.identity(one.node) for one in groups)
+            made["having"] = self._condition(node["having"], replace(scope, groups=identities))
+        made["qualify"] = self._condition(node["qualify"], scope)
+        made["modifiers"] = [self._modifier(one) for one in node["modifiers"]]
+        self._write_select_list()
+        return self._query
+
+    def _expand(self) -> None:
+        """Lists the items of the select list, with each `*` and COLUMNS written out."""
+        aliases: list[tuple[str, tree.Node]] = []
+        self._scope.aliases = aliases
+        for item in self._node["select_list"]:
+            if item["type"] == "STAR" and not item["columns"]:
+                found = expand(item, self._scope, self._expressions)
+            else:
+                found = unnested(item, self._scope, self._expressions) or [
+                    Item(name or item["alias"], one, is_alias=bool(item["alias"]))
+                    for name, one in self._columns.repeated(item)
+                ]
+            self._items += found
+            aliases += [(one.name if one.is_alias else "", one.node) for one in found]
+        if not self._items:
+            raise AlderError(Reason.WRONG_TYPE, "the select list has no columns left; name one")
+
+    def _item(self, position: int) -> Column:
+        """Binds an item of the select list. It can use the aliases of the items before it."""
+        if position not in self._bound:
+            item, scope = self._items[position], self._scope
+            if item.node["type"] != BOUND:
+                scope = replace(scope, aliases=scope.aliases[:position])
+            column = self._expressions.column(item.node, scope)
+            name = item.name or column.name or default_name(item.node, self._context.parser)
+            is_field = item.is_field or (column.is_field and not item.name)
+            self._bound[position] = Column(name, column.value, is_field)
+        return self._bound[position]
+
+    def _position(self, term: tree.Node, columns_first: bool = False) -> int | None:
+        """The position of the item that a term refers to by number or alias, if it does."""
+        found = tree.literal(term)
+        if term["type"] == "POSITIONAL_REFERENCE" and not columns_first:
+            found = "INTEGER", str(term["index"])
+        if found is not None and found[0] == "INTEGER":
+            if not 1 <= int(found[1]) <= len(self._items):
+                raise AlderError(
+                    Reason.WRONG_TYPE,
+                    f"there is no column number {found[1]}; the select list has "
+                    f"{len(self._items)} columns",
+                )
+            return int(found[1]) - 1
+        names = term.get("column_names", ())
+        if len(names) != 1 or (columns_first and self._scope.find(names) is not None):
+            return None
+        position = self._scope.alias_position(names[0])
+        if position is None and not columns_first:
+            # As in DuckDB, the name of an output column wins over an ambiguous input column.
+            named = [at for at, one in self._bound.items() if one.name == names[0]]
+            return named[0] if len(named) == 1 else None
+        return position
+
+    def _reference(self, position: int) -> tree.Node:
+        """A term that refers to an item, so that DuckDB evaluates the item only once."""
+        if self._closed:
+            return tree.constant("INTEGER", str(position + 1))
+        column = self._bound[position]
+        return tree.column(self._query.export(column.value.node, column.name, optional=False))
+
+    def _group(self) -> list[Value]:
+        """Binds the GROUP BY. From then on, a dynamic value that is grouped by means its key."""
+        terms = [
+            one
+            for term in self._node["group_expressions"]
+            for _, one in self._columns.repeated(term)
+        ]
+        positions = [self._position(term, columns_first=True) for term in terms]
+        groups = self._bind_groups(terms, positions)
+        if self._keys and len(terms) > 1:
+            # One key may contain another, and must then contain it as the select list does.
+            self._bound.clear()
+            groups = self._bind_groups(terms, positions)
+        self._query.node["group_expressions"] = [
+            value.node if position is None else self._reference(position)
+            for value, position in zip(groups, positions, strict=True)
+        ]
+        if len(terms) != len(self._node["group_expressions"]):
+            self._query.node["group_sets"] = [list(range(len(terms)))]
+        return groups
+
+    def _bind_groups(self, terms: Sequence[tree.Node], positions: list[int | None]) -> list[Value]:
+        values = [
+            self._expressions.value(term, self._scope) if at is None else self._item(at).value
+            for term, at in zip(terms, positions, strict=True)
+        ]
+        keys = [self._key(value) for value in values]
+        for key, position in zip(keys, positions, strict=True):
+            if position is not None:
+                self._bound[position] = replace(self._bound[position], value=key)
+        return keys
+
+    def _key(self, value: Value) -> Value:
+        """Makes a value a group key."""
+        if value in self._keys.values():
+            return value
+        key = ordering.group_key(self._context, value)
+        if key is not value:
+            key = self._keys.setdefault(tree.identity(value.node), key)
+            self._scope.keys = {**self._outer, **self._keys}
+        return key
+
+    def _with_implicit_keys(self, groups: list[Value]) -> list[Value]:
+        """Makes keys of the items that GROUP BY ALL or DISTINCT groups by. Returns all groups."""
+        made, positions = self._query.node, range(len(self._items))
+        keys = []
+        if made["aggregate_handling"] == "FORCE_AGGREGATES":
+            keys = [at for at in positions if _is_implicit_key(self._bound[at].value.node)]
+        distinct = tree.modifier(self._node, "DISTINCT_MODIFIER")
+        for at in positions if distinct and not distinct["distinct_on_targets"] else keys:
+            self._bound[at] = replace(self._bound[at], value=self._key(self._bound[at].value))
+        self._query.columns = [self._bound[at] for at in positions]
+        # With GROUP BY ALL, DuckDB would not let a sort key be computed from a group key.
+        made["aggregate_handling"] = "STANDARD_HANDLING"
+        if keys:
+            made["group_expressions"] = [self._reference(at) for at in keys]
+            made["group_sets"] = [list(range(len(keys)))]
+        return [*groups, *(self._bound[at].value for at in keys)]
+
+    def _condition(self, node: tree.Node | None, scope: Scope) -> tree.Node | None:
+        each = [one for _, one in self._columns.repeated(node)] if node else []
+        return tree.conjunction([self._expressions.condition(one, scope) for one in each])
+
+    def _modifier(self, modifier: tree.Node) -> tree.Node:
+        if modifier["type"] == "ORDER_MODIFIER":
+            return {**modifier, "orders": self._orders(modifier)}
+        if modifier["type"] == "DISTINCT_MODIFIER":
+            targets = [
+                self._distinct_target(one)
+                for term in modifier["distinct_on_targets"]
+                for _, one in self._columns.repeated(term)
+            ]
+            return {**modifier, "distinct_on_targets": targets}
+        outside = Scope(self._scope.parent, self._scope.ctes)
+        return tree.mapped(
+            modifier,
+            lambda one: coercions.number(self._expressions.value(one, outside)),
+        )
+
+    def _term(self, term: tree.Node) -> tuple[Value, int | None]:
+        position = self._position(term)
+        if position is None:
+            return self._expressions.value(term, self._scope), None
+        return self._bound[position].value, position
+
+    def _distinct_target(self, term: tree.Node) -> tree.Node:
+        value, position = self._term(term)
+        key = ordering.group_key(self._context, value).node
+        return key if position is None or key is not value.node else self._reference(position)
+
+    def _orders(self, modifier: tree.Node) -> list[tree.Node]:
+        found = []
+        for order in modifier["orders"]:
+            if tree.orders_by_all(modifier):
+                terms = [tree.constant("INTEGER", str(at + 1)) for at in range(len(self._items))]
+            elif order["expression"]["type"] == "STAR" and not order["expression"]["columns"]:
+                terms = [
+                    one.node for one in expand(order["expression"], self._scope, self._expressions)
+                ]
+            else:
+                terms = [one for _, one in self._columns.repeated(order["expression"])]
+            for value, position in map(self._term, terms):
+                made = ordering.orders(self._context, order, value)
+                if position is not None and made[0]["expression"] is value.node:
+                    made = [{**order, "expression": self._reference(position)}]
+                found += made
+        return found
+
+    def _write_select_list(self) -> None:
+        node, query = self._query.node, self._query
+        if self._closed:
+            query.node["select_list"] = [
+                tree.named(one.value.node, one.name) for one in query.columns
+            ]
+            return
+        is_grouped = (
+            node["group_sets"]
+            or node["having"]
+            or tree.modifier(node, "DISTINCT_MODIFIER") is not None
+            or any(_aggregates(one.value.node) for one in query.columns)
+        )
+        for column in query.columns:
+            if is_grouped or _decides_rows(column.value.node):
+                query.export(column.value.node, column.name, optional=False)
+
+
+def _aggregates(node: tree.Node) -> bool:
+    """True if an expression has an aggregate of its own SELECT."""
+    if node.get("type") in {"COLUMN_REF", "SUBQUERY"}:
+        return False
+    name = tree.function_name(node)
+    if name in Catalog.of_engine().aggregates or name in AGGREGATE_MACROS:
+        return True
+    return any(map(_aggregates, tree.children(node)))
+
+
+def _is_implicit_key(node: tree.Node) -> bool:
+    """True if GROUP BY ALL groups by an item: it has no aggregate and is not constant."""
+    return not _aggregates(node) and (bool(tree.column_names(node)) or is_volatile(node))
+
+
+def _decides_rows(node: tree.Node) -> bool:
+    """True if an item can change the number of rows. A subquery may hold an outer aggregate."""
+    return node["type"] != "COLUMN_REF" and any(
+        part.get("type") == "SUBQUERY" or tree.function_name(part) in CHANGING_ROWS
+        for part in tree.walk(node)
+    )

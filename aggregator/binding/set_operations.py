@@ -1,0 +1,217 @@
+"""UNION, INTERSECT and EXCEPT, and recursive CTEs.
+
+Each input becomes a subquery, over which a SELECT converts its columns to their common types.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import cache
+
+from aggregator.binding.ctes import Cte
+from aggregator.binding.expressions import Expressions
+from aggregator.binding.query import Outputs, renamed
+from aggregator.binding.scope import Column, Scope, Table
+from aggregator.statement import barriers, tree
+from aggregator.values import casts, coercions, nested, ordering, types
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
+from alder.errors import AlderError, Reason
+
+_NULL = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
+
+
+def combined(
+    expressions: Expressions, node: tree.Node, scope: Scope
+) -> tuple[tree.Node, tree.Node]:
+    """Adds a set operation to the scope as a table.
+
+    Returns the SELECT that orders and limits that table, which is not bound yet, and the table.
+    """
+    written = node["children"] or [node["left"], node["right"]]
+    inputs = [expressions.query(one, scope.parent, scope.ctes).as_table() for one in written]
+    by_name = node["setop_type"] == "UNION_BY_NAME"
+    rows = [columns for _, columns in inputs]
+    rows = _aligned_by_name(rows) if by_name else rows
+    _check_widths(rows)
+    keeps_all = node["setop_all"] and (by_name or node["setop_type"] == "UNION")
+    union = _Union(expressions.outputs, [table for table, _ in inputs], keeps_all)
+    columns = [
+        replace(row[0], value=union.value(row[0].name, [one.value for one in row]))
+        for row in zip(*rows, strict=True)
+    ]
+    scope.tables.append(Table("", columns))
+    operation = {
+        **{key: value for key, value in node.items() if not barriers.is_marked({key: value})},
+        "setop_type": "UNION" if by_name else node["setop_type"],
+        "modifiers": [],
+        "cte_map": {"map": []},
+        "left": None,
+        "right": None,
+        "children": union.selects,
+    }
+    modifiers = [_by_position(one, [] if by_name else written, rows) for one in node["modifiers"]]
+    select = tree.select([tree.star()], tree.empty_table(), modifiers=modifiers)
+    return select, tree.subquery_table(operation, union.alias)
+
+
+class _Union:
+    """The inputs of a set operation, whose select lists grow together."""
+
+    def __init__(self, outputs: Outputs, tables: list[tree.Node], keeps_all: bool) -> None:
+        """``keeps_all``: it is a UNION ALL, whose rows don't depend on its columns."""
+        self._outputs = outputs
+        self._keeps_all = keeps_all
+        self.alias = outputs.bindings.generated_name("t", "combined")
+        self.selects = [tree.select([], table) for table in tables]
+
+    def value(self, label: str, values: Sequence[Value]) -> Value:
+        """The column that combines one value of each input."""
+        context = self._outputs.context
+        known = [one for one in values if one.kind is not Kind.NULL]
+        has_parts = all(one.parts for one in known) and len({one.type.sql for one in known}) == 1
+        if self._keeps_all and has_parts:
+            origins = frozenset[types.Origin]().union(*(one.type.origins for one in known))
+            parts = {
+                sql: self._add(label, [one.parts.get(sql, _NULL.node) for one in values])
+                for sql in dict.fromkeys(sql for one in known for sql in one.parts)
+            }
+            whole = self._add(label, [one.node for one in values])
+            return Value(whole, replace(known[0].type, origins=origins), parts)
+        if any(one.kind is Kind.TEXT for one in known) and not any(
+            one.type.is_dynamic for one in known
+        ):
+            # DuckDB turns any other type into a string here.
+            nodes = [one.node for one in values]
+            common = types.common_type(
+                one.type if one.kind is Kind.TEXT else types.TEXT for one in known
+            )
+        else:
+            nodes, common = nested.unified(context, values)
+        if not self._keeps_all:
+            keys = [ordering.group_key(context, Value(one, common)) for one in nodes]
+            return Value(self._add(label, [one.node for one in keys]), keys[0].type)
+
+        @cache
+        def member(key: str) -> Value:
+            return self.value(key, [nested.member(context, one, key) for one in values])
+
+        has_members = known and all(one.member for one in known)
+        return Value(self._add(label, nodes), common, member=member if has_members else None)
+
+    def _add(self, label: str, nodes: Sequence[tree.Node]) -> tree.Node:
+        example = next((one for one in nodes if one is not _NULL.node), _NULL.node)
+        name = self._outputs.add(label, Value(example, types.OTHER))
+        if self._keeps_all:
+            self._outputs.optional.add(name)
+        for select, node in zip(self.selects, nodes, strict=True):
+            select["select_list"].append(tree.named(node, name))
+        return tree.column(self.alias, name)
+
+
+def _aligned_by_name(inputs: list[list[Column]]) -> list[list[Column]]:
+    """Gives all inputs the same columns, with NULL for those that an input lacks."""
+    every: dict[str, Column] = {}
+    by_name: list[dict[str, Column]] = []
+    for columns in inputs:
+        exact = {column.name for column in columns}
+        by_name.append({})
+        for column in columns:
+            name = types.matching(column.name, every) or column.name
+            name = column.name if name in exact else name
+            if name in by_name[-1]:
+                raise AlderError(
+                    Reason.WRONG_TYPE,
+                    f"an input of UNION BY NAME has two columns named {name}; rename one",
+                )
+            by_name[-1][name] = column
+            every.setdefault(name, replace(column, value=_NULL))
+    return [[own.get(name, absent) for name, absent in every.items()] for own in by_name]
+
+
+def _check_widths(inputs: Sequence[Sequence[Column]]) -> None:
+    if len(widths := {len(columns) for columns in inputs}) > 1:
+        raise AlderError(
+            Reason.WRONG_TYPE,
+            "the inputs of UNION, INTERSECT or EXCEPT must have the same number of columns, but "
+            f"have {' and '.join(map(str, sorted(widths)))}",
+        )
+
+
+def _by_position(
+    modifier: tree.Node, written: Sequence[tree.Node], inputs: list[list[Column]]
+) -> tree.Node:
+    """Replaces each term of an ORDER BY that is a column of any input by the column's position."""
+    if modifier["type"] != "ORDER_MODIFIER":
+        return modifier
+
+    def position(term: tree.Node) -> tree.Node:
+        names = term.get("column_names", ())
+        for columns in inputs if len(names) == 1 else ():
+            own = [column.name for column in columns]
+            if (name := types.matching(names[0], own)) is not None:
+                return tree.constant("INTEGER", str(own.index(name) + 1))
+        for query, columns in zip(written, inputs, strict=False):
+            items = [tree.identity(item) for item in query.get("select_list", ())]
+            if (
+                not tree.literal(term)
+                and len(items) == len(columns)
+                and tree.identity(term) in items
+            ):
+                return tree.constant("INTEGER", str(items.index(tree.identity(term)) + 1))
+        return term
+
+    orders = [{**one, "expression": position(one["expression"])} for one in modifier["orders"]]
+    return {**modifier, "orders": orders}
+
+
+def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
+    """Binds a recursive CTE, whose columns have the types of its first input."""
+    outputs, context = expressions.outputs, expressions.context
+    node = cte.entry["value"]["query_node"]
+    first, columns = expressions.query(node["left"], cte.parent, cte.ctes).as_table()
+    columns = renamed(columns, cte.entry["value"]["aliases"])
+    kept = [_widened(expressions, column.value) for column in columns]
+    names = [outputs.add(column.name, one) for column, one in zip(columns, kept, strict=True)]
+
+    def read(*alias: str) -> list[Column]:
+        return [
+            replace(column, value=Value(tree.column(*alias, name), one.type))
+            for column, name, one in zip(columns, names, kept, strict=True)
+        ]
+
+    cte.read = read
+    inner = {**cte.ctes, node["cte_name"].lower(): cte}
+    second, added = expressions.query(node["right"], cte.parent, inner).as_table()
+    cte.is_used = False
+    _check_widths([columns, added])
+    later = []
+    for column, one in zip(added, kept, strict=True):
+        value = column.value
+        if one.type.has_dynamic:
+            later.append(nested.unified(context, [one, value])[0][1])
+        elif value.type.has_dynamic and (sql := context.sql_type(one)):
+            later.append(casts.cast(context, value, replace(one.type, sql=sql), True))
+        else:
+            later.append(value.node)
+    own = Scope(tables=[Table("", read())])
+    keys = [expressions.value(one, own).node for one in node["key_targets"]]
+    bound = {
+        **node,
+        "cte_name": cte.table,
+        "aliases": names,
+        "key_targets": keys,
+        "left": tree.select([one.node for one in kept], first),
+        "right": tree.select(later, second),
+    }
+    return {"aliases": names, "key_targets": keys, "query_node": bound}
+
+
+def _widened(expressions: Expressions, value: Value) -> Value:
+    """The value with a type that also fits the rows which the recursion adds."""
+    if value.type.is_dynamic:
+        return Value(coercions.json(value), types.JSON)
+    if value.type.has_dynamic:
+        [node], common = nested.unified(expressions.context, [value])
+        return Value(node, common)
+    strings = value.type.with_origins(frozenset())
+    return Value(value.node, strings.made_from([value.type]))

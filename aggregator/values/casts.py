@@ -1,0 +1,64 @@
+"""Casts that the user wrote. Unlike a coercion, a CAST fails for a value that does not fit."""
+
+from typing import Final
+
+from aggregator.statement import templates, tree
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, nested, types
+from aggregator.values.context import Context
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Value
+from alder.sql import text_times
+
+_WITH_ZONE: Final = frozenset({"TIMESTAMP WITH TIME ZONE", "TIMESTAMPTZ_NS"})
+
+
+def type_of(context: Context, cast: tree.Node) -> Type:
+    """The type that a CAST names."""
+    written = cast["type_expr"]
+    known = types.named_type(str(written.get("type_name")).upper())
+    is_complete = not written.get("children") and known.sql != "DECIMAL"
+    if is_complete and known.kind not in {Kind.OTHER, Kind.STRUCT}:
+        return known
+    empty = tree.constant("NULL_LITERAL", "")
+    return context.engine_type({**cast, "alias": "", "child": empty, "try_cast": False})
+
+
+def cast(context: Context, value: Value, target: Type, attempt: bool) -> tree.Node:
+    """``CAST(value AS target)``, or TRY_CAST if ``attempt`` is true. ``target.sql`` must be set."""
+    if value.literal is not None or target.is_dynamic:
+        return templates.cast(value.node, target.sql, attempt)
+    is_scalar = target.element is None and not target.fields()
+    if value.parts and (target.kind is Kind.NUMBER or (value.kind is Kind.MIXED and is_scalar)):
+        parts = [
+            Value(one, types.named_type(sql).with_origins(value.type.origins))
+            for sql, one in value.parts.items()
+        ]
+        return tree.first_of([cast(context, one, target, attempt) for one in parts])
+    if value.kind is Kind.LIST and value.type.has_dynamic and (inner := target.element):
+        value = context.mapped(value, lambda one: Value(cast(context, one, inner, attempt), inner))
+    elif value.kind is Kind.STRUCT is target.kind and value.type.has_dynamic:
+        value = nested.with_members(
+            context,
+            value,
+            target.fields(),
+            lambda one, to: Value(cast(context, one, to, attempt), to),
+        )
+    elif value.type.is_dynamic:
+        # DuckDB casts JSON well to containers and integers, but keeps the quotes in other casts.
+        is_json = target.sql in types.INTEGERS or not is_scalar or value.type.explicit
+        node = coercions.json(value) if is_json else coercions.text(value)
+        if target.kind is Kind.TEXT and not is_json:
+            return node
+        value = Value(node, types.TEXT.with_origins(frozenset() if is_json else value.type.origins))
+    plain = templates.cast(value.node, target.sql, attempt)
+    if target.kind not in {Kind.TIME, Kind.TIME_OF_DAY} or value.kind is not Kind.TEXT:
+        return plain
+    if not text_times.has_times(context.spellings(value.type.origins)):
+        return plain
+    # DuckDB's cast ignores an offset, and knows fewer formats.
+    is_exact = target.sql.endswith("_NS")
+    time = (coercions.nanosecond_time if is_exact else coercions.time)(context, value)
+    if target.sql in _WITH_ZONE:
+        time = filled("timezone('UTC', a0)", time)
+    return tree.first_of([templates.cast(time, target.sql, attempt), plain])

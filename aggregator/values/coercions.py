@@ -1,0 +1,235 @@
+"""Coercions: each function returns a value as one type, decided row by row.
+
+A value that can't be coerced is NULL. A value that has the type already is returned as it is, so
+statements over columns of one type are planned and indexed as they were written.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from math import isfinite
+from typing import Final
+
+from aggregator.statement import tree
+from aggregator.statement.templates import filled
+from aggregator.values import types
+from aggregator.values.context import Context
+from aggregator.values.types import Kind, Type, named_type, position_of
+from aggregator.values.value import Value
+from alder.sql import text_times
+
+_NUMBER: Final = re.compile(r"\s*([+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?)\s*\Z", re.ASCII)
+NUMBER_OF_TEXT: Final = (
+    "CASE WHEN isfinite(try_cast(a0 AS DOUBLE)) AND NOT contains(a0, '_') "
+    "THEN try_cast(a0 AS DOUBLE) END"
+)
+_INTEGER_OF_TEXT: Final = (
+    "CASE WHEN regexp_full_match(a0, '[+-]?[0-9]+([.]0)?') THEN try_cast(a0 AS HUGEINT) END"
+)
+_WHOLE: Final = "CASE WHEN a0 = trunc(a0) THEN try_cast(a0 AS {}) END"
+_UNQUOTED: Final = "a0 ->> '$'"
+_JSON_TEXT: Final = (
+    "CASE WHEN starts_with(a0, '{') OR starts_with(a0, '[') THEN CAST(a0 AS VARCHAR) "
+    "ELSE a0 ->> '$' END"
+)
+"""Objects and lists keep the text that they were sent with; DuckDB would drop its spaces."""
+_JSON_NUMBER: Final = (
+    "CASE WHEN json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE') "
+    "THEN try_cast(a0 ->> '$' AS DOUBLE) END"
+)
+_JSON_STRING: Final = "CASE WHEN json_type(a0) = 'VARCHAR' THEN a0 ->> '$' END"
+_JSON_REST: Final = "CASE WHEN json_type(a0) IN ('BOOLEAN', 'ARRAY', 'OBJECT') THEN a0 END"
+_JSON_LIST: Final = types.list_of(types.JSON)
+
+
+def spelled_number(text: str) -> str | None:
+    """The finite number that a string parses as, in SQL's notation; None if it is no number."""
+    found = _NUMBER.match(text)
+    return found[1] if found is not None and isfinite(float(found[1])) else None
+
+
+def null(sql_type: str) -> tree.Node:
+    """A NULL of a type that has no parameters."""
+    return tree.cast(tree.constant("NULL_LITERAL", ""), sql_type)
+
+
+def is_flexible(value: Value) -> bool:
+    """True for the values that are coerced: dynamic values, and strings other than literals."""
+    return value.type.is_dynamic or (value.kind is Kind.TEXT and value.literal is None)
+
+
+def sent_numbers(value: Value) -> list[tree.Node]:
+    """The expressions for a dynamic value where it was sent as a number."""
+    if value.parts:
+        return list(parts_of(value, Kind.NUMBER).values())
+    return [filled(_JSON_NUMBER, json(value))] if value.kind is Kind.MIXED else []
+
+
+def sent_string(value: Value) -> Value | None:
+    """A mixed value where it was sent as a string or a time; None if it never is."""
+    string = replace(types.TEXT, origins=value.type.origins)
+    if not value.parts:
+        node = filled(_JSON_STRING, json(value))
+        return Value(node, string)
+    times = [tree.cast(one, "VARCHAR") for one in parts_of(value, Kind.TIME).values()]
+    found = [*parts_of(value, Kind.TEXT).values(), *times]
+    return Value(tree.first_of(found), string) if found else None
+
+
+def sent_rest(value: Value) -> tree.Node | None:
+    """The JSON of a mixed value where it is no number, string or time; None if it never is."""
+    if value.parts:
+        return value.parts.get("JSON")
+    return filled(_JSON_REST, json(value))
+
+
+def parts_of(value: Value, kind: Kind) -> dict[str, tree.Node]:
+    """The stored columns of a value that are of one kind, by SQL type."""
+    return {sql: part for sql, part in value.parts.items() if named_type(sql).kind is kind}
+
+
+def json(value: Value) -> tree.Node:
+    """The value as JSON."""
+    if value.type.sql == "JSON":
+        return value.node
+    if value.parts:
+        parts = value.parts.items()
+        return tree.first_of([one if sql == "JSON" else _to_json(one) for sql, one in parts])
+    return tree.cast(value.node, "JSON") if value.type.is_dynamic else _to_json(value.node)
+
+
+def _to_json(node: tree.Node) -> tree.Node:
+    return tree.function("to_json", node)
+
+
+def text(value: Value) -> tree.Node:
+    """The value as a string. A JSON string loses its quotes."""
+    if value.kind is Kind.TEXT:
+        return value.node
+    if value.parts:
+        parts = (Value(one, named_type(sql)) for sql, one in value.parts.items())
+        return tree.first_of([text(one) for one in parts])
+    if value.kind is Kind.MIXED and not value.type.explicit:
+        return filled(_JSON_TEXT, json(value))
+    return tree.cast(value.node, "VARCHAR")
+
+
+def _parsed(
+    value: Value,
+    kind: Kind,
+    sql_type: str,
+    template: Callable[[frozenset[types.Origin]], str],
+) -> tree.Node:
+    """Casts the parts of one kind, and parses strings with the template for their origins."""
+    if value.kind is Kind.OBJECT:
+        return null(sql_type)
+    if not is_flexible(value):
+        return value.node
+    origins = value.type.origins or types.UNKNOWN_ORIGIN
+    if not value.parts:
+        is_text = value.kind is Kind.TEXT
+        string = value.node if is_text else filled(_UNQUOTED, json(value))
+        return filled(template(origins), string)
+    found = [tree.cast(one, sql_type) for one in parts_of(value, kind).values()]
+    found += [filled(template(origins), one) for one in parts_of(value, Kind.TEXT).values()]
+    return tree.first_of(found or [null(sql_type)])
+
+
+def number(value: Value) -> tree.Node:
+    """The value as a DOUBLE, if it is a number or parses as one."""
+    return _parsed(value, Kind.NUMBER, "DOUBLE", lambda _: NUMBER_OF_TEXT)
+
+
+def exact_integer(value: Value) -> tree.Node:
+    """The value as a HUGEINT, if it is an integer. Large integers lose no digits."""
+    return filled(_INTEGER_OF_TEXT, text(value))
+
+
+def integer(value: Value, sql_type: str = "BIGINT") -> tree.Node:
+    """The value as an integer of this type, if it is a whole number."""
+    if not (is_flexible(value) or value.type.coerced):
+        return value.node
+    whole = filled(_WHOLE.format(sql_type), number(value))
+    if value.type.coerced:
+        return whole
+    return tree.first_of([tree.cast(exact_integer(value), sql_type, attempt=True), whole])
+
+
+def time(context: Context, value: Value) -> tree.Node:
+    """The value as a TIMESTAMP in UTC, if it is a time or parses as one."""
+
+    def template(origins: frozenset[types.Origin]) -> str:
+        spellings = context.spellings(origins)
+        if not text_times.has_times(spellings):
+            # The column must still be read, so that leaves check that it has no times.
+            return "CASE WHEN a0 IS NULL THEN NULL::TIMESTAMP END"
+        return text_times.timestamp_sql("a0", spellings)
+
+    return _parsed(value, Kind.TIME, "TIMESTAMP", template)
+
+
+def nanosecond_time(context: Context, value: Value) -> tree.Node:
+    """The value as a TIMESTAMP_NS in UTC, if it is a time within the range of that type."""
+
+    def template(origins: frozenset[types.Origin]) -> str:
+        spellings = context.spellings(origins)
+        key = text_times.key_sql("a0", spellings)
+        return f"CASE WHEN a0 IS NOT NULL THEN try_cast(rtrim({key}, 'Z') AS TIMESTAMP_NS) END"
+
+    return _parsed(value, Kind.TIME, "TIMESTAMP_NS", template)
+
+
+def boolean(value: Value) -> tree.Node:
+    """A dynamic value as a BOOLEAN, if it is one or parses as one."""
+    if not value.type.is_dynamic:
+        return value.node
+    return tree.cast(filled(_UNQUOTED, json(value)), "BOOLEAN", attempt=True)
+
+
+def as_list(value: Value) -> Value:
+    """A dynamic value as a list of JSON values, if it is a list."""
+    if not value.type.is_dynamic:
+        return value
+    return Value(tree.cast(json(value), "JSON[]", attempt=True), _JSON_LIST)
+
+
+def packed(members: Mapping[str, Value], whole: Value | None = None) -> Value:
+    """A struct or tuple of these members. It is NULL where ``whole`` is NULL."""
+    is_tuple = any(map(position_of, members))
+    node = tree.function("row" if is_tuple else "struct_pack")
+    node["arguments"] = [
+        {"name": "" if is_tuple else name, "expression": one.node} for name, one in members.items()
+    ]
+    fields = types.struct_of({name: one.type for name, one in members.items()})
+    if whole is not None and tree.function_name(whole.node) not in {"row", "struct_pack"}:
+        node = tree.when(tree.operation("OPERATOR_IS_NOT_NULL", whole.node), node)
+    return Value(node, fields, member=lambda key: members.get(types.matching(key, members) or key))
+
+
+def to(context: Context, value: Value, target: Type) -> Value:
+    """The value as the kind of ``target``, for a parameter of a function."""
+    if target.kind is Kind.LIST and target.element is not None:
+        listed, element = as_list(value), target.element
+        if not listed.type.has_dynamic:
+            return listed
+        return context.mapped(listed, lambda one: to(context, one, element))
+    if target.sql in types.INTEGERS:
+        node = integer(value, target.sql)
+        return value if node is value.node else Value(node, target)
+    if target.kind is Kind.TEXT and value.kind not in {Kind.TEXT, Kind.NULL}:
+        return Value(text(value), types.TEXT)
+    if target.kind is Kind.INTERVAL and value.as_interval is not None:
+        return Value(value.as_interval, target)
+    if not is_flexible(value):
+        return value
+    match target.kind:
+        case Kind.NUMBER:
+            coerced = Type(Kind.NUMBER, "DOUBLE", coerced="DOUBLE" not in value.parts)
+            return Value(number(value), coerced)
+        case Kind.TIME if target.sql == "TIMESTAMP_NS":
+            return Value(nanosecond_time(context, value), target)
+        case Kind.TIME:
+            return Value(time(context, value), types.TIMESTAMP)
+        case Kind.BOOLEAN if value.type.is_dynamic:
+            return Value(boolean(value), target)
+    return value

@@ -1,0 +1,126 @@
+"""What the typing of one statement needs to know beyond its expressions."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import reduce
+from typing import Final
+
+from aggregator.statement import tree
+from aggregator.statement.bounded_functions import with_bounds
+from aggregator.statement.scope import Bindings
+from aggregator.statement.syntax import NODES_MAX, Parser
+from aggregator.values.types import NULL, OTHER, Origin, Type, engine_type, list_of
+from aggregator.values.value import Value
+from alder.catalog.field_types import quote
+from alder.common_errors import over_limit
+from alder.sql.text_times import Spellings, merged
+
+GROWN_NODES_MAX: Final = 20 * NODES_MAX
+"""The limit for the size of a statement after aliases, views and coercions are written out."""
+
+
+class Context:
+    """Templates, the spellings of stored strings, and DuckDB's types, for one statement."""
+
+    def __init__(self, parser: Parser, bindings: Bindings) -> None:
+        self.parser = parser
+        self._bindings = bindings
+        self._definitions: dict[str, Value] = {}
+        self._variables = 0
+        self._spent = 0
+
+    def spellings(self, origins: frozenset[Origin]) -> Spellings:
+        """The spellings of all strings with these origins. The plan then depends on them."""
+        found = (
+            self._bindings.spellings(*one) if isinstance(one, tuple) else one for one in origins
+        )
+        return reduce(merged, found, frozenset())
+
+    def spend(self, nodes: int) -> None:
+        """Counts work. Raises AlderError(LIMIT) if the statement has grown too large."""
+        self._spent += nodes
+        if self._spent > GROWN_NODES_MAX:
+            raise over_limit(
+                "the statement is too large once its aliases, views and coercions are written "
+                "out; nest fewer expressions, or cast mixed values to one type early"
+            )
+
+    def measure(self, node: tree.Node) -> None:
+        """Counts the nodes of an expression that is about to be repeated."""
+        for _ in tree.walk(node):
+            self.spend(1)
+
+    def define(self, name: str, value: Value) -> None:
+        """Records that the generated column ``name`` has the type of ``value``."""
+        self._definitions[name] = value
+
+    @contextmanager
+    def variables(self, examples: Sequence[Value]) -> Iterator[list[Value]]:
+        """Yields the parameters of a lambda, which have the types of ``examples``.
+
+        Parameters are named by their depth, so that equal lambdas have equal trees.
+        """
+        names = [f"__l{self._variables + number}" for number in range(len(examples))]
+        self._definitions.update(zip(names, examples, strict=True))
+        self._variables += len(names)
+        try:
+            yield [Value(tree.column(name), self._definitions[name].type) for name in names]
+        finally:
+            self._variables -= len(names)
+
+    def mapped(self, listed: Value, change: Callable[[Value], Value]) -> Value:
+        """The list in which each element is changed; the same list if nothing changes."""
+        with self.variables([element_example(listed)]) as (element,):
+            body = change(element)
+        if body.node is element.node:
+            return listed
+        function = tree.lambda_of(element.node["column_names"][0], body.node)
+        return Value(tree.function("list_transform", listed.node, function), list_of(body.type))
+
+    def engine_type(self, node: tree.Node) -> Type:
+        """Asks DuckDB for the type of an expression. OTHER if DuckDB rejects the expression."""
+        columns: dict[str, str] = {}
+
+        def over_columns(part: tree.Node, bound: frozenset[str]) -> tree.Node:
+            if part.get("type") == "LAMBDA":
+                inner = bound | tree.last_names(part["lhs"])
+                return {**part, "expr": over_columns(part["expr"], inner)}
+            names = part.get("column_names") or [part.get("typed_as", "")]
+            name = ".".join(names) if ".".join(names) in self._definitions else names[-1]
+            if not name or name in bound:
+                return tree.mapped(part, lambda child: over_columns(child, bound))
+            if name not in columns:
+                stored = self._bindings.field_of(name)
+                columns[name] = stored.sql_type if stored else self._defined_type(name)
+            return tree.column(name)
+
+        self.measure(node)
+        # DuckDB evaluates constant arguments while it binds a call.
+        probe = with_bounds(over_columns(node, frozenset()), self.parser)
+        sql = self.parser.expression_text(probe)
+        known = {quote(name): sql_type for name, sql_type in sorted(columns.items()) if sql_type}
+        if known:
+            # The GROUP BY lets the expression mix aggregates with columns.
+            nulls = ", ".join(f"NULL::{sql_type} AS {name}" for name, sql_type in known.items())
+            sql += f" FROM (SELECT {nulls}) GROUP BY {', '.join(known)}"
+        found = self.parser.type_of(f"SELECT {sql}")
+        return OTHER if found is None else engine_type(found)
+
+    def sql_type(self, value: Value) -> str:
+        """The name of a value's type in DuckDB; "" if DuckDB rejects the expression."""
+        return value.type.sql or self.engine_type(value.node).sql
+
+    def _defined_type(self, name: str) -> str:
+        value = self._definitions.get(name)
+        if value is None:
+            return ""
+        if not value.type.sql:
+            del self._definitions[name]  # A lambda's parameter may be defined by its namesake.
+            value = self._definitions[name] = Value(value.node, self.engine_type(value.node))
+        return value.type.sql
+
+
+def element_example(listed: Value) -> Value:
+    """A value that has the type of a list's elements."""
+    first = tree.operation("ARRAY_EXTRACT", listed.node, tree.constant("INTEGER", "1"))
+    return Value(first, listed.type.element or NULL)

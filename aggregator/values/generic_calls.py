@@ -1,0 +1,427 @@
+"""Rules for the functions that take values of any type.
+
+DuckDB's catalog does not say what such a function does with a value. Each rule here does: the
+function passes the value on, prints it, tests it for equality, or depends on its order.
+"""
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from aggregator.statement import tree
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, comparisons, nested, ordering, types
+from aggregator.values.calls import Call, by_signature, refusal
+from aggregator.values.context import Context, element_example
+from aggregator.values.signatures import overloads
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Value
+
+Rule = Callable[[Context, Call], Value]
+_RULES: Final[dict[str, tuple[Rule, int]]] = {}
+_PLACEHOLDER: Final = re.compile(r"%%|\{\{|%[-+ #0-9.]*l*(\w)|\{[^{}]*?(\w?)\}")
+_KEY_COUNTS: Final = frozenset({"count", "approx_count_distinct", "entropy", "hash"})
+
+
+def canonical_name(name: str) -> str:
+    """The name of the function that ``name`` is an alias of, or else ``name``."""
+    known = overloads().get(name)
+    return (known[0].alias_of or name) if known else name
+
+
+def called(context: Context, call: Call) -> Value:
+    """The call with coerced arguments, and its type. Raises AlderError(WRONG_TYPE)."""
+    rule, arguments_min = _RULES.get(call.name, (by_signature, 0))
+    return (rule if len(call.arguments) >= arguments_min else by_signature)(context, call)
+
+
+def _rule(names: str, arguments_min: int = 1) -> Callable[[Rule], Rule]:
+    def register(rule: Rule) -> Rule:
+        _RULES.update(dict.fromkeys(names.split(), (rule, arguments_min)))
+        return rule
+
+    return register
+
+
+def _finished(context: Context, call: Call, result: Type | None) -> Value:
+    """Coerces the arguments that are not generic. ``result`` is None if the catalog has it."""
+    return by_signature(context, call, result, checked=True)
+
+
+def _first(context: Context, call: Call) -> Value:
+    """The first argument, as its group key if the call has DISTINCT."""
+    value = call.arguments[0]
+    return ordering.group_key(context, value, True) if call.distinct else value
+
+
+@_rule("any_value first last first_value last_value nth_value")
+def _passes_on(context: Context, call: Call) -> Value:
+    value = _first(context, call)
+    return _finished(context, call.having(value), value.type)
+
+
+@_rule("list")
+def _collects(context: Context, call: Call) -> Value:
+    value = _first(context, call)
+    return _finished(context, call.having(value), types.list_of(value.type))
+
+
+@_rule("lag lead")
+def _shifts(context: Context, call: Call) -> Value:
+    value, *others = call.arguments
+    result = value.type
+    if len(others) == 2 and result.has_dynamic:
+        nodes, result = nested.unified(context, [value, others[1]])
+        value, others[1] = (Value(one, result) for one in nodes)
+    elif len(others) == 2:
+        # DuckDB casts the default to the type of the value.
+        others[1] = coercions.to(context, others[1], replace(result, sql=""))
+        result = types.common_type([result, others[1].type]) if result.origins else result
+    others[:1] = [coercions.to(context, one, types.BIGINT) for one in others[:1]]
+    return Value(call.build([value, *others]), result)
+
+
+@_rule("count approx_count_distinct entropy hash histogram mode approx_top_k")
+def _groups(context: Context, call: Call) -> Value:
+    value = call.arguments[0]
+    if call.name == "count" and not call.distinct:
+        return Value(call.build(call.arguments), types.BIGINT)
+    if call.name == "histogram" and len(call.arguments) > 1:
+        return by_signature(context, call.having(_number_if_mixed(context, value)))
+    if call.name == "count":
+        return _finished(context, call.having(ordering.distinct_key(context, value)), None)
+    if call.name in _KEY_COUNTS:
+        keys = [ordering.group_key(context, one) for one in call.arguments]
+        return _finished(context, call.having(*keys), None)
+    key = ordering.group_key(context, value, True)
+    results = {"mode": key.type, "approx_top_k": types.list_of(key.type)}
+    return _finished(context, call.having(key), results.get(call.name))
+
+
+def _number_if_mixed(context: Context, value: Value) -> Value:
+    return coercions.to(context, value, types.NUMBER) if value.kind is Kind.MIXED else value
+
+
+@_rule("min max")
+def _extreme(context: Context, call: Call) -> Value:
+    value = call.arguments[0]
+    if len(call.arguments) > 1:
+        key, unpack = ordering.packed(context, value, call.name == "max")
+        found = _finished(context, call.having(key), types.list_of(key.type))
+        return context.mapped(found, unpack)
+    if value.kind is Kind.MIXED:
+        return ordering.extreme(context, value, lambda one: Value(call.build([one]), one.type))
+    key, unpack = ordering.packed(context, value)
+    return unpack(Value(call.build([key]), key.type))
+
+
+@_rule("arg_min arg_min_null arg_min_nulls_last arg_max arg_max_null arg_max_nulls_last", 2)
+def _by_extreme(context: Context, call: Call) -> Value:
+    value, order, *count = call.arguments
+    key = ordering.sort_key(context, order, "max" in call.name)
+    count = [coercions.to(context, one, types.BIGINT) for one in count]
+    return Value(
+        call.build([value, key, *count]), types.list_of(value.type) if count else value.type
+    )
+
+
+@_rule("median quantile_disc")
+def _quantile(context: Context, call: Call) -> Value:
+    value = _number_if_mixed(context, call.arguments[0])
+    key, unpack = ordering.packed(context, value)
+    node = call.build([key, *call.arguments[1:]])
+    if _has_no_schema(call.arguments[0]):
+        lengths = Value(tree.function("strlen", coercions.text(call.arguments[0])), types.BIGINT)
+        node = _unless_only_strings(context, call, node, call.build([lengths, *call.arguments[1:]]))
+    if any(one.kind is Kind.LIST for one in call.arguments[1:]):
+        return context.mapped(Value(node, types.list_of(key.type)), unpack)
+    return unpack(Value(node, key.type if key.kind is Kind.TEXT else replace(key.type, sql="")))
+
+
+def _has_no_schema(value: Value) -> bool:
+    return (
+        value.kind is Kind.MIXED and not value.parts and value.type.origins >= types.UNKNOWN_ORIGIN
+    )
+
+
+def _unless_only_strings(
+    context: Context, call: Call, result: tree.Node, any_value: tree.Node
+) -> tree.Node:
+    """Fails if there were values but no number, since the user then meant to order strings."""
+    message = (
+        f"{call.describe()} orders JSON values as numbers, and found none; to order strings or "
+        "times, cast them, as in CAST(value AS VARCHAR) or CAST(value AS TIMESTAMP)"
+    )
+    template = "coalesce(a0, CASE WHEN a1 IS NOT NULL THEN error(a2) END)"
+    return filled(template, result, any_value, tree.constant("STRING", message))
+
+
+@_rule("sum")
+def _sums(context: Context, call: Call) -> Value:
+    """As in DuckDB, the sum of booleans counts those that are true."""
+    value = call.arguments[0]
+    rest = coercions.sent_rest(value) if value.kind is Kind.MIXED else None
+    if rest is None:
+        return by_signature(context, call)
+    number = coercions.to(context, value, types.NUMBER)
+    json = value.parts.get("JSON") or coercions.json(value)
+    truth = filled("CASE a0::VARCHAR WHEN 'true' THEN 1 WHEN 'false' THEN 0 END", json)
+    return by_signature(
+        context, call.having(Value(tree.first_of([number.node, truth]), number.type))
+    )
+
+
+@_rule("geomean geometric_mean wavg weighted_avg")
+def _of_numbers(context: Context, call: Call) -> Value:
+    """Macros with OVER, which are not bound by their definition."""
+    numbers = [coercions.to(context, one, types.NUMBER) for one in call.arguments]
+    return Value(call.build(numbers), types.NUMBER)
+
+
+@_rule("fill")
+def _interpolates(context: Context, call: Call) -> Value:
+    value = _number_if_mixed(context, call.arguments[0])
+    return by_signature(context, call.having(value), value.type)
+
+
+@_rule("greatest least")
+def _one_of(context: Context, call: Call) -> Value:
+    values = list(call.arguments)
+    kinds = {one.kind for one in values} - {Kind.NULL, Kind.MIXED}
+    if kinds & {Kind.NUMBER, Kind.TIME} or any(one.kind is Kind.MIXED for one in values):
+        kinds = kinds - {Kind.TEXT} or kinds
+        target = next(one.type for one in values if one.kind in kinds) if len(kinds) == 1 else None
+        if target is None or target.kind is Kind.NUMBER:
+            target = types.NUMBER
+        values = [_keeping_origins(context, one, target) for one in values]
+    nodes, common = nested.unified(context, values)
+    pairs = [ordering.packed(context, Value(one, common)) for one in nodes]
+    keys = [key for key, _ in pairs]
+    found = pairs[0][1](Value(call.build(keys), keys[0].type))
+    if all(map(_has_no_schema, call.arguments)):
+        present = tree.first_of([one.node for one in call.arguments])
+        return Value(_unless_only_strings(context, call, found.node, present), found.type)
+    return found
+
+
+def _keeping_origins(context: Context, value: Value, target: Type) -> Value:
+    found = coercions.to(context, value, target)
+    if found.kind is Kind.TEXT and value.kind is Kind.MIXED:
+        return Value(found.node, found.type.with_origins(value.type.origins))
+    return found
+
+
+def _printed(context: Context, value: Value) -> Value:
+    is_mixed = value.type.is_dynamic or value.parts
+    return coercions.to(context, value, types.TEXT) if is_mixed else value
+
+
+@_rule("concat_ws string_agg hive_partition_component")
+def _joins_strings(context: Context, call: Call) -> Value:
+    values = [_printed(context, one) for one in call.arguments]
+    return _finished(context, call.having(*values), types.TEXT)
+
+
+@_rule("printf format")
+def _formats(context: Context, call: Call) -> Value:
+    pattern, *values = call.arguments
+    found = _PLACEHOLDER.finditer(pattern.literal or "")
+    letters = [one[1] or one[2] or "s" for one in found if one[0] not in {"%%", "{{"}]
+    made = [coercions.to(context, pattern, types.TEXT)]
+    for value, letter in zip(values, [*letters, *"s" * len(values)], strict=False):
+        if letter in "dixXobc":
+            made.append(coercions.to(context, value, types.BIGINT))
+        elif letter in "fFeEgG":
+            made.append(coercions.to(context, value, types.NUMBER))
+        else:
+            made.append(coercions.to(context, value, types.TEXT))
+    return Value(call.build(made), types.TEXT)
+
+
+@_rule("|| concat list_concat +")
+def _concatenates(context: Context, call: Call) -> Value:
+    values = [one for one in call.arguments if one.kind is not Kind.NULL]
+    are_lists = any(one.kind is Kind.LIST for one in values) or (
+        len(values) > 1 and all(one.type.element for one in values)
+    )
+    if are_lists or call.name == "list_concat":
+        lists = [coercions.as_list(one) for one in call.arguments]
+        nodes, common = nested.unified(context, lists)
+        return Value(call.build([Value(one, common) for one in nodes]), common)
+    if call.name == "+":
+        return by_signature(context, call)
+    is_text = call.name == "concat" or any(one.kind is not Kind.OTHER for one in values)
+    printed = [_printed(context, one) for one in call.arguments]
+    return _finished(context, call.having(*printed), types.TEXT if is_text else None)
+
+
+@_rule("//", 2)
+def _divides(context: Context, call: Call) -> Value:
+    """Coerced numbers are DOUBLE, but those that were sent as integers divide as integers."""
+    found = by_signature(context, call)
+    if not found.type.coerced:
+        return found
+    numbers = [coercions.to(context, one, types.NUMBER) for one in call.arguments]
+    if not all(one.type.coerced or context.sql_type(one) in types.INTEGERS for one in numbers):
+        return found
+    context.measure(found.node)
+    whole = "CASE WHEN a0 = trunc(a0) AND a1 = trunc(a1) THEN trunc(a0 // a1) ELSE a0 // a1 END"
+    return Value(filled(whole, *(one.node for one in numbers)), found.type)
+
+
+@_rule("timezone", 2)
+def _at_time_zone(context: Context, call: Call) -> Value:
+    """A time in a string is an instant, so AT TIME ZONE gives the local time there."""
+    zone, value = call.arguments[:2]
+    if coercions.is_flexible(value):
+        instant = filled("timezone('UTC', a0)", coercions.time(context, value))
+        value = Value(instant, types.named_type("TIMESTAMP WITH TIME ZONE"))
+    return by_signature(context, call.having(zone, value))
+
+
+@_rule("list_value array_value")
+def _makes_list(context: Context, call: Call) -> Value:
+    nodes, common = nested.unified(context, call.arguments)
+    if any(one.type.sql == "VARIANT" for one in call.arguments):
+        nodes, common = [tree.cast(one, "VARIANT") for one in nodes], types.VARIANT
+    listed = Type(Kind.LIST, element=common)
+    return Value(call.build([Value(one, common) for one in nodes]), listed)
+
+
+@_rule("row struct_pack")
+def _makes_struct(context: Context, call: Call) -> Value:
+    positions = types.tuple_of(one.type for one in call.arguments).fields()
+    names = call.labels if call.name == "struct_pack" else positions
+    struct = coercions.packed(dict(zip(names, call.arguments, strict=True)))
+    return replace(struct, node=call.build(call.arguments))
+
+
+@_rule("struct_insert struct_update struct_concat struct_keys")
+def _edits_struct(context: Context, call: Call) -> Value:
+    count = len(call.arguments) if call.name == "struct_concat" else 1
+    structs = [nested.as_struct(context, one) for one in call.arguments[:count]]
+    if any(one.kind is Kind.MIXED for one in structs):
+        raise refusal(call)
+    call = call.having(*structs)
+    if call.name == "struct_keys":
+        return by_signature(context, call)
+    fields = {name: one for struct in structs for name, one in struct.type.fields().items()}
+    for name, value in list(zip(call.labels, call.arguments, strict=True))[count:]:
+        fields[types.matching(name, fields) or name] = value.type
+    return Value(call.build(call.arguments), types.struct_of(fields))
+
+
+@_rule("struct_extract array_extract list_extract struct_extract_at", 2)
+def _extracts(context: Context, call: Call) -> Value:
+    value, key = call.arguments[:2]
+    if key.literal is not None:
+        return nested.member(context, value, key.literal)
+    return nested.element(context, nested.as_struct(context, value), key)
+
+
+@_rule("list_slice", 3)
+def _slices(context: Context, call: Call) -> Value:
+    return nested.sliced(call.arguments[0], call.arguments[1:])
+
+
+@_rule("unnest")
+def _unnests(context: Context, call: Call) -> Value:
+    listed = coercions.as_list(call.arguments[0])
+    node = call.build(call.having(listed).arguments)
+    if len(call.arguments) > 1:
+        return Value(node, context.engine_type(node).made_from([listed.type]))
+    return Value(node, listed.type.element or types.NULL)
+
+
+@_rule("length contains")
+def _string_or_list(context: Context, call: Call) -> Value:
+    """A mixed value is a list in the rows where it is one, and a string in the others."""
+    value = call.arguments[0]
+    if value.kind is Kind.LIST and call.name == "contains":
+        return _searches(context, call)
+    if value.kind is not Kind.MIXED:
+        return by_signature(context, call)
+    as_text = by_signature(context, call.having(coercions.to(context, value, types.TEXT)))
+    if value.parts and "JSON" not in value.parts:
+        return as_text
+    listed = _string_or_list(context, call.having(coercions.as_list(value)))
+    either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 ELSE a2 END"
+    node = filled(either, coercions.json(value), listed.node, as_text.node)
+    return Value(node, as_text.type)
+
+
+@_rule("list_contains list_position list_has_any && list_has_all <@", 2)
+def _searches(context: Context, call: Call) -> Value:
+    if len(call.arguments) != 2:
+        return by_signature(context, call)
+    listed, other = coercions.as_list(call.arguments[0]), call.arguments[1]
+    takes_list = call.name not in {"list_contains", "list_position", "contains"}
+    wanted = other.type if takes_list else types.list_of(other.type)
+    target = comparisons.comparison_type(context, listed.type, wanted, True)
+    inner = target if takes_list else target.element or types.NULL
+    keys = [comparisons.key(context, *one, True) for one in ((listed, target), (other, inner))]
+    return Value(call.build(keys), types.NUMBER if call.name == "list_position" else types.BOOLEAN)
+
+
+@_rule("list_distinct list_unique list_intersect")
+def _deduplicates(context: Context, call: Call) -> Value:
+    lists = [coercions.as_list(one) for one in call.arguments]
+    nodes, common = (
+        nested.unified(context, lists) if len(lists) > 1 else ([lists[0].node], lists[0].type)
+    )
+    keys = [ordering.group_key(context, Value(one, common)) for one in nodes]
+    return Value(call.build(keys), types.NUMBER if call.name == "list_unique" else keys[0].type)
+
+
+@_rule("list_sort list_reverse_sort list_grade_up")
+def _sorts(context: Context, call: Call) -> Value:
+    listed, *options = call.arguments
+    listed = coercions.as_list(listed)
+    descending = call.name == "list_reverse_sort" or any(
+        str(one.literal).upper().startswith("DESC") for one in options
+    )
+    if call.name == "list_grade_up":
+        keys = context.mapped(listed, lambda one: ordering.sort_key(context, one, descending))
+        return _finished(context, call.having(keys), None)
+    keys = context.mapped(listed, lambda one: ordering.packed(context, one, descending)[0])
+    _, unpack = ordering.packed(context, element_example(listed), descending)
+    return context.mapped(_finished(context, call.having(keys), keys.type), unpack)
+
+
+@_rule("list_resize", 2)
+def _resizes(context: Context, call: Call) -> Value:
+    listed, size, *padding = call.arguments
+    listed = coercions.as_list(listed)
+    if padding and (listed.type.has_dynamic or padding[0].type.has_dynamic):
+        listed = context.mapped(listed, lambda one: Value(coercions.json(one), types.JSON))
+        padding = [Value(coercions.json(one), types.JSON) for one in padding]
+    size = coercions.to(context, size, types.BIGINT)
+    return Value(call.build([listed, size, *padding]), listed.type)
+
+
+@_rule("list_zip")
+def _zips(context: Context, call: Call) -> Value:
+    return by_signature(context, call.having(*(coercions.as_list(one) for one in call.arguments)))
+
+
+@_rule("list_aggregate", 2)
+def _aggregates_list(context: Context, call: Call) -> Value:
+    """Applies the aggregate's own rule to the list's elements."""
+    listed, name, *others = call.arguments
+    listed = coercions.as_list(listed)
+    known = overloads().get((name.literal or "").lower())
+    if listed.kind is not Kind.LIST or not known or known[0].kind != "aggregate":
+        return by_signature(context, call.having(listed))
+    with context.variables([element_example(listed)]) as (element,):
+
+        def build(values: Sequence[Value]) -> tree.Node:
+            first, *rest = values
+            if first.node is element.node:
+                return call.build([listed, name, *rest])
+            function = tree.lambda_of(element.node["column_names"][0], first.node)
+            changed = tree.function("list_transform", listed.node, function)
+            return call.build([Value(changed, types.list_of(first.type)), name, *rest])
+
+        inner = Call(canonical_name(known[0].name), [element, *others], build, call.describe)
+        return called(context, inner)

@@ -1,0 +1,181 @@
+"""Members of objects and structs, elements of lists, and values that share one type.
+
+A stored object gives its members from their own columns. Any other object is JSON text, from which
+a member is extracted. Indexes count from 1, so a list of objects reads like a list of structs.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from aggregator.statement import templates, tree
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, types
+from aggregator.values.context import Context
+from aggregator.values.types import Kind, Type, matching, position_of
+from aggregator.values.value import Value
+from alder.catalog import paths
+from alder.catalog.field_types import NULL_TYPE
+
+_MEMBER: Final = "nullif(json_extract(a0, a1), 'null'::JSON)"
+_ELEMENT: Final = (
+    "CASE json_type(a0) WHEN 'VARCHAR' THEN to_json((a0 ->> '$')[a1]) "
+    "ELSE try_cast(a0 AS JSON[])[a1] END"
+)
+_NO_STRING: Final = (
+    "CASE json_type(a0) WHEN 'VARCHAR' THEN error('a slice of a JSON value must be a list; "
+    "to slice a string, write CAST(value AS VARCHAR)[1:2]') ELSE a0 END"
+)
+_NULL: Final = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
+
+
+def member(context: Context, value: Value, key: str) -> Value:
+    """``value.key``."""
+    found = value.member and value.member(key)
+    if found is not None:
+        return found
+    fields = value.type.fields()
+    name = matching(key, fields)
+    if value.type.is_dynamic:
+        return _extracted(value, name or key, fields.get(name or key, types.JSON))
+    if value.kind is Kind.NULL:
+        return value
+    if position := position_of(key):
+        node = tree.operation("ARRAY_EXTRACT", value.node, tree.constant("INTEGER", str(position)))
+    else:
+        node = tree.operation("ARRAY_EXTRACT", value.node, tree.constant("STRING", key))
+    if value.kind is Kind.STRUCT and name is not None:
+        return Value(node, fields[name])
+    return Value(node, context.engine_type(node).made_from([value.type]))
+
+
+def _extracted(value: Value, key: str, known: Type) -> Value:
+    pointer = tree.constant("STRING", paths.json_pointer([key]))
+    document = coercions.json(value)
+    if known.kind is Kind.OBJECT:
+        return Value(filled(_MEMBER, document, pointer), known)
+    if known.has_dynamic or "BLOB" in known.sql or known.kind is Kind.NULL:
+        extracted = replace(types.JSON, element=known.element)
+        return Value(filled(_MEMBER, document, pointer), extracted)
+    # Leaves check the spellings of a path only if they read its column.
+    known = known.with_origins(types.UNKNOWN_ORIGIN)
+    if known.kind is Kind.LIST:
+        node = tree.function("json_extract", document, pointer)
+    else:
+        node = tree.function("json_extract_string", document, pointer)
+    is_text = known.kind is Kind.TEXT
+    return Value(node if is_text else templates.cast(node, known.sql, attempt=True), known)
+
+
+def element(context: Context, value: Value, index: Value) -> Value:
+    """``value[index]``: an element of a list, a character, or the value for a map's key."""
+    if value.kind is Kind.NULL:
+        return value
+    if value.kind is Kind.STRUCT and (found := tree.literal(index.node)) and found[0] == "INTEGER":
+        names = dict(enumerate(value.type.fields(), 1))
+        if int(found[1]) in names:
+            return member(context, value, names[int(found[1])])
+    if value.type.is_dynamic and index.kind is Kind.TEXT:
+        pointer = filled("'/' || replace(replace(a0, '~', '~0'), '/', '~1')", index.node)
+        return Value(filled(_MEMBER, coercions.json(value), pointer), types.JSON)
+    if value.kind is Kind.OBJECT:
+        return Value(coercions.null("JSON"), types.named_type(NULL_TYPE))
+    if value.kind is Kind.OTHER and "key" in value.type.fields():
+        index = coercions.to(context, index, value.type.fields()["key"])
+    else:
+        index = coercions.to(context, index, types.BIGINT)
+    if value.kind is Kind.MIXED and value.type.element is None:
+        document = coercions.json(value)
+        context.measure(document)
+        return Value(filled(_ELEMENT, document, index.node), types.JSON)
+    listed = coercions.as_list(value)
+    node = tree.operation("ARRAY_EXTRACT", listed.node, index.node)
+    if value.kind is Kind.TEXT:
+        return Value(node, types.TEXT)
+    known = listed.type.element or context.engine_type(node).made_from([value.type])
+    return Value(node, known)
+
+
+def sliced(value: Value, bounds: Sequence[Value]) -> Value:
+    """``value[begin:end:step]``."""
+    if value.kind is Kind.MIXED and value.type.element is None:
+        value = Value(filled(_NO_STRING, coercions.json(value)), types.JSON)
+    listed = coercions.as_list(value)
+    nodes = [coercions.integer(one) for one in bounds]
+    result = types.TEXT if value.kind is Kind.TEXT else listed.type
+    return Value(tree.operation("ARRAY_SLICE", listed.node, *nodes), result)
+
+
+def members(context: Context, value: Value) -> dict[str, Value]:
+    """All members of a struct or object, by name."""
+    return {name: member(context, value, name) for name in value.type.fields()}
+
+
+def as_struct(context: Context, value: Value) -> Value:
+    """An object as a struct of its members. Any other value is returned as it is."""
+    is_object = value.type.is_dynamic and value.type.fields() and value.type.element is None
+    return coercions.packed(members(context, value), value) if is_object else value
+
+
+def with_members(
+    context: Context,
+    value: Value,
+    fields: Mapping[str, Type],
+    change: Callable[[Value, Type], Value],
+) -> Value:
+    """A struct that has these fields, each made by ``change`` from the value's member."""
+    own = list(value.type.fields())
+
+    def paired(name: str) -> Value:
+        if position := position_of(name):
+            return member(context, value, own[position - 1]) if position <= len(own) else _NULL
+        exists = value.kind is Kind.MIXED or matching(name, own) is not None
+        return member(context, value, name) if exists else _NULL
+
+    return coercions.packed(
+        {name: change(paired(name), one) for name, one in fields.items()}, value
+    )
+
+
+def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node], Type]:
+    """Converts values of which any may be the result, such as the branches of a CASE, to one type.
+
+    Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
+    """
+    common = types.common_type(one.type for one in values)
+    if common.kind is Kind.TIME:
+        return [coercions.time(context, one) for one in values], common
+    if not common.has_dynamic:
+        return [one.node for one in values], common
+    common = _as_json(common)
+    nodes = [_converted(context, one, common).node for one in values]
+    for node in nodes:
+        context.measure(node)
+    return nodes, common
+
+
+def _as_json(known: Type) -> Type:
+    """The type with JSON in place of VARIANT."""
+    if known.is_dynamic:
+        return replace(known, sql="JSON")
+    if known.element is not None:
+        return types.list_of(_as_json(known.element))
+    if known.kind is Kind.STRUCT:
+        return types.struct_of({name: _as_json(one) for name, one in known.fields().items()})
+    return known
+
+
+def _converted(context: Context, value: Value, target: Type) -> Value:
+    if value.kind is Kind.NULL or not target.has_dynamic:
+        return value
+    if target.is_dynamic:
+        if target.explicit and value.literal is not None:
+            return value
+        return Value(coercions.json(value), target)
+    if value.kind is Kind.LIST and (inner := target.element) is not None:
+        return context.mapped(value, lambda one: _converted(context, one, inner))
+    if value.kind is Kind.STRUCT:
+        return with_members(
+            context, value, target.fields(), lambda one, to: _converted(context, one, to)
+        )
+    return value

@@ -1,0 +1,214 @@
+"""Sort keys and group keys: expressions that DuckDB orders and groups as Alder's rules demand.
+
+Mixed values are ordered as numbers first, then strings, then the rest. A string that parses as a
+number counts as a number. A string that is a time is ordered by its canonical form in UTC. Lists
+and objects are ordered by their elements.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+from aggregator.statement import tree
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, nested, types
+from aggregator.values.context import Context
+from aggregator.values.types import Kind, Origin
+from aggregator.values.value import Value
+from alder.sql import text_times
+
+_NO_NUMBER: Final = f"CASE WHEN {coercions.NUMBER_OF_TEXT} IS NULL THEN a0 END"
+_TOKENS: Final = (
+    "list_transform(regexp_extract_all(a0::VARCHAR, "
+    r"""'"(?:[^"\\]|\\.)*"|[^\s,:\[\]{}]+|[^\s,:]'), """
+    "lambda __lt: row("
+    """CASE __lt[1] WHEN ']' THEN 0 WHEN '}' THEN 0 WHEN '"' THEN 2 WHEN 'f' THEN 3 """
+    "WHEN 't' THEN 4 WHEN '[' THEN 5 WHEN '{' THEN 6 WHEN 'n' THEN 7 ELSE 1 END, "
+    """try_cast(__lt AS DOUBLE), CASE __lt[1] WHEN '"' THEN __lt ->> '$' END))"""
+)
+"""The sort key of JSON whose structure is unknown: a rank, number and string for each token."""
+EQUAL_DOUBLE: Final = (
+    "CASE WHEN a0 = trunc(a0) AND abs(a0) < 1e18 THEN CAST(CAST(a0 AS BIGINT) AS VARCHAR) "
+    "ELSE CAST(a0 AS VARCHAR) END"
+)
+"""The text of a DOUBLE, which is that of an integer if the number is whole."""
+_CANONICAL_JSON: Final = (
+    "CAST(CASE json_type(a0) WHEN 'NULL' THEN NULL "
+    f"WHEN 'DOUBLE' THEN {EQUAL_DOUBLE.replace('a0', 'CAST(a0 AS DOUBLE)')} "
+    "ELSE CAST(json_extract(a0, '$') AS VARCHAR) END AS JSON)"
+)
+_TIME_KEY_LENGTH: Final = len("2026-03-01T08:00:00.000000000Z")
+_UNPACKED_TEXT: Final = (
+    f"CASE WHEN ends_with(a0, chr(0)) THEN a0[:-2] ELSE a0[{_TIME_KEY_LENGTH + 1}:] END"
+)
+_GREATEST_FIRST: Final = "row(a0 IS NOT NULL, a0, a1 IS NOT NULL, a1, a2)"
+
+
+def time_key(context: Context, origins: frozenset[Origin]) -> str:
+    """The template for the canonical form of a time; "" if these strings sort as their bytes."""
+    spellings = context.spellings(origins)
+    return "" if text_times.sorts_as_bytes(spellings) else text_times.key_sql("a0", spellings)
+
+
+def text_key(context: Context, string: tree.Node, origins: frozenset[Origin]) -> tree.Node:
+    """The sort key of a string, among strings with these origins."""
+    key = time_key(context, origins)
+    return filled(f"coalesce({key}, a0)", string) if key else string
+
+
+def tokens(json: tree.Node) -> tree.Node:
+    """The sort key of a JSON list, object or boolean."""
+    return filled(_TOKENS, json)
+
+
+def _string_of(value: Value) -> Value | None:
+    """A mixed value where it is a string that does not parse as a number."""
+    string = coercions.sent_string(value)
+    return string and Value(filled(_NO_NUMBER, string.node), string.type)
+
+
+def _ranks(context: Context, value: Value) -> list[tree.Node | None]:
+    """The keys of a mixed value as a number, a string and the rest. At most one is not NULL."""
+    string, rest = _string_of(value), coercions.sent_rest(value)
+    return [
+        coercions.number(value),
+        text_key(context, string.node, string.type.origins) if string else None,
+        rest and tokens(rest),
+    ]
+
+
+def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
+    """One expression that DuckDB orders rightly; the value itself if it needs no key.
+
+    Numbers come first in both directions, so the key of a mixed value depends on ``descending``.
+    """
+    if value.type.is_plain:
+        return value
+    if value.kind is Kind.TEXT:
+        node = text_key(context, value.node, value.type.origins)
+        return value if node is value.node else Value(node, types.TEXT)
+    if value.kind is Kind.LIST:
+        return context.mapped(value, lambda one: sort_key(context, one))
+    if value.kind in {Kind.STRUCT, Kind.OBJECT}:
+        members = nested.members(context, value).values()
+        keys = [sort_key(context, one) for one in members]
+        if value.kind is Kind.STRUCT and keys == list(members):
+            return value
+        names = types.tuple_of(one.type for one in keys).fields()
+        return coercions.packed(dict(zip(names, keys, strict=True)), value)
+    if not value.type.has_dynamic:
+        return value
+    if value.kind is not Kind.MIXED:
+        value = Value(coercions.json(value), types.JSON)
+    absent = (None, coercions.null("VARCHAR"), tokens(coercions.null("JSON")))
+    ranks = [one or other for one, other in zip(_ranks(context, value), absent, strict=True)]
+    row = filled(_GREATEST_FIRST if descending else "row(a0, a1, a2)", *filter(None, ranks))
+    return Value(tree.when(_is_present(value), row), types.OTHER)
+
+
+def _is_present(value: Value) -> tree.Node:
+    parts = [tree.operation("OPERATOR_IS_NOT_NULL", one) for one in value.parts.values()]
+    return tree.disjunction(parts or [tree.operation("OPERATOR_IS_NOT_NULL", value.node)])
+
+
+def orders(context: Context, order: tree.Node, value: Value) -> list[tree.Node]:
+    """The terms that replace one term of an ORDER BY, whose expression is ``value``."""
+    if value.kind is not Kind.MIXED:
+        return [{**order, "expression": sort_key(context, value).node}]
+    ranks = filter(None, _ranks(context, value))
+    found = [{**order, "null_order": "NULLS LAST", "expression": one} for one in ranks]
+    if order["null_order"] == "NULLS FIRST":
+        found.insert(0, {**order, "type": "ASCENDING", "expression": _is_present(value)})
+    return found
+
+
+def packed(
+    context: Context, value: Value, descending: bool = False
+) -> tuple[Value, Callable[[Value], Value]]:
+    """The sort key together with the value, and the function that takes the value out again.
+
+    A function that picks values by their order, such as ``max``, can then return what was sent.
+    """
+    if value.kind is Kind.TEXT and (key := time_key(context, value.type.origins)):
+        # One string, because leaves have fast kernels for the extremes of strings.
+        node = filled(f"coalesce({key} || a0, a0 || chr(0))", value.node)
+        return Value(node, types.TEXT), lambda one: Value(
+            filled(_UNPACKED_TEXT, one.node), value.type
+        )
+    order = sort_key(context, value, descending)
+    if order is value:
+        return value, lambda one: one
+    carried, result = value.node, value.type
+    if value.type.is_dynamic:
+        carried = tree.cast(coercions.json(value), "VARCHAR")
+    pair = filled("struct_pack(k := a0, v := a1)", order.node, carried)
+
+    def unpack(one: Value) -> Value:
+        node = filled("a0['v']", one.node)
+        if value.type.is_dynamic:
+            node = tree.cast(node, "JSON")
+        return Value(tree.cast(node, "VARIANT") if result.sql == "VARIANT" else node, result)
+
+    return Value(tree.when(_is_present(value), pair), types.OTHER), unpack
+
+
+def extreme(context: Context, value: Value, aggregate: Callable[[Value], Value]) -> Value:
+    """The least or greatest of mixed values: a number if any, else a string, else another value.
+
+    ``aggregate`` applies ``min`` or ``max`` to an expression.
+    """
+    found = [aggregate(Value(coercions.number(value), types.NUMBER)).node]
+    if string := coercions.sent_string(value):
+        key, unpack = packed(context, string)
+        found.append(unpack(aggregate(key)).node)
+    if rest := coercions.sent_rest(value):
+        key_and_text = "CASE WHEN a1 IS NOT NULL THEN row(a0, a1::VARCHAR) END"
+        pair = filled(key_and_text, tokens(rest), rest)
+        found.append(filled("a0[2]::JSON", aggregate(Value(pair, types.OTHER)).node))
+    return Value(tree.first_of([tree.cast(one, "VARIANT") for one in found]), _variant(value))
+
+
+def _variant(value: Value) -> types.Type:
+    return replace(types.VARIANT, origins=value.type.origins)
+
+
+def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
+    """The value in a form that is the same for equal values: 12 and 12.0, but not '12'.
+
+    The result is one expression, so that it can be read after grouping. A mixed value becomes JSON,
+    unless ``keep_type`` is true.
+    """
+    if value.kind is Kind.MIXED and not value.type.explicit:
+        node = _canonical(value)
+        if keep_type and value.type.sql == "VARIANT":
+            return Value(tree.cast(node, "VARIANT"), value.type)
+        return Value(node, replace(value.type, sql="JSON"))
+    if value.kind is Kind.LIST and value.type.has_dynamic:
+        return context.mapped(value, lambda one: group_key(context, one, True))
+    if value.kind is Kind.STRUCT and value.type.has_dynamic:
+        members = nested.members(context, value).items()
+        keys = {name: group_key(context, one, True) for name, one in members}
+        value = coercions.packed(keys, value)
+    is_whole = not (value.parts or value.member or value.as_interval)
+    return value if is_whole else Value(value.node, value.type)
+
+
+def distinct_key(context: Context, value: Value) -> Value:
+    """Like :func:`group_key`, for counting. It also tells apart large integers beside floats."""
+    if value.parts:
+        return Value(_canonical(value), types.JSON)
+    return group_key(context, value)
+
+
+def _canonical(value: Value) -> tree.Node:
+    if not value.parts:
+        return filled(_CANONICAL_JSON, coercions.json(value))
+    found = [
+        tree.cast(filled(EQUAL_DOUBLE, one), "JSON")
+        if sql == "DOUBLE"
+        else tree.function("json_extract", one, tree.constant("STRING", "$"))
+        if sql == "JSON"
+        else tree.function("to_json", one)
+        for sql, one in value.parts.items()
+    ]
+    return tree.first_of(found)

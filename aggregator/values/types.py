@@ -1,0 +1,253 @@
+"""The types that Alder gives to the expressions of a statement.
+
+DuckDB has a type for most values. Two kinds are Alder's own: objects and mixed values are
+*dynamic*, which means that DuckDB holds them as JSON or VARIANT and would compare, sort and add
+them wrongly. So they are coerced before they reach such an operation.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+from enum import Enum
+from functools import cache, lru_cache
+from typing import Final
+
+from duckdb.sqltypes import DuckDBPyType
+
+from alder.catalog.field_types import NULL_TYPE
+from alder.sql.text_times import ANY, Spellings, has_times
+
+
+class Kind(Enum):
+    """A group of SQL types whose values can be compared with each other."""
+
+    NUMBER = "number"
+    TEXT = "string"
+    TIME = "time"
+    TIME_OF_DAY = "time of day"
+    INTERVAL = "interval"
+    BOOLEAN = "boolean"
+    LIST = "list"
+    STRUCT = "struct"
+    OTHER = "value"
+    NULL = "null"
+    OBJECT = "object"
+    """A JSON object whose members and their types are known."""
+    MIXED = "mixed value"
+    """A value whose type can differ from row to row."""
+
+
+Origin = tuple[str, str] | Spellings
+"""Where strings come from: a collection and a path, or else the spellings that they may have."""
+
+
+def _no_fields() -> Mapping[str, "Type"]:
+    return {}
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Type:
+    """The type of an expression.
+
+    ``sql``: its type in DuckDB; "" if only the kind is known. ``element``: the type of a list's
+    elements. It is also set for a mixed value that was only ever sent as a list. ``fields``: the
+    members of a struct or object, computed on demand; those of a tuple are named by position. A map
+    or union also has fields, for the types that it contains.
+
+    ``origins``: strings with an origin are times if they parse as times. Strings that a function
+    computed have no origin, and are plain text. ``coerced``: a DOUBLE that stands for values that
+    may have been sent as integers. ``explicit``: JSON that the user asked for with ``->``, whose
+    text and equality are those of the JSON text.
+    """
+
+    kind: Kind
+    sql: str = ""
+    element: "Type | None" = None
+    fields: Callable[[], Mapping[str, "Type"]] = _no_fields
+    origins: frozenset[Origin] = frozenset()
+    coerced: bool = False
+    explicit: bool = False
+
+    @property
+    def is_dynamic(self) -> bool:
+        """True if DuckDB holds the values as JSON or VARIANT."""
+        return self.kind is Kind.MIXED or self.kind is Kind.OBJECT
+
+    @property
+    def has_dynamic(self) -> bool:
+        """True if the values are dynamic, or contain dynamic values."""
+        return self.is_dynamic or any(one.has_dynamic for one in self._inner())
+
+    @property
+    def may_hold_times(self) -> bool:
+        """True if the values, or values inside them, may be strings that count as times."""
+        return any(isinstance(one, tuple) or has_times(one) for one in self.origins) or any(
+            one.may_hold_times for one in self._inner()
+        )
+
+    @property
+    def is_plain(self) -> bool:
+        """True if DuckDB's own order and equality are right for these values."""
+        return not (self.has_dynamic or self.may_hold_times)
+
+    @property
+    def string_origins(self) -> frozenset[Origin]:
+        """The origins of the strings among the values, once these are converted to JSON."""
+        if self.kind in {Kind.NUMBER, Kind.BOOLEAN, Kind.NULL, Kind.LIST, Kind.STRUCT, Kind.OBJECT}:
+            return frozenset({frozenset()})
+        return self.origins or UNKNOWN_ORIGIN
+
+    def made_from(self, arguments: Iterable["Type"]) -> "Type":
+        """The type of a function's result, whose strings may be those of its arguments."""
+        inherits = any(one.may_hold_times for one in arguments)
+        return self.with_origins(UNKNOWN_ORIGIN) if inherits else self
+
+    def _inner(self) -> Iterable["Type"]:
+        if self.is_dynamic:
+            return ()
+        return self.fields().values() if self.element is None else (self.element,)
+
+    def with_origins(self, origins: frozenset[Origin]) -> "Type":
+        """The type in which all strings have these origins."""
+        if self.kind is Kind.TEXT:
+            return replace(self, origins=origins)
+        if self.is_dynamic:
+            return self
+        fields = {name: one.with_origins(origins) for name, one in self.fields().items()}
+        element = self.element and self.element.with_origins(origins)
+        return replace(self, element=element, fields=lambda: fields)
+
+
+UNKNOWN_ORIGIN: Final[frozenset[Origin]] = frozenset({ANY})
+JSON: Final = Type(Kind.MIXED, "JSON", origins=UNKNOWN_ORIGIN)
+VARIANT: Final = replace(JSON, sql="VARIANT")
+EXPLICIT_JSON: Final = replace(JSON, explicit=True)
+NULL: Final = Type(Kind.NULL)
+NUMBER: Final = Type(Kind.NUMBER)
+BIGINT: Final = Type(Kind.NUMBER, "BIGINT")
+TEXT: Final = Type(Kind.TEXT, "VARCHAR")
+TIMESTAMP: Final = Type(Kind.TIME, "TIMESTAMP")
+BOOLEAN: Final = Type(Kind.BOOLEAN, "BOOLEAN")
+OTHER: Final = Type(Kind.OTHER)
+
+_SIGNED: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
+INTEGERS: Final = frozenset({*_SIGNED, *(f"U{name}" for name in _SIGNED)})
+_KINDS: Final = {
+    Kind.NUMBER: (*INTEGERS, "BIGNUM", "DECIMAL", "FLOAT", "DOUBLE"),
+    Kind.TEXT: ("VARCHAR",),
+    Kind.TIME: (
+        "DATE", "TIMESTAMP", "TIMESTAMP WITH TIME ZONE", "TIMESTAMP_S", "TIMESTAMP_MS",
+        "TIMESTAMP_NS", "TIMESTAMPTZ_NS",
+    ),
+    Kind.TIME_OF_DAY: ("TIME", "TIME WITH TIME ZONE", "TIME_NS"),
+    Kind.INTERVAL: ("INTERVAL",),
+    Kind.BOOLEAN: ("BOOLEAN",),
+    Kind.STRUCT: ("STRUCT", "TUPLE"),
+    Kind.NULL: (NULL_TYPE,),
+}  # fmt: skip
+_KIND_OF: Final = {name: kind for kind, names in _KINDS.items() for name in names}
+
+
+@lru_cache(1024)
+def named_type(sql: str) -> Type:
+    """The type with this name in DuckDB. The fields of a struct or map are left out."""
+    if sql.endswith("]"):
+        return Type(Kind.LIST, sql, named_type(sql[: sql.rindex("[")]))
+    if sql in {"JSON", "VARIANT"}:
+        return JSON if sql == "JSON" else VARIANT
+    return Type(_KIND_OF.get(sql.partition("(")[0], Kind.OTHER), sql)
+
+
+def engine_type(found: DuckDBPyType) -> Type:
+    """Converts one of DuckDB's types, with all the types inside it."""
+    named = named_type(str(found))
+    if found.id not in {"list", "array", "struct", "tuple", "map", "union"}:
+        return named
+    inner = [
+        (name, engine_type(one)) for name, one in found.children if isinstance(one, DuckDBPyType)
+    ]
+    if named.kind is Kind.LIST:
+        return replace(named, element=inner[0][1])
+    if found.id == "tuple":
+        return replace(tuple_of([one for _, one in inner]), sql=named.sql)
+    return replace(named, fields=dict(inner).copy)
+
+
+def list_of(element: Type) -> Type:
+    """The type of a list."""
+    return Type(Kind.LIST, element.sql and f"{element.sql}[]", element)
+
+
+def struct_of(fields: Mapping[str, Type]) -> Type:
+    """The type of a struct."""
+    return Type(Kind.STRUCT, fields=lambda: fields)
+
+
+def tuple_of(members: Iterable[Type]) -> Type:
+    """The type of a struct whose members have no names."""
+    return struct_of({f"\0{position}": one for position, one in enumerate(members, 1)})
+
+
+def position_of(name: str) -> int | None:
+    """The position, from 1, of a tuple's member with this name; None for a real name."""
+    return int(name[1:]) if name.startswith("\0") else None
+
+
+def matching(name: str, names: Iterable[str]) -> str | None:
+    """The name that is equal to ``name``, or else the only one that differs from it by case."""
+    alike = [one for one in names if one.lower() == name.lower()]
+    return name if name in alike else alike[0] if len(alike) == 1 else None
+
+
+def common_type(types: Iterable[Type]) -> Type:
+    """The type of a value that can come from any of these, such as the result of a CASE."""
+    known = list(dict.fromkeys(one for one in types if one.kind is not Kind.NULL))
+    if len(known) < 2:
+        return known[0] if known else NULL
+    kinds = {one.kind for one in known}
+    sql = known[0].sql if len({one.sql for one in known}) == 1 else ""
+    origins = frozenset[Origin]().union(*(one.string_origins for one in known))
+    if kinds == {Kind.OBJECT}:
+        return Type(Kind.OBJECT, sql, fields=cache(lambda: _common_members(known)))
+    if any(one.is_dynamic for one in known):
+        are_lists = all(one.element for one in known)
+        explicit = all(one.explicit or not one.is_dynamic for one in known)
+        return replace(
+            JSON, element=JSON if are_lists else None, origins=origins, explicit=explicit
+        )
+    if kinds == {Kind.LIST}:
+        return Type(Kind.LIST, sql, common_type(one.element or NULL for one in known))
+    if kinds == {Kind.STRUCT}:
+        return replace(struct_of(paired_fields(known, common_type)), sql=sql)
+    if len(kinds) == 1:
+        origins = origins if all(one.origins for one in known) else frozenset()
+        coerced = any(one.coerced for one in known)
+        return replace(known[0], sql=sql, origins=origins, coerced=coerced)
+    # DuckDB casts string literals to the other type, and booleans to numbers.
+    others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]
+    return replace(others[0], sql="") if others else OTHER
+
+
+def paired_fields(
+    types: list[Type], combine: Callable[[list[Type]], Type], exact: bool = False
+) -> dict[str, Type]:
+    """Combines the fields of structs or objects: by name, or by position if one is a tuple.
+
+    ``exact``: names that differ by case are different fields.
+    """
+    every = [one.fields() for one in types]
+    if any(position_of(name) for fields in every for name in fields):
+        every = [tuple_of(fields.values()).fields() for fields in every]
+    found: dict[str, list[Type]] = {}
+    for fields in every:
+        for name, one in fields.items():
+            known = None if exact else matching(name, found)
+            found.setdefault(known or name, []).append(one)
+    return {name: combine(members) for name, members in found.items()}
+
+
+def _common_members(objects: list[Type]) -> dict[str, Type]:
+    def combine(members: list[Type]) -> Type:
+        common = common_type(members)
+        return common if common.sql else JSON
+
+    return paired_fields(objects, combine, exact=True)

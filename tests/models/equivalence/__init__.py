@@ -1,0 +1,1 @@
+"""Generated statements that must give the same result in Alder and over typed tables in DuckDB."""

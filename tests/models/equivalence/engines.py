@@ -1,0 +1,176 @@
+"""Runs a statement with Alder's planner over stored columns, or in DuckDB over typed tables."""
+
+import asyncio
+import json
+
+import duckdb
+import pyarrow as pa
+from aggregator_model import NOW_US, LeafModel, ShardModel, flattened
+
+from aggregator.engine.engine import Engine, EngineSettings, Input, Pending, run, translated
+from aggregator.planning.plan_cache import Missing, PlanCache
+from aggregator.reads.plan import State
+from aggregator.statement import views
+from aggregator.statement.assumptions import KnownSpellings
+from alder.catalog.definitions import Version
+from alder.catalog.field_types import arrow_type, column_name
+from alder.catalog.model import Collection, Shard
+from alder.catalog.slots import split_evenly
+from alder.contract.arrow_ipc import SQL_TYPE_KEY
+from alder.runtime import duckdb_engine
+from alder.v1 import query_pb2
+from equivalence.data import COLUMNS, sql_type
+from equivalence.statements import VIEWS
+from leaf.engine.projection import engine_names, projection
+from leaf.snapshot.selection import COUNTING_COLUMN
+
+
+class Leaf:
+    """The stored columns of some documents."""
+
+    def __init__(self, rows):
+        model = LeafModel("", [ShardModel(0, rows)])
+        self.schema = model.schema()
+        self.spellings = {path: model.spellings([0], path) for path in self.schema.fields}
+        flat = [flattened(document) for _, document in rows]
+        self.columns = {
+            column_name(tag, path): pa.array(
+                [one.get((tag, path)) for one in flat], arrow_type(tag)
+            )
+            for path, tags in self.schema.fields.items()
+            for tag in tags
+        }
+        self.columns["_doc"] = pa.array([json.dumps(document) for _, document in rows])
+        self.columns[COUNTING_COLUMN] = pa.array([True] * len(rows))
+
+    def pending(self, fragment):
+        """A fragment with the stored columns that it reads."""
+        projected = projection(fragment.columns, self.schema.fields, keyed=False)
+        names = projected.needs.schema().names
+        rows = pa.table([self.columns[name] for name in names], engine_names(len(names)))
+        return Pending(rows, projected.select_list, fragment.sql)
+
+
+class Store:
+    """Collections whose rows are dealt out to one or more leaves."""
+
+    def __init__(self, documents, leaves, knows_spellings, first_id):
+        """``first_id``: the plan cache tells collections apart by their ids."""
+        self.leaves, self.collections, self.states = {}, {}, {}
+        shards = tuple(
+            Shard(number, begin, end, f"leaf-{number}")
+            for number, (begin, end) in enumerate(split_evenly(leaves))
+        )
+        for collection_id, (name, own) in enumerate(documents.items(), first_id):
+            rows = list(enumerate(own))
+            self.leaves[name] = [Leaf(rows[number::leaves]) for number in range(leaves)]
+            self.collections[name] = Collection(name, collection_id, shards=shards)
+            whole = Leaf(rows)
+            spellings = KnownSpellings(1, whole.spellings) if knows_spellings else None
+            self.states[collection_id] = State({}, whole.schema, spellings=spellings)
+
+
+class Alder:
+    """The aggregator's planner and engine, without servers."""
+
+    def __init__(self):
+        self._runner = asyncio.Runner()
+        self._plans = PlanCache(lambda: NOW_US)
+        self._engine = Engine(EngineSettings(threads=1))
+        self._views = {name: views.Pinned(name, Version(1, sql)) for name, sql in VIEWS.items()}
+
+    def close(self):
+        self._runner.run(self._plans.close())
+        self._runner.close()
+        self._engine.close()
+
+    def plan(self, sql, store):
+        """Raises AlderError."""
+        return self._runner.run(self._prepared(sql, store))
+
+    def rows(self, plan, store):
+        """The rows of a plan's result, with JSON decoded. Raises AlderError."""
+        table = self._result(plan, store)
+        columns = [
+            _decoded(column.to_pylist())
+            if b"JSON" in field.metadata[SQL_TYPE_KEY]
+            else column.to_pylist()
+            for field, column in zip(table.schema, table.columns, strict=True)
+        ]
+        return list(zip(*columns, strict=True))
+
+    async def _prepared(self, sql, store):
+        parsed = await self._plans.statement(sql)
+        if any(name in VIEWS for name in parsed.tables):
+            parsed = await self._plans.expanded(parsed, self._views)
+        while (pivot := parsed.open_pivot) is not None:
+            plan = await self._planned(await self._plans.values_query(pivot, parsed), store)
+            values = self._result(plan, store)[0].to_pylist()
+            parsed = await self._plans.with_values(pivot, parsed, values)
+        return await self._planned(parsed, store)
+
+    async def _planned(self, parsed, store):
+        collections = {name: store.collections[name] for name in parsed.tables}
+        request = query_pb2.ExecuteRequest()
+        plan = await self._plans.plan(parsed, request, collections, store.states, {})
+        if isinstance(plan, Missing):
+            raise plan.error or AssertionError(f"the planner needs {plan}")
+        return plan
+
+    def _result(self, plan, store):
+        with self._engine.session() as session:
+            try:
+                inputs = [_gathered(session.cursor, read, store) for read in plan.reads]
+            except duckdb.Error as error:
+                raise translated(error, plan.user_names) from error
+            return run(self._engine, session, plan.sql, inputs, plan.user_names)
+
+
+def _gathered(cursor, read, store):
+    """A single leaf leaves its fragment to the aggregator. Several leaves send Arrow tables."""
+    fragments = [leaf.pending(read.fragment) for leaf in store.leaves[read.name]]
+    if len(fragments) == 1 and not read.distinct_column:
+        return Input(read.table, read.columns, None, tuple(fragments))
+    parts = []
+    for fragment in fragments:
+        cursor.register("stored", fragment.rows)
+        parts.append(cursor.sql(fragment.query("stored")).to_arrow_table())
+    rows = pa.concat_tables(parts)
+    if read.distinct_column:
+        count = len(rows[read.distinct_column].unique().drop_null())
+        rows = pa.table({read.distinct_column: [count]})
+    return Input(read.table, read.columns, rows)
+
+
+def _decoded(value):
+    """Parses the JSON texts in a value. A struct can have other strings beside them."""
+    if isinstance(value, list):
+        return [_decoded(one) for one in value]
+    if isinstance(value, dict):
+        return {key: _decoded(one) for key, one in value.items()}
+    try:
+        return json.loads(value) if isinstance(value, str) else value
+    except ValueError:
+        return value
+
+
+class TypedTables:
+    """Clean documents in DuckDB: objects are structs, and times are TIMESTAMPTZ."""
+
+    def __init__(self, documents):
+        self._connection = duckdb_engine.connect(memory_bytes=1 << 30)
+        structure = json.dumps({name: sql_type(kind, name) for name, kind in COLUMNS.items()})
+        for name, own in documents.items():
+            self._connection.execute(
+                f"CREATE TABLE {name} AS SELECT unnest(from_json(document, ?)) "
+                "FROM unnest(?) t(document)",
+                [structure, [json.dumps(one) for one in own]],
+            )
+
+    def close(self):
+        self._connection.close()
+
+    def rows(self, sql):
+        """Raises duckdb.Error."""
+        table = self._connection.sql(sql).to_arrow_table()
+        return list(zip(*(column.to_pylist() for column in table.columns), strict=True))
