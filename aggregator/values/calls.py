@@ -28,7 +28,7 @@ _CARRIERS: Final = re.compile(
 """Functions that pass dynamic values on, or whose purpose is to look at their representation."""
 _KEEP_INTEGERS: Final = frozenset({"+", "-", "*", "%", "//", "@", "sum", "product", "sign"})
 _NANOSECONDS: Final = frozenset({"epoch_ns", "nanosecond"})
-_LOOKS_LIKE_TIME: Final = "a0 LIKE '____-__-__%' AND try_cast(a0 AS TIMESTAMP) IS NOT NULL"
+_ONE_IF_TIME: Final = "CASE WHEN a0 LIKE '____-__-__%' THEN 1 END"
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +133,7 @@ def _number_or_time(
     """A call, such as ``a - b`` or ``avg(a)``, that has another result type for times.
 
     The arguments are times if their columns have times and no numbers. If that is not known, they
-    are numbers, and a row in which all are times fails the query.
+    are numbers, and the query fails where times alone would make the result NULL.
     """
     unclear = [call.arguments[at] for at in positions if coercions.is_flexible(call.arguments[at])]
     contents = []
@@ -151,17 +151,23 @@ def _number_or_time(
     if len(unclear) == 1 and coercions.parts_of(unclear[0], Kind.NUMBER):
         # One odd event must not break a query over a column of numbers.
         return _chosen(context, call, choices[0], None, False)
-    message = tree.constant(
-        "STRING",
-        f"{call.describe()} takes numbers or times, and its arguments could be either; "
-        "cast them, as in TRY_CAST(value AS TIMESTAMP) or TRY_CAST(value AS DOUBLE)",
+    numbers, times = (_chosen(context, call, one, None, False) for one in choices)
+    if numbers.kind is times.kind:
+        return Value(tree.first_of([numbers.node, times.node]), numbers.type)
+    marks = [
+        Value(filled(_ONE_IF_TIME, coercions.text(one)), types.NUMBER) if one in unclear else one
+        for one in call.arguments
+    ]
+    node = unless_null(
+        numbers.node,
+        call.build(marks),
+        f"{call.describe()} takes numbers or times, and its arguments could be either; cast them, "
+        "as in TRY_CAST(value AS TIMESTAMP) or TRY_CAST(value AS DOUBLE)",
     )
-    tests = [filled(_LOOKS_LIKE_TIME, coercions.text(one)) for one in unclear]
-    fails = tree.when(tree.conjunction(tests) or {}, tree.function("error", message))
-    number = coercions.to(context, unclear[0], types.NUMBER)
-    guarded = Value(tree.first_of([number.node, fails]), number.type)
-    arguments = [guarded if one is unclear[0] else one for one in call.arguments]
-    found = _chosen(context, replace(call, arguments=arguments), choices[0], None, False)
-    if call.name != "-":
-        return found
-    return replace(found, as_interval=_chosen(context, call, choices[1], None, False).node)
+    return Value(node, numbers.type, as_interval=times.node if call.name == "-" else None)
+
+
+def unless_null(result: tree.Node, evidence: tree.Node, message: str) -> tree.Node:
+    """The result. The query fails with ``message`` where it is NULL and ``evidence`` is not."""
+    template = "coalesce(a0, CASE WHEN a1 IS NOT NULL THEN error(a2) END)"
+    return filled(template, result, evidence, tree.constant("STRING", message))

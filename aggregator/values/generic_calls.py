@@ -12,7 +12,7 @@ from typing import Final
 from aggregator.statement import tree
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, comparisons, nested, ordering, types
-from aggregator.values.calls import Call, by_signature, refusal
+from aggregator.values.calls import Call, by_signature, refusal, unless_null
 from aggregator.values.context import Context, element_example
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind, Type
@@ -133,7 +133,7 @@ def _quantile(context: Context, call: Call) -> Value:
     node = call.build([key, *call.arguments[1:]])
     if _has_no_schema(call.arguments[0]):
         lengths = Value(tree.function("strlen", coercions.text(call.arguments[0])), types.BIGINT)
-        node = _unless_only_strings(context, call, node, call.build([lengths, *call.arguments[1:]]))
+        node = _unless_only_strings(call, node, call.build([lengths, *call.arguments[1:]]))
     if any(one.kind is Kind.LIST for one in call.arguments[1:]):
         return context.mapped(Value(node, types.list_of(key.type)), unpack)
     return unpack(Value(node, key.type if key.kind is Kind.TEXT else replace(key.type, sql="")))
@@ -145,16 +145,13 @@ def _has_no_schema(value: Value) -> bool:
     )
 
 
-def _unless_only_strings(
-    context: Context, call: Call, result: tree.Node, any_value: tree.Node
-) -> tree.Node:
+def _unless_only_strings(call: Call, result: tree.Node, any_value: tree.Node) -> tree.Node:
     """Fails if there were values but no number, since the user then meant to order strings."""
     message = (
         f"{call.describe()} orders JSON values as numbers, and found none; to order strings or "
         "times, cast them, as in CAST(value AS VARCHAR) or CAST(value AS TIMESTAMP)"
     )
-    template = "coalesce(a0, CASE WHEN a1 IS NOT NULL THEN error(a2) END)"
-    return filled(template, result, any_value, tree.constant("STRING", message))
+    return unless_null(result, any_value, message)
 
 
 @_rule("sum")
@@ -201,7 +198,7 @@ def _one_of(context: Context, call: Call) -> Value:
     found = pairs[0][1](Value(call.build(keys), keys[0].type))
     if all(map(_has_no_schema, call.arguments)):
         present = tree.first_of([one.node for one in call.arguments])
-        return Value(_unless_only_strings(context, call, found.node, present), found.type)
+        return Value(_unless_only_strings(call, found.node, present), found.type)
     return found
 
 

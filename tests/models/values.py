@@ -17,6 +17,7 @@ from typing import Final
 Value = None | bool | int | float | str | datetime | list | dict
 Number = int | float
 
+_OTHERS: Final = {"boolean", "list", "object"}
 OPERATORS: Final[dict[str, Callable[[object, object], bool]]] = {
     "=": operator.eq,
     "<>": operator.ne,
@@ -27,7 +28,7 @@ OPERATORS: Final[dict[str, Callable[[object, object], bool]]] = {
 }
 _NUMBER: Final = re.compile(r"\s*([+-]?)(?:(\d+)|(\d+\.\d*|\.\d+|\d+(?=[eE]))([eE][+-]?\d+)?)\s*\Z")
 _TIME: Final = re.compile(
-    r"(\d{4})-(\d\d)-(\d\d)"
+    r"(\d{4})-(\d\d?)-(\d\d?)"
     r"(?:[T ](\d\d)(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?(?:(Z)|([+-])(\d\d)(?::?(\d\d))?)?)?\Z",
     re.ASCII,
 )
@@ -142,7 +143,28 @@ def compare_values(
         return _compared(sign, as_number(left), as_number(right))
     if {"time"} in (left_path, right_path):
         return _compared(sign, as_time(left), as_time(right))
-    return _compared(sign, _plain_text(left), _plain_text(right))
+    are_mixed = {"text"} not in (left_path, right_path)
+    if are_mixed and sign not in {"=", "<>"}:
+        if (truth := _compared(sign, as_number(left), as_number(right))) is not None:
+            return truth
+        if kind(left) in _OTHERS and kind(right) in _OTHERS:
+            return _compared(sign, _tokens(left), _tokens(right))
+    return _compared(sign, *(_text_key(_plain_text(one)) for one in (left, right)))
+
+
+def _text_key(text: str | None) -> str | None:
+    """What a string is ordered by: a time by its canonical form in UTC, any other by itself."""
+    time = as_time(text)
+    return text if time is None else f"{time:%Y-%m-%dT%H:%M:%S.%f}000Z"
+
+
+def _tokens(value: Value) -> tuple:
+    """The sort key of a boolean, list or object, and of what is inside them."""
+    if isinstance(value, dict):
+        return 6, tuple(_tokens(part) for entry in value.items() for part in entry)
+    if isinstance(value, list):
+        return 5, tuple(map(_tokens, value))
+    return {"number": 1, "text": 2, "boolean": 3, "null": 7}[kind(value)], value
 
 
 def _plain_text(value: Value) -> str | None:
@@ -180,13 +202,13 @@ def like(value: Value, pattern: str) -> bool | None:
 
 
 def order_key(value: Value, path: frozenset[str] = MIXED) -> tuple[int, object]:
-    """The sort key of a value: numbers, then strings, then all others in no particular order."""
+    """The sort key of a value: numbers, then strings, then all others."""
     number = None if path == {"text"} else as_number(value, path)
     if number is not None:
         return 0, number
     if kind(value) in {"text", "time"}:
-        return 1, value
-    return (3 if value is None else 2), 0
+        return 1, _text_key(value) if kind(value) == "text" else value
+    return (3, 0) if value is None else (2, _tokens(value))
 
 
 def in_order(
@@ -194,7 +216,7 @@ def in_order(
 ) -> list[tuple[int, object]]:
     """The sort keys of the values, sorted.
 
-    Descending order applies only within numbers and within strings: the largest number comes first,
+    Descending order applies within each of the three groups: the largest number comes first,
     consistent with ``max``, and NULL stays last, as in DuckDB.
     """
     keys = [order_key(value, path) for value in values]
@@ -213,7 +235,8 @@ def group_key(value: Value) -> tuple[str, object]:
 
 
 def total(values: Iterable[Value], path: frozenset[str] = MIXED) -> Number | None:
-    """SQL's ``sum``."""
+    """SQL's ``sum``, which counts true as 1."""
+    values = [int(one) if isinstance(one, bool) else one for one in values]
     numbers = [number for one in values if (number := as_number(one, path)) is not None]
     return sum(numbers) if numbers else None
 
@@ -231,14 +254,19 @@ def median(values: Iterable[Value], path: frozenset[str] = MIXED) -> float | Non
 
 
 def extreme(
-    choose: Callable[[Iterable[object]], object],
+    choose: Callable[..., object],
     values: Iterable[Value],
     path: frozenset[str] = MIXED,
 ) -> object:
     """SQL's ``min`` or ``max``: over the numbers if there are any, otherwise over the strings."""
-    keys = [order_key(value, path) for value in values]
-    first = min((place for place, _ in keys), default=3)
-    return choose(key for place, key in keys if place == first) if first < 2 else None
+    pairs = [(order_key(value, path), value) for value in values if value is not None]
+    if not pairs:
+        return None
+    first = min(place for (place, _), _ in pairs)
+    # Of two spellings of one time, the text decides.
+    found = [(key, str(value), value) for (place, key), value in pairs if place == first]
+    key, _, value = choose(found, key=lambda one: one[:2])
+    return key if first == 0 else value
 
 
 def distinct(values: Iterable[Value]) -> int:

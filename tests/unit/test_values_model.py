@@ -90,7 +90,7 @@ def test_columns_compare_as_numbers_where_one_holds_only_numbers() -> None:
 
 def test_numbers_come_first_in_either_direction() -> None:
     values = ["b", None, 2, "10", True, "a"]
-    assert in_order(values) == [(0, 2), (0, 10), (1, "a"), (1, "b"), (2, 0), (3, 0)]
+    assert in_order(values) == [(0, 2), (0, 10), (1, "a"), (1, "b"), (2, (3, True)), (3, 0)]
     assert in_order(values, descending=True)[:3] == [(0, 10), (0, 2), (1, "b")]
     assert in_order(["9", "10"], kinds(["9", "10"])) == [(1, "10"), (1, "9")]
 
