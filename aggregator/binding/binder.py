@@ -8,6 +8,7 @@ without looking at scopes. Only the columns of the result keep the user's names.
 from collections.abc import Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
+from typing import Final
 
 from aggregator.binding import ctes as common_tables
 from aggregator.binding import set_operations
@@ -26,6 +27,9 @@ from aggregator.statement.syntax import Parser
 from aggregator.values.context import Context
 from alder.common_errors import unsupported
 from alder.errors import AlderError
+
+_QUERY_NODES: Final = 150
+"""Binding a query counts as this many nodes against the limit on a statement's size."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +75,7 @@ class Binder:
         self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, Cte], closed: bool = False
     ) -> Query:
         """Binds a query. The select list of a ``closed`` one has exactly its columns."""
+        self.outputs.context.spend(_QUERY_NODES)
         entries = node["cte_map"]["map"]
         uses = common_tables.table_names(node) if entries else {}
         shared = []

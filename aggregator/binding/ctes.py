@@ -54,14 +54,15 @@ def defined(
     ):
         return Cte(entry, parent, ctes)
     read = [ctes[name] for name in table_names(query) if name in ctes]
-    is_simple = _only_filters(query) and all(one.is_simple for one in read)
+    is_simple = only_filters(query) and all(one.is_simple for one in read)
     depth = 1 + max((one.depth for one in read), default=0)
     if depth > NESTING_MAX or not (is_simple or uses == 1):
         return Cte(entry, parent, ctes)
     return Cte(entry, parent, ctes, depth, is_simple)
 
 
-def _only_filters(query: tree.Node) -> bool:
+def only_filters(query: tree.Node) -> bool:
+    """True if a query, which is not bound yet, only selects and filters the rows of one table."""
     if query["type"] != "SELECT_NODE" or query["modifiers"] or query["sample"]:
         return False
     table = query["from_table"]
@@ -69,5 +70,5 @@ def _only_filters(query: tree.Node) -> bool:
     if table["sample"] or any(part.get("type") == "SUBQUERY" for part in tree.walk(rest)):
         return False
     if table["type"] == "SUBQUERY":
-        return is_scan(query) and _only_filters(table["subquery"]["node"])
+        return is_scan(query) and only_filters(table["subquery"]["node"])
     return table["type"] == "BASE_TABLE" and is_scan(query)

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Protocol
 
 from aggregator.binding import functions
+from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import Outputs, Query
 from aggregator.binding.scope import BOUND, Column, Found, Scope, unknown_column
 from aggregator.statement import tree
@@ -28,6 +29,11 @@ _LITERALS: Final = {
     "BOOLEAN": types.BOOLEAN,
     "NULL_LITERAL": types.NULL,
 }
+_KEYWORDS: Final = {name: CLOCK[name] for name in CLOCK_COLUMNS} | dict.fromkeys(
+    ("current_catalog", "current_role", "current_schema", "current_user", "session_user", "user"),
+    "VARCHAR",
+)
+"""The functions that SQL writes without parentheses, and their types."""
 
 
 class BindQuery(Protocol):
@@ -272,9 +278,12 @@ class Expressions:
             for table in named or level.tables:
                 if table.is_open and (found := table.assume(parts[bool(named) :])):
                     return found
-        if is_bare and first in CLOCK_COLUMNS:
-            return Column("", Value(tree.column(first), types.named_type(CLOCK[first]))), ()
         tables = [table for level in chain for table in level.tables]
+        # Beside a collection, `user` is far more likely a field that is missing.
+        has_fields = any(isinstance(table, CollectionTable) for table in tables)
+        if is_bare and first in (CLOCK_COLUMNS if has_fields else _KEYWORDS):
+            call = tree.column(first) if first in CLOCK_COLUMNS else tree.function(first)
+            return Column("", Value(call, types.named_type(_KEYWORDS[first]))), ()
         named = [table for table in tables if table.alias.lower() == first]
         assumed = [one for table in named or tables if (one := table.assume(parts[bool(named) :]))]
         return assumed[0] if len(assumed) == 1 else None

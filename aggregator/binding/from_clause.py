@@ -6,7 +6,7 @@ from typing import Final
 
 from aggregator.binding import pivot
 from aggregator.binding.collections import CollectionTable
-from aggregator.binding.ctes import Cte
+from aggregator.binding.ctes import Cte, only_filters
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Query, renamed
 from aggregator.binding.scope import Column, Joined, Scope, Table, find_in, unknown_column
@@ -39,7 +39,9 @@ class FromClause:
                 return self._named_table(node, scope)
             case "SUBQUERY":
                 query = self.expressions.query(node["subquery"]["node"], scope, scope.ctes)
-                return self._subquery(node, query, node["alias"] or _unnamed(scope), scope)
+                table = self._subquery(node, query, node["alias"] or _unnamed(scope), scope)
+                scope.tables[-1].is_scan = only_filters(node["subquery"]["node"])
+                return table
             case "JOIN":
                 return self._join(node, scope)
             case "TABLE_FUNCTION":
@@ -70,7 +72,9 @@ class FromClause:
         if cte is not None:
             own = cte.entry["value"]["aliases"]
             if cte.read is None:
-                return self._subquery(node, self.cte_query(cte), alias, scope, own)
+                table = self._subquery(node, self.cte_query(cte), alias, scope, own)
+                scope.tables[-1].is_scan = cte.is_simple
+                return table
             cte.is_used = True
             table = {**tree.table(cte.table, self._alias(alias)), "sample": node["sample"]}
             _add(node, alias, renamed(cte.read(table["alias"]), own), scope)
@@ -126,6 +130,8 @@ class FromClause:
         label, aliases = node["alias"] or name, node["column_name_alias"]
         alias = self._alias(label)
         if name in {"json_each", "json_tree"}:
+            if not node["function"]["arguments"]:
+                raise AlderError(Reason.WRONG_TYPE, f"{name} needs a JSON value as its argument")
             document, *path = (
                 self.expressions.value(one, scope) for one in tree.arguments(node["function"])
             )
@@ -149,7 +155,7 @@ class FromClause:
         unlisted = [] if aliases else [replace(columns[0], name=name)]
         if name.startswith("json"):
             unlisted = self._fixed_columns(alias, _JSON_UNLISTED)
-        scope.tables.append(Table(label, renamed(columns, aliases, label), unlisted))
+        scope.tables.append(Table(label, renamed(columns, aliases), unlisted))
         return {**node, "function": call, "alias": alias, "column_name_alias": names}
 
     def _show(self, node: tree.Node, scope: Scope) -> tree.Node:

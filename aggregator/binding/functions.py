@@ -9,6 +9,7 @@ from aggregator.binding import geo_functions, text_functions
 from aggregator.binding.scope import BOUND, Scope
 from aggregator.functions.allowed import GEO, MATCH, SCORE
 from aggregator.statement import tree
+from aggregator.statement.access import key_of
 from aggregator.statement.security import Catalog
 from aggregator.values import coercions, generic_calls, ordering, types
 from aggregator.values.calls import Call
@@ -16,6 +17,7 @@ from aggregator.values.context import element_example
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog.field_types import NULL_TYPE
 
 if TYPE_CHECKING:
     from aggregator.binding.expressions import Expressions
@@ -139,6 +141,12 @@ def _own(expressions: "Expressions", name: str, node: tree.Node, scope: Scope) -
 
     def typed(argument: tree.Node) -> tuple[tree.Node, str]:
         value = expressions.value(argument, scope)
+        if name in GEO and argument["type"] == "STRUCT_EXTRACT":
+            whole = expressions.value(argument["children"][0], scope).type
+            if whole.kind is Kind.OBJECT and not types.matching(
+                str(key_of(argument)), whole.fields()
+            ):
+                return value.node, NULL_TYPE
         return value.node, "" if name == MATCH and value.kind is Kind.NULL else value.type.sql
 
     if name == MATCH:

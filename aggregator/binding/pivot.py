@@ -117,16 +117,23 @@ def _unpivoted(
     written = entry["star_expr"]
     if written is None:
         names = [str(one["value"]) for one in entry["values"]]
-        return [("_".join(names), [tree.column(name) for name in names])]
+        row = [tree.column(name) for name in names]
+        return [(_label(row, scope), row)]
     if written["type"] == "STAR" and not written["columns"]:
         return [(one.name, [one.node]) for one in expand(written, scope, expressions)]
     found = []
     for name, one in Columns(scope, expressions).repeated(tree.named(written, "")):
         row = tree.arguments(one) if tree.function_name(one) == "row" else [one]
         row = [tree.column(text[1]) if (text := tree.literal(part)) else part for part in row]
-        names = [parts[-1] for part in row for parts in tree.column_names(part)[:1]]
-        found.append((name or "_".join(names), row))
+        found.append((name or _label(row, scope), row))
     return found
+
+
+def _label(row: Sequence[tree.Node], scope: Scope) -> str:
+    """The names of the columns that an entry of UNPIVOT reads, as their table spells them."""
+    written = [parts for node in row for parts in tree.column_names(node)[:1]]
+    found = ((scope.find(parts), parts[-1]) for parts in written)
+    return "_".join(one[0].name if one and not one[1] else last for one, last in found)
 
 
 def _others(used: Sequence[tree.Node], scope: Scope) -> list[tree.Node]:

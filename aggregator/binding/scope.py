@@ -42,11 +42,16 @@ Found = tuple[Column, Sequence[str]]
 
 @dataclass(eq=False)
 class Table:
-    """A table in a FROM clause. ``unlisted``: columns that can be named, but are not in `*`."""
+    """A table in a FROM clause. ``unlisted``: columns that can be named, but are not in `*`.
+
+    ``is_scan``: it is a subquery that only selects and filters. Released programs rely on the
+    result columns over such a table being spelled as the query spells them.
+    """
 
     alias: str
     listed: Sequence[Column] = ()
     unlisted: Sequence[Column] = ()
+    is_scan: bool = False
 
     def columns(self) -> Sequence[Column]:
         """The columns of `*`."""

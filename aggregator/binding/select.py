@@ -85,7 +85,9 @@ class Select:
             if item.node["type"] != BOUND:
                 scope = replace(scope, aliases=scope.aliases[:position])
             column = self._expressions.column(item.node, scope)
-            name = item.name or column.name or default_name(item.node, self._context.parser)
+            is_merged = len(scope.tables) == 1 and scope.tables[0].is_scan
+            own = "" if is_merged and item.node["type"] == "COLUMN_REF" else column.name
+            name = item.name or own or default_name(item.node, self._context.parser)
             is_field = item.is_field or (column.is_field and not item.name)
             self._bound[position] = Column(name, column.value, is_field)
         return self._bound[position]
@@ -167,7 +169,8 @@ class Select:
         made, positions = self._query.node, range(len(self._items))
         keys = []
         if made["aggregate_handling"] == "FORCE_AGGREGATES":
-            keys = [at for at in positions if _is_implicit_key(self._bound[at].value.node)]
+            tables = _aliases_in(made["from_table"])
+            keys = [at for at in positions if _is_key(self._bound[at].value.node, tables)]
         distinct = tree.modifier(self._node, "DISTINCT_MODIFIER")
         for at in positions if distinct and not distinct["distinct_on_targets"] else keys:
             self._bound[at] = replace(self._bound[at], value=self._key(self._bound[at].value))
@@ -256,9 +259,16 @@ def _aggregates(node: tree.Node) -> bool:
     return any(map(_aggregates, tree.children(node)))
 
 
-def _is_implicit_key(node: tree.Node) -> bool:
-    """True if GROUP BY ALL groups by an item: it has no aggregate and is not constant."""
-    return not _aggregates(node) and (bool(tree.column_names(node)) or is_volatile(node))
+def _aliases_in(table: tree.Node) -> set[str]:
+    if table["type"] == "JOIN":
+        return _aliases_in(table["left"]) | _aliases_in(table["right"])
+    return {table["alias"]}
+
+
+def _is_key(node: tree.Node, tables: set[str]) -> bool:
+    """True if GROUP BY ALL groups by an item: it has no aggregate, and differs between rows."""
+    reads_row = any(names[0] in tables for names in tree.column_names(node))
+    return not _aggregates(node) and (reads_row or is_volatile(node))
 
 
 def _decides_rows(node: tree.Node) -> bool:

@@ -85,6 +85,11 @@ class _Union:
             common = types.common_type(
                 one.type if one.kind is Kind.TEXT else types.TEXT for one in known
             )
+        elif all(one.type.made or not one.type.has_dynamic for one in known) and any(
+            one.type.made for one in known
+        ):
+            # Beside JSON that the statement made, DuckDB parses strings as JSON.
+            nodes, common = [one.node for one in values], types.named_type("JSON")
         else:
             nodes, common = nested.unified(context, values)
         if not self._keeps_all:
@@ -168,7 +173,7 @@ def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
     """Binds a recursive CTE, whose columns have the types of its first input."""
     outputs, context = expressions.outputs, expressions.context
     node = cte.entry["value"]["query_node"]
-    first, columns = expressions.query(node["left"], cte.parent, cte.ctes).as_table()
+    first, columns = expressions.query(_input(node, "left"), cte.parent, cte.ctes).as_table()
     columns = renamed(columns, cte.entry["value"]["aliases"])
     kept = [_widened(expressions, column.value) for column in columns]
     names = [outputs.add(column.name, one) for column, one in zip(columns, kept, strict=True)]
@@ -181,7 +186,7 @@ def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
 
     cte.read = read
     inner = {**cte.ctes, node["cte_name"].lower(): cte}
-    second, added = expressions.query(node["right"], cte.parent, inner).as_table()
+    second, added = expressions.query(_input(node, "right"), cte.parent, inner).as_table()
     cte.is_used = False
     _check_widths([columns, added])
     later = []
@@ -197,6 +202,7 @@ def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
     keys = [expressions.value(one, own).node for one in node["key_targets"]]
     bound = {
         **node,
+        "cte_map": {"map": []},
         "cte_name": cte.table,
         "aliases": names,
         "key_targets": keys,
@@ -204,6 +210,12 @@ def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
         "right": tree.select(later, second),
     }
     return {"aliases": names, "key_targets": keys, "query_node": bound}
+
+
+def _input(node: tree.Node, side: str) -> tree.Node:
+    """An input of a recursive CTE, with the WITH that both inputs share."""
+    entries = [*node["cte_map"]["map"], *node[side]["cte_map"]["map"]]
+    return {**node[side], "cte_map": {"map": entries}}
 
 
 def _widened(expressions: Expressions, value: Value) -> Value:

@@ -21,15 +21,14 @@ from typing import Final
 from aggregator.binding.binder import Bound
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
 from aggregator.reads import index_terms, pushdown
-from aggregator.statement import barriers, tree
+from aggregator.statement import barriers, templates, tree
 from aggregator.statement.aliases import explicit
 from aggregator.statement.scope import Bindings
 from aggregator.statement.security import Catalog, is_scan, is_volatile
-from aggregator.statement.syntax import NODES_MAX
 from alder.sql.text_times import key_of
 
 _PLAIN_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
-_MERGED_NODES_MAX: Final = NODES_MAX
+_MERGED_NODES_MAX: Final = 10_000
 """A subquery stays if merging would copy more nodes, since each level can multiply their number."""
 Columns = Mapping[str, tree.Node]
 """The expression behind each column of a subquery."""
@@ -72,7 +71,13 @@ class _Inliner:
             return None
         columns = {item["alias"]: tree.named(item, "") for item in inner["select_list"]}
         own = tree.conjuncts(inner["where_clause"])
-        are_columns = all(one["type"] == "COLUMN_REF" for one in columns.values())
+        # Only a table's own columns become NULL in an outer join.
+        own_table = [inner["from_table"]["alias"]]
+        are_columns = all(one.get("column_names", [])[:1] == own_table for one in columns.values())
+        if not all(map(tree.column_names, columns.values())) and _has_subquery(
+            {**node, "from_table": None}
+        ):
+            return None  # An aggregate of a constant would come to belong to that subquery.
         in_where = alias in pushdown.kept_whole(node["from_table"], {alias})
         source = _with_table(
             node["from_table"], table, inner["from_table"], [] if in_where else own
@@ -158,6 +163,8 @@ class _Inliner:
             <= columns.keys()
         ):
             return None
+        if _copied_nodes(condition, alias, columns) > _MERGED_NODES_MAX:
+            return None
         moved = _substituted(condition, alias, columns)
         if barriers.is_marked(query) and not self._cannot_fail(moved):
             return None
@@ -219,7 +226,11 @@ def _subqueries(table: tree.Node) -> list[tree.Node]:
 
 
 def _cannot_copy(node: tree.Node) -> bool:
-    return is_volatile(node) or any(part.get("type") == "SUBQUERY" for part in tree.walk(node))
+    return is_volatile(node) or _has_subquery(node)
+
+
+def _has_subquery(node: tree.Node) -> bool:
+    return any(part.get("type") == "SUBQUERY" for part in tree.walk(node))
 
 
 def _can_merge(query: tree.Node) -> bool:
@@ -272,7 +283,12 @@ def _substituted(node: tree.Node, alias: str, columns: Columns) -> tree.Node:
             found = tree.when(tree.constant("BOOLEAN", "true"), found)
         return tree.named(found, column["alias"])
 
-    return tree.replaced(node, "COLUMN_REF", replacement)
+    def change(part: tree.Node) -> tree.Node:
+        if part.get("type") == "COLUMN_REF":
+            return replacement(part)
+        return templates.refilled(tree.mapped(part, change))
+
+    return change(node)
 
 
 def _reads_keys(node: tree.Node) -> bool:

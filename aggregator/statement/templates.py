@@ -41,9 +41,16 @@ def filled(sql: str, *arguments: tree.Node) -> tree.Node:
     return _node(sql, *arguments)
 
 
+def refilled(node: tree.Node) -> tree.Node:
+    """A node whose children were replaced. A template must again avoid repeating large ones."""
+    if node.get("type") != TEMPLATE or node.get("is_cast"):
+        return node
+    return tree.named(filled(node["sql"], *node["children"]), node["alias"])
+
+
 def cast(node: tree.Node, sql_type: str, attempt: bool = False) -> tree.Node:
     """A CAST to a type that DuckDB or the schema named; with ``attempt``, a TRY_CAST."""
-    return _node(f"{'try_' * attempt}cast(a0 AS {sql_type})", node)
+    return {**_node(f"{'try_' * attempt}cast(a0 AS {sql_type})", node), "is_cast": True}
 
 
 def _node(sql: str, *arguments: tree.Node) -> tree.Node:

@@ -108,7 +108,9 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
     if Kind.LIST in kinds and kinds <= {Kind.LIST, Kind.MIXED}:
         return types.list_of(combine([one.element or types.JSON for one in both]))
     if kinds <= _CONTAINERS:
-        return types.struct_of(types.paired_fields(both, combine, Kind.STRUCT not in kinds))
+        paired = types.struct_of(types.paired_fields(both, combine, Kind.STRUCT not in kinds))
+        # An object's members may be read from the document, whose spellings no leaf checks.
+        return paired.with_origins(types.UNKNOWN_ORIGIN) if Kind.OBJECT in kinds else paired
     if kinds == {Kind.STRUCT, Kind.MIXED}:
         fields = {name: one for side in both for name, one in side.fields().items()}
         return types.struct_of({name: combine([one, types.JSON]) for name, one in fields.items()})

@@ -176,6 +176,11 @@ def _of_numbers(context: Context, call: Call) -> Value:
     return Value(call.build(numbers), types.NUMBER)
 
 
+@_rule("json_group_array json_group_object json_group_structure json")
+def _makes_json(context: Context, call: Call) -> Value:
+    return Value(call.build(call.arguments), types.EXPLICIT_JSON)
+
+
 @_rule("fill")
 def _interpolates(context: Context, call: Call) -> Value:
     value = _number_if_mixed(context, call.arguments[0])
@@ -340,7 +345,7 @@ def _string_or_list(context: Context, call: Call) -> Value:
     if value.kind is not Kind.MIXED:
         return by_signature(context, call)
     as_text = by_signature(context, call.having(coercions.to(context, value, types.TEXT)))
-    if value.parts and "JSON" not in value.parts:
+    if value.type.made or (value.parts and "JSON" not in value.parts):
         return as_text
     listed = _string_or_list(context, call.having(coercions.as_list(value)))
     either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 ELSE a2 END"

@@ -36,6 +36,9 @@ def member(context: Context, value: Value, key: str) -> Value:
         return found
     fields = value.type.fields()
     name = matching(key, fields)
+    if value.type.made:
+        node = tree.operation("STRUCT_EXTRACT", value.node, tree.constant("STRING", key))
+        return Value(node, types.EXPLICIT_JSON)
     if value.type.is_dynamic:
         return _extracted(value, name or key, fields.get(name or key, types.JSON))
     if value.kind is Kind.NULL:
@@ -43,7 +46,8 @@ def member(context: Context, value: Value, key: str) -> Value:
     if position := position_of(key):
         node = tree.operation("ARRAY_EXTRACT", value.node, tree.constant("INTEGER", str(position)))
     else:
-        node = tree.operation("ARRAY_EXTRACT", value.node, tree.constant("STRING", key))
+        step = "STRUCT_EXTRACT" if value.type.sql.startswith("UNION") else "ARRAY_EXTRACT"
+        node = tree.operation(step, value.node, tree.constant("STRING", key))
     if value.kind is Kind.STRUCT and name is not None:
         return Value(node, fields[name])
     return Value(node, context.engine_type(node).made_from([value.type]))
@@ -71,6 +75,13 @@ def element(context: Context, value: Value, index: Value) -> Value:
     """``value[index]``: an element of a list, a character, or the value for a map's key."""
     if value.kind is Kind.NULL:
         return value
+    if value.type.made:
+        node = tree.operation(
+            "ARRAY_EXTRACT",
+            value.node,
+            coercions.integer(index) if index.type.is_dynamic else index.node,
+        )
+        return Value(node, types.EXPLICIT_JSON)
     if value.kind is Kind.STRUCT and (found := tree.literal(index.node)) and found[0] == "INTEGER":
         names = dict(enumerate(value.type.fields(), 1))
         if int(found[1]) in names:
@@ -126,8 +137,11 @@ def with_members(
     """A struct that has these fields, each made by ``change`` from the value's member."""
     own = list(value.type.fields())
 
+    by_position = any(map(position_of, [*own, *fields]))
+
     def paired(name: str) -> Value:
-        if position := position_of(name):
+        if by_position:
+            position = list(fields).index(name) + 1
             return member(context, value, own[position - 1]) if position <= len(own) else _NULL
         exists = value.kind is Kind.MIXED or matching(name, own) is not None
         return member(context, value, name) if exists else _NULL
@@ -145,7 +159,12 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
     common = types.common_type(one.type for one in values)
     if common.kind is Kind.TIME:
         return [coercions.time(context, one) for one in values], common
-    if not common.has_dynamic:
+    filled_types = {
+        one.type.sql for one in values if (one.type.element or one.type).kind is not Kind.NULL
+    }
+    if not common.has_dynamic or (
+        common.kind is Kind.LIST and filled_types == {common.sql or "VARIANT[]"}
+    ):
         return [one.node for one in values], common
     common = _as_json(common)
     nodes = [_converted(context, one, common).node for one in values]

@@ -14,6 +14,7 @@ from typing import Final
 from duckdb.sqltypes import DuckDBPyType
 
 from alder.catalog.field_types import NULL_TYPE
+from alder.common_errors import over_limit
 from alder.sql.text_times import ANY, Spellings, has_times
 
 
@@ -55,8 +56,10 @@ class Type:
 
     ``origins``: strings with an origin are times if they parse as times. Strings that a function
     computed have no origin, and are plain text. ``coerced``: a DOUBLE that stands for values that
-    may have been sent as integers. ``explicit``: JSON that the user asked for with ``->``, whose
-    text and equality are those of the JSON text.
+    may have been sent as integers. ``made``: JSON that the statement made with a cast or a JSON
+    function, whose subscripts are DuckDB's. ``explicit``: such JSON from ``->`` or a subscript,
+    whose text and equality are also those of the JSON text. ``members``: the number of types
+    inside a struct.
     """
 
     kind: Kind
@@ -65,7 +68,9 @@ class Type:
     fields: Callable[[], Mapping[str, "Type"]] = _no_fields
     origins: frozenset[Origin] = frozenset()
     coerced: bool = False
+    made: bool = False
     explicit: bool = False
+    members: int = 0
 
     @property
     def is_dynamic(self) -> bool:
@@ -98,8 +103,20 @@ class Type:
 
     def made_from(self, arguments: Iterable["Type"]) -> "Type":
         """The type of a function's result, whose strings may be those of its arguments."""
-        inherits = any(one.may_hold_times for one in arguments)
-        return self.with_origins(UNKNOWN_ORIGIN) if inherits else self
+        given = list(arguments)
+        found = self._as_stored() if any(one._has_stored() for one in given) else self
+        inherits = any(one.may_hold_times for one in given)
+        return found.with_origins(UNKNOWN_ORIGIN) if inherits else found
+
+    def _has_stored(self) -> bool:
+        return not self.made if self.is_dynamic else any(one._has_stored() for one in self._inner())
+
+    def _as_stored(self) -> "Type":
+        return replace(self, made=False) if self.is_dynamic else self._mapped(Type._as_stored)
+
+    def _mapped(self, change: Callable[["Type"], "Type"]) -> "Type":
+        fields = {name: change(one) for name, one in self.fields().items()}
+        return replace(self, element=self.element and change(self.element), fields=lambda: fields)
 
     def _inner(self) -> Iterable["Type"]:
         if self.is_dynamic:
@@ -110,17 +127,15 @@ class Type:
         """The type in which all strings have these origins."""
         if self.kind is Kind.TEXT:
             return replace(self, origins=origins)
-        if self.is_dynamic:
-            return self
-        fields = {name: one.with_origins(origins) for name, one in self.fields().items()}
-        element = self.element and self.element.with_origins(origins)
-        return replace(self, element=element, fields=lambda: fields)
+        return self if self.is_dynamic else self._mapped(lambda one: one.with_origins(origins))
 
 
+MEMBERS_MAX: Final = 20_000
 UNKNOWN_ORIGIN: Final[frozenset[Origin]] = frozenset({ANY})
 JSON: Final = Type(Kind.MIXED, "JSON", origins=UNKNOWN_ORIGIN)
 VARIANT: Final = replace(JSON, sql="VARIANT")
-EXPLICIT_JSON: Final = replace(JSON, explicit=True)
+_MADE_JSON: Final = replace(JSON, made=True)
+EXPLICIT_JSON: Final = replace(_MADE_JSON, explicit=True)
 NULL: Final = Type(Kind.NULL)
 NUMBER: Final = Type(Kind.NUMBER)
 BIGINT: Final = Type(Kind.NUMBER, "BIGINT")
@@ -153,7 +168,7 @@ def named_type(sql: str) -> Type:
     if sql.endswith("]"):
         return Type(Kind.LIST, sql, named_type(sql[: sql.rindex("[")]))
     if sql in {"JSON", "VARIANT"}:
-        return JSON if sql == "JSON" else VARIANT
+        return _MADE_JSON if sql == "JSON" else VARIANT
     return Type(_KIND_OF.get(sql.partition("(")[0], Kind.OTHER), sql)
 
 
@@ -178,8 +193,15 @@ def list_of(element: Type) -> Type:
 
 
 def struct_of(fields: Mapping[str, Type]) -> Type:
-    """The type of a struct."""
-    return Type(Kind.STRUCT, fields=lambda: fields)
+    """The type of a struct. Raises AlderError(LIMIT) if it is too large."""
+    members = sum(1 + _members_in(one) for one in fields.values())
+    if members > MEMBERS_MAX:
+        raise over_limit(f"a struct would have more than {MEMBERS_MAX} nested members; use fewer")
+    return Type(Kind.STRUCT, fields=lambda: fields, members=members)
+
+
+def _members_in(known: Type) -> int:
+    return known.members if known.element is None else _members_in(known.element)
 
 
 def tuple_of(members: Iterable[Type]) -> Type:
@@ -210,10 +232,10 @@ def common_type(types: Iterable[Type]) -> Type:
         return Type(Kind.OBJECT, sql, fields=cache(lambda: _common_members(known)))
     if any(one.is_dynamic for one in known):
         are_lists = all(one.element for one in known)
-        explicit = all(one.explicit or not one.is_dynamic for one in known)
-        return replace(
-            JSON, element=JSON if are_lists else None, origins=origins, explicit=explicit
-        )
+        dynamic = [one for one in known if one.is_dynamic]
+        made, explicit = all(one.made for one in dynamic), all(one.explicit for one in dynamic)
+        element = JSON if are_lists else None
+        return replace(JSON, element=element, origins=origins, made=made, explicit=explicit)
     if kinds == {Kind.LIST}:
         return Type(Kind.LIST, sql, common_type(one.element or NULL for one in known))
     if kinds == {Kind.STRUCT}:

@@ -49,6 +49,7 @@ select p.name, t.n from pe p cross join lateral (select max(n) as n from ev wher
     p.id) t order by all
 select count(*) from pe a natural join pe b natural join pe c
 select * from pe natural join (select unnest({'id': 1}))
+select id, x from pe left join lateral (select pe.id as x from ev) q on false order by id
 select id from pe natural full join (select n as id from ev where n < 3) order by id
 with t as (select n as id, type from ev) select id, name, type from t natural join pe order by id
 """,
@@ -91,6 +92,8 @@ select A from pe p(a) order by a limit 1
 with t as materialized (select type, n from ev) select type, count(*) from t group by 1 order by 1
 with t as not materialized (select type, n from ev) select type, count(*) from t group by 1 order
     by 1
+with recursive r(n) as (with pe as (select 3 as z) select z from pe union all select n + 1 from r
+    where n < 5) select * from r order by n
 with a as (select n from ev where n < 5), b as (select n from a where n > 1) select * from b order
     by 1
 with a as (select n from ev where n < 5) select * from (with a as (select n from ev where n > 57)
@@ -182,6 +185,8 @@ select count(distinct n) filter (type = 'push'), sum(distinct n % 9) filter (n >
     from ev
 select count(distinct (type, n % 2)), count(distinct [n % 2]) from ev
 select type from ev group by cube(type, actor.login) order by 1 limit 3
+select (select max(id) from pe), count(*) from ev where n < 0 group by all
+select (select sum(q.x)) from (select 1 as x from pe) q
 """,
     "distinct on": """
 select distinct on (type) type, n from ev order by type, n desc
@@ -203,6 +208,7 @@ unpivot (select n, x, "order" as o from ev where n < 5) on x, o into name k valu
 unpivot pe on id, boss into name k value v order by all
 unpivot pe on columns(* exclude (name)) into name k value v order by all
 select * from pe unpivot (v for k in (id, boss)) order by all
+select * from pe unpivot (v for k in (ID, Boss)) order by all
 select * from (select n, x from ev where n < 9) unpivot include nulls (v for k in (x)) order by all
 select * from (select n::double n, x from ev where n < 9) t unpivot (v for k in (n, x)) order by all
 from pe unpivot ((a, b) for k in ((id, boss), (n, boss))) order by all
@@ -287,6 +293,11 @@ select n, commits->0->>'sha' from ev order by n limit 3
 select n, json_array_length(commits) from ev order by n limit 3
 select to_json({'a': n}) from ev order by n limit 2
 select json_object('k', n, 't', type) from ev order by n limit 2
+select (commits->'$')[0].sha, to_json(sizes)[0], len(to_json(tags)) from ev order by n limit 3
+select coalesce(json_group_array(n), '[]') from ev where n < 0
+select to_json(id) as j from pe where id = 1 union all select '{"a":1}'
+select row(mixed, n)::struct(m varchar, k int) from ev where n = 3
+select union_value(k := n).k from ev order by 1 limit 2
 """,
     "unnest": """
 select n, unnest(tags) as t from ev where n < 6 order by all
@@ -358,6 +369,7 @@ select * from (values (1, 2), (3, 4)) t(a, b) join pe on pe.id = t.a order by al
 select * from (values (1), (3)) t join pe on pe.id = t.col0 order by all
 with v(a) as (values (1), (2)) select a, name from v join pe on id = a order by a
 select * from range(3) t(i) order by i
+select current_schema, i from range(1) t(i, surplus)
 select i, n from generate_series(1, 3) g(i) left join ev on n = i order by all
 """,
     "samples": """
