@@ -204,6 +204,7 @@ def _of_times(strings: pa.Array) -> Spellings:
     others = strings.filter(pc.invert(has_format))
     if _match(others, r"\d", whole=False).true_count:
         found = merged(found, frozenset({DIGIT}))
+        found = _with_zoned(found, others.filter(_match(others, time_formats.ZONED_FORMAT)))
     strings = strings.filter(has_format)
     is_dated = _match(strings, _DATE, whole=False)
     for group in (strings.filter(is_dated), strings.filter(pc.invert(is_dated))):
@@ -212,6 +213,17 @@ def _of_times(strings: pa.Array) -> Spellings:
             found = merged(found, own)
             if has_times(own):
                 break
+    return found
+
+
+def _with_zoned(found: Spellings, strings: pa.Array) -> Spellings:
+    """Adds the times among strings that match ZONED_FORMAT."""
+    is_dated = _match(strings, _DATE, whole=False)
+    for flag, rows in ((DATED, is_dated), (ANY_TIME, pc.invert(is_dated))):
+        wider = merged(found, frozenset({flag}))
+        if rows.true_count and wider != found:
+            times = time_formats.zoned_times(pc.unique(strings.filter(rows)))
+            found = wider if times.null_count < len(times) else found
     return found
 
 

@@ -34,6 +34,7 @@ from alder.sql.time_formats import (
     BYTES_MIN,
     ISO_CLOCK,
     LAST_DAY,
+    ZONED_FORMAT,
     iso_sql,
     key_of,
 )
@@ -79,7 +80,8 @@ def timestamp_sql(text: str, spellings: Spellings) -> str:
     return (
         f"CASE WHEN strlen({text}) NOT BETWEEN {BYTES_MIN} AND {BYTES_MAX} "
         f"OR ({text} >= ':' AND {text} NOT LIKE '% %:%') THEN NULL WHEN {is_iso} THEN {iso} "
-        f"WHEN regexp_full_match({text}, '{ANY_FORMAT}') THEN {_with_offset(iso_sql(text))} END"
+        f"WHEN regexp_full_match({text}, '{ANY_FORMAT}') THEN {_with_offset(iso_sql(text))} "
+        f"WHEN regexp_full_match({text}, '{ZONED_FORMAT}') THEN {_with_offset(text)} END"
     )
 
 

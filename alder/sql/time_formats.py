@@ -1,17 +1,23 @@
 """The formats in which a string is a time, and their parser in Python and in SQL.
 
 The formats are those of ``--time``, without numbers. Some rare forms that ``--time`` accepts only
-because DuckDB's cast does are not times here: zone names after an ISO time other than UTC and GMT,
-offsets with seconds or of 24 hours or more, the year 0, BC, and irregular punctuation.
+because DuckDB's cast does are not times here: offsets of 24 hours or more, the year 0, BC, and
+irregular punctuation.
 
 Both parsers take the same steps with the same patterns: check the format, move the fields of dates
 with month names into ISO order, and extract the fields. The patterns are valid in RE2, which
-DuckDB and Arrow use.
+DuckDB and Arrow use. Both leave ISO times with a zone name to DuckDB, which has the zones' rules.
 """
 
 import re
 from datetime import date
+from functools import cache, lru_cache
 from typing import Final
+
+import duckdb
+import pyarrow as pa
+
+from alder.runtime import duckdb_engine
 
 BYTES_MIN: Final = 7
 BYTES_MAX: Final = 80
@@ -45,13 +51,21 @@ _PADDED_FORMATS: Final = (
     # C's asctime, also with a zone: Mon May 20 10:11:08 2024.
     rf"[A-Za-z]{{3}} {_MONTH_NAME} +[0-3]?\d {_CLOCK} (?:{_ZONE} )?{_YEAR}",
 )
+_LOOSE_DATE: Final = rf"{_YEAR}-(?:0?[1-9]|1[0-2])-[0-3]?\d"
+_LOOSE_CLOCK: Final = r"(?:T|[ \t]+)[0-2]?\d:[0-5]?\d(?::[0-5]?\d(?:\.\d+)?)?"
 ANY_FORMAT: Final = (
     rf"{_BLANKS}(?:{'|'.join(_PADDED_FORMATS)}){_BLANKS}"
     # ISO 8601 without leading zeros, or with the name of UTC.
-    rf"|{_YEAR}-(?:0?[1-9]|1[0-2])-[0-3]?\d"
-    rf"(?:[T ][0-2]?\d:[0-5]?\d(?::[0-5]?\d(?:\.\d+)?)?(?:Z|{_OFFSET}| UTC| GMT)?)?"
+    rf"|{_LOOSE_DATE}(?:{_LOOSE_CLOCK}(?:Z|{_OFFSET}| UTC| GMT)?{_BLANKS})?"
 )
-"""Matches every time, and also strings that name a day or an hour that does not exist."""
+"""Matches every time but those of ZONED_FORMAT, and also days and hours that do not exist."""
+ZONED_FORMAT: Final = (
+    rf"{_LOOSE_DATE}{_LOOSE_CLOCK}(?: [A-Za-z][\w/+:-]*|[+-]{_HOUR}:{_SIXTY}:{_SIXTY}){_BLANKS}"
+)
+"""An ISO time with a zone name, or an offset with seconds. It is a time if DuckDB's cast says so.
+
+The cast may apply one row's zone to later rows that have none, so it gets only such strings.
+"""
 
 ISO_CLOCK: Final = (
     rf"(?:[T ]{_HOUR}:{_SIXTY}(?::{_SIXTY}(?:\.\d{{1,9}})?)?(?P<zone>Z|{_OFFSET}| UTC)?)?"
@@ -69,21 +83,25 @@ _REORDERINGS: Final = (
     (r"^\s*(?:[A-Z]+, *)?(\d\d?)[ /-]([A-Z]+)[ /-](\d+)[ :]", r"\3-\2-\1 "),
 )
 _FIELDS: Final = (
-    r"(\d\d\d\d|\d\d)[-/]?(\d\d?|[A-Z]+)[-/]?(\d?\d?)[T ]?(\d?\d?):?(\d?\d?):?(\d?\d?)[.,]?(\d*)"
-    r" ?([+-][\d:]+|[ECMP][DS]T|)"
+    r"(\d\d\d\d|\d\d)[-/]?(\d\d?|[A-Z]+)[-/]?(\d?\d?)[T\s]*(\d?\d?):?(\d?\d?):?(\d?\d?)"
+    r"[.,]?(\d*) ?([+-][\d:]+|[ECMP][DS]T|)"
 )
 LAST_DAY: Final = ("10000-01-01", "9999-12-32")
 """An offset can move a time into the year 10000. Its key gets the second date, which sorts last."""
 
 # RE2 ignores case by the rules of Unicode, but its digits are ASCII.
 _IS_TIME: Final = re.compile(ANY_FORMAT.replace("(?i:", "(?iu:"), re.ASCII).fullmatch
+_IS_ZONED: Final = re.compile(ZONED_FORMAT, re.ASCII).fullmatch
+_EPOCH_MINUTES: Final = date(1970, 1, 1).toordinal() * 24 * 60
 _DAYS_OUT_OF_RANGE: Final = {0: "0000-12-31", date.max.toordinal() + 1: LAST_DAY[1]}
 
 
 def key_of(text: str) -> str | None:
     """The sort key of a time, YYYY-MM-DDTHH:MM:SS.nnnnnnnnnZ in UTC; None for other strings."""
-    if len(text) > BYTES_MAX or not _IS_TIME(text):
+    if len(text) > BYTES_MAX:
         return None
+    if not _IS_TIME(text):
+        return _zoned_key(text) if _IS_ZONED(text) else None
     if len(text.encode()) > BYTES_MAX:
         return None
     text = text.upper()
@@ -100,7 +118,34 @@ def key_of(text: str) -> str | None:
         days = date(int(year), month_number, int(day or 1)).toordinal()
     except ValueError:
         return None
-    days, minutes = divmod((days * 24 + hour) * 60 + minute - _offset_minutes(zone), 24 * 60)
+    return _key((days * 24 + hour) * 60 + minute - _offset_minutes(zone), second, fraction)
+
+
+def zoned_times(strings: pa.Array) -> pa.ChunkedArray:
+    """The microseconds since 1970 of strings that match ZONED_FORMAT; null if one is no time."""
+    with _database().cursor() as cursor:
+        cursor.register("strings", pa.table({"text": strings}))
+        times = cursor.sql("SELECT epoch_us(try_cast(text AS TIMESTAMPTZ)) FROM strings")
+        return times.to_arrow_table()[0]
+
+
+@cache
+def _database() -> duckdb.DuckDBPyConnection:
+    return duckdb_engine.connect()
+
+
+@lru_cache(1024)
+def _zoned_key(text: str) -> str | None:
+    time_us = zoned_times(pa.array([text]))[0].as_py()
+    if time_us is None:
+        return None
+    seconds, fraction = time_us // 1_000_000, re.search(r"\.(\d+)", text)
+    return _key(_EPOCH_MINUTES + seconds // 60, seconds % 60, fraction[1] if fraction else "")
+
+
+def _key(minutes: int, second: int, fraction: str) -> str:
+    """``minutes`` count from the day before 1 January of the year 1."""
+    days, minutes = divmod(minutes, 24 * 60)
     day = _DAYS_OUT_OF_RANGE.get(days) or date.fromordinal(days).isoformat()
     return f"{day}T{minutes // 60:02}:{minutes % 60:02}:{second:02}.{fraction[:9]:0<9}Z"
 

@@ -45,6 +45,12 @@ FORMATS = [
     "{Y}-{m}-{d} {H}:{M}:{S}.{f} {o} UTC",
     "{Y}-{m}-{d}T{H}:{M}:{S}{o}[Europe/Zurich.1234567]",
     "{Y}-{n}-{e} {h}:{M}:{S}.{f}{z}",
+    "{Y}-{m}-{d} {H}:{M}:{S} {N}",
+    "{Y}-{n}-{e}T{h}:{M}:{S}.{f} {N} ",
+    "{Y}-{m}-{d} {H}:{M} {N}",
+    "{Y}-{m}-{d}T{H}:{M}:{S}-00:19:32",
+    "{Y}-{m}-{d}  {h}:{M}:{S}{z} ",
+    "{Y}-{m}-{d}\t{H}:{M}:{S}",
     "{Y}-{n}-{e}",
     "{Y}-{m}",
     "{Y}/{m}",
@@ -63,6 +69,7 @@ FORMATS = [
     "\tTue {b} {d} {h}:{M}:{S}.{f} {Z} {Y} ",
 ]
 ZONES = ["GMT", "UT", "utc", "z", "EDT", "EST", "CDT", "cst", "MDT", "MST", "PDT", "PST", "CEST"]
+NAMES = ["EST", "utc", "CET", "Europe/Paris", "America/Port-au-Prince", "GMT+02:00", "CEST", "PM"]
 OTHERS = [
     *["", " ", "a", "epoch", "infinity", "today", "10:11:12", "05/06/2024", "é" * 20, "nan", "."],
     *["20240520", "20240520101112", "1716199872", " 1.5e3\n", "-.5", "+7.", "1e999", "1_000", "-"],
@@ -70,12 +77,8 @@ OTHERS = [
     "2024-05-20T10:11:12Z[" + "a" * 60 + "]",
 ]
 LEFT_OUT = [
-    "2024-05-20 10:11:12 Europe/Paris",
-    "2024-05-20 10:11:12 EST",
-    "2024-05-20T10:11:12+02:30:15",
     "2024-05-20T10:11:12+99:99",
     "2024-05-20T10:",
-    "2024-05-20  10:11:12",
     "2024-05-20 (BC)",
     "0000-01-01",
 ]
@@ -98,7 +101,7 @@ def written(rng, form):
         H=f"{hour:02}", h=hour, M=f"{minute:02}", S=f"{second:02}",
         f=rng.choice(["000000123456", f"{rng.randrange(10**12):012}"])[: rng.randint(1, 12)],
         o=offset, z=rng.choice(["", "Z", "-05", offset]),
-        Z=rng.choice([offset, *ZONES]),
+        Z=rng.choice([offset, *ZONES]), N=rng.choice(NAMES),
     )  # fmt: skip
 
 
@@ -168,6 +171,15 @@ def test_a_string_is_the_time_that_the_tailer_reads(regular, texts):
 
 def test_rare_forms_of_duckdb_are_not_times():
     assert [key_of(text) for text in LEFT_OUT] == [None] * len(LEFT_OUT)
+
+
+def test_a_zone_name_applies_to_its_own_row_only(connection):
+    hours = {" EST": 15, "": 10, " Europe/Paris": 9, " Nowhere": None, " UTC": 10, ".0 ": 10}
+    column = [f"2026-03-01 10:00:00{zone}" for zone in hours]
+    assert [key and int(key[11:13]) for key in map(key_of, column)] == list(hours.values())
+    for spellings in (ANY, spellings_of(pa.array(column[1:]))):
+        check_sql(connection, column * 2, spellings)
+    assert not has_times(spellings_of(pa.array(column[3:4] * 2)))
 
 
 def test_keys_are_in_utc_with_nanoseconds_and_sort_by_time():
