@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cache
+from typing import Final
 
 from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement import tree
@@ -12,7 +13,13 @@ from aggregator.values import types
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
 from alder.catalog import paths
-from alder.catalog.field_types import single_sql_type
+from alder.catalog.field_types import EMPTY_LIST, single_sql_type
+from alder.sql.inner_strings import JSON_SCALARS, inner_key
+
+_FROM_JSON: Final = frozenset(
+    {"json", EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
+)
+"""Stored types in which every string inside a value has known spellings."""
 
 
 class CollectionTable(Table):
@@ -89,7 +96,9 @@ class CollectionTable(Table):
             return self._json_type(entry)
         if not entry.types:
             return known
-        if entry.overflow or known.kind is Kind.LIST:
+        if known.kind is Kind.LIST:
+            return known.with_origins(self._inner_origins(entry))
+        if entry.overflow:
             return known.with_origins(types.UNKNOWN_ORIGIN)
         if known.kind is Kind.MIXED and any(
             tag.startswith(("time", "date")) for tag in entry.types
@@ -99,10 +108,19 @@ class CollectionTable(Table):
             return replace(known, origins=frozenset({(self._reference.collection, entry.path)}))
         return replace(known, origins=known.origins and types.NUMBER.string_origins)
 
+    def _inner_origins(self, entry: Field) -> frozenset[types.Origin]:
+        if entry.overflow or not _FROM_JSON.issuperset(entry.types):
+            return types.UNKNOWN_ORIGIN
+        return frozenset({(self._reference.collection, inner_key(entry.path))})
+
     def _json_type(self, entry: Field) -> Type:
         members, tags = self._names.members(entry)
+        if entry.types and not members:
+            origins = self._inner_origins(entry) | {JSON_SCALARS}
+            inner = replace(types.JSON, origins=origins, inner_origins=origins)
+            return replace(inner, element=inner)
         if not members:
-            return replace(types.JSON, element=types.JSON) if entry.types else types.JSON
+            return types.JSON
 
         @cache
         def fields() -> Mapping[str, Type]:

@@ -208,6 +208,8 @@ def _with_lambda(expressions: "Expressions", name: str, node: tree.Node, scope: 
         return body, nodes[0] if len(nodes) == 1 else tree.function("row", *nodes)
 
     if name == "list_reduce":
+        # Each step can give the next one strings that the list does not have.
+        listed = Value(listed.node, listed.type.made_from([listed.type]))
         element = element_example(listed)
         body, parameters = applied([*initial[:1], element, element][:2])
         result = types.common_type([body.type, *(one.type for one in initial or [element])])

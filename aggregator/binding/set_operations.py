@@ -224,6 +224,6 @@ def _widened(expressions: Expressions, value: Value) -> Value:
         return Value(coercions.json(value), types.JSON)
     if value.type.has_dynamic:
         [node], common = nested.unified(expressions.context, [value])
-        return Value(node, common)
+        return Value(node, common.made_from([common]))
     strings = value.type.with_origins(frozenset())
     return Value(value.node, strings.made_from([value.type]))

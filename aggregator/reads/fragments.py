@@ -19,6 +19,7 @@ from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
 from alder.catalog.field_types import ROW_COLUMN
 from alder.contract.plan_classes import PlanClass
+from alder.sql.inner_strings import key_for
 from alder.v1 import leaf_pb2
 
 
@@ -113,7 +114,8 @@ def fragment(
 
 def _assumed(bindings: Bindings, reference: Reference, entry: Field) -> leaf_pb2.Spellings | None:
     """The spellings that the plan assumes for a column's strings, if it assumes any."""
-    assumed = bindings.assumptions.used.get((reference.collection, entry.path))
-    if assumed is None or "string" not in entry.types:
+    key = key_for(entry.path, entry.types)
+    assumed = bindings.assumptions.used.get((reference.collection, key))
+    if assumed is None or not entry.types:
         return None
     return leaf_pb2.Spellings(flags=sorted(assumed))

@@ -110,7 +110,8 @@ class Bindings:
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings of the strings at a path, which leaves then check for the plan.
 
-        ``collection`` is that of a Reference. Strings inside lists and JSON values don't count.
+        ``collection`` is that of a Reference. Strings inside lists and JSON values count only if
+        ``path`` is an inner key (:mod:`alder.sql.inner_strings`).
         """
         return self.assumptions.spellings(collection, path)
 

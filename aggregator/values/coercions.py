@@ -39,7 +39,6 @@ _JSON_NUMBER: Final = (
 )
 _JSON_STRING: Final = "CASE WHEN json_type(a0) = 'VARCHAR' THEN a0 ->> '$' END"
 _JSON_REST: Final = "CASE WHEN json_type(a0) IN ('BOOLEAN', 'ARRAY', 'OBJECT') THEN a0 END"
-_JSON_LIST: Final = types.list_of(types.JSON)
 
 
 def spelled_number(text: str) -> str | None:
@@ -190,7 +189,8 @@ def as_list(value: Value) -> Value:
     """A dynamic value as a list of JSON values, if it is a list."""
     if not value.type.is_dynamic:
         return value
-    return Value(tree.cast(json(value), "JSON[]", attempt=True), _JSON_LIST)
+    listed = types.list_of(value.type.extracted)
+    return Value(tree.cast(json(value), "JSON[]", attempt=True), listed)
 
 
 def packed(members: Mapping[str, Value], whole: Value | None = None) -> Value:

@@ -77,7 +77,8 @@ def _shifts(context: Context, call: Call) -> Value:
     elif len(others) == 2:
         # DuckDB casts the default to the type of the value.
         others[1] = coercions.to(context, others[1], replace(result, sql=""))
-        result = types.common_type([result, others[1].type]) if result.origins else result
+        if result.origins or result.may_hold_times:
+            result = types.common_type([result, others[1].type])
     others[:1] = [coercions.to(context, one, types.BIGINT) for one in others[:1]]
     return Value(call.build([value, *others]), result)
 
@@ -140,9 +141,7 @@ def _quantile(context: Context, call: Call) -> Value:
 
 
 def _has_no_schema(value: Value) -> bool:
-    return (
-        value.kind is Kind.MIXED and not value.parts and value.type.origins >= types.UNKNOWN_ORIGIN
-    )
+    return value.type.has_no_schema and not value.parts
 
 
 def _unless_only_strings(call: Call, result: tree.Node, any_value: tree.Node) -> tree.Node:
@@ -399,7 +398,8 @@ def _resizes(context: Context, call: Call) -> Value:
         listed = context.mapped(listed, lambda one: Value(coercions.json(one), types.JSON))
         padding = [Value(coercions.json(one), types.JSON) for one in padding]
     size = coercions.to(context, size, types.BIGINT)
-    return Value(call.build([listed, size, *padding]), listed.type)
+    result = listed.type.made_from([listed.type]) if padding else listed.type
+    return Value(call.build([listed, size, *padding]), result)
 
 
 @_rule("list_zip")

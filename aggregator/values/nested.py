@@ -40,7 +40,7 @@ def member(context: Context, value: Value, key: str) -> Value:
         node = tree.operation("STRUCT_EXTRACT", value.node, tree.constant("STRING", key))
         return Value(node, types.EXPLICIT_JSON)
     if value.type.is_dynamic:
-        return _extracted(value, name or key, fields.get(name or key, types.JSON))
+        return _extracted(value, name or key, fields.get(name or key))
     if value.kind is Kind.NULL:
         return value
     if position := position_of(key):
@@ -53,13 +53,13 @@ def member(context: Context, value: Value, key: str) -> Value:
     return Value(node, context.engine_type(node).made_from([value.type]))
 
 
-def _extracted(value: Value, key: str, known: Type) -> Value:
+def _extracted(value: Value, key: str, known: Type | None) -> Value:
     pointer = tree.constant("STRING", paths.json_pointer([key]))
     document = coercions.json(value)
-    if known.kind is Kind.OBJECT:
-        return Value(filled(_MEMBER, document, pointer), known)
+    if known is None or known.kind is Kind.OBJECT:
+        return Value(filled(_MEMBER, document, pointer), known or value.type.extracted)
     if known.has_dynamic or "BLOB" in known.sql or known.kind is Kind.NULL:
-        extracted = replace(types.JSON, element=known.element)
+        extracted = replace(types.JSON, element=known.element and types.JSON)
         return Value(filled(_MEMBER, document, pointer), extracted)
     # Leaves check the spellings of a path only if they read its column.
     known = known.with_origins(types.UNKNOWN_ORIGIN)
@@ -88,7 +88,7 @@ def element(context: Context, value: Value, index: Value) -> Value:
             return member(context, value, names[int(found[1])])
     if value.type.is_dynamic and index.kind is Kind.TEXT:
         pointer = filled("'/' || replace(replace(a0, '~', '~0'), '/', '~1')", index.node)
-        return Value(filled(_MEMBER, coercions.json(value), pointer), types.JSON)
+        return Value(filled(_MEMBER, coercions.json(value), pointer), value.type.extracted)
     if value.kind is Kind.OBJECT:
         return Value(coercions.null("JSON"), types.named_type(NULL_TYPE))
     if value.kind is Kind.OTHER and "key" in value.type.fields():
@@ -98,7 +98,7 @@ def element(context: Context, value: Value, index: Value) -> Value:
     if value.kind is Kind.MIXED and value.type.element is None:
         document = coercions.json(value)
         context.measure(document)
-        return Value(filled(_ELEMENT, document, index.node), types.JSON)
+        return Value(filled(_ELEMENT, document, index.node), value.type.extracted)
     listed = coercions.as_list(value)
     node = tree.operation("ARRAY_EXTRACT", listed.node, index.node)
     if value.kind is Kind.TEXT:
@@ -110,7 +110,7 @@ def element(context: Context, value: Value, index: Value) -> Value:
 def sliced(value: Value, bounds: Sequence[Value]) -> Value:
     """``value[begin:end:step]``."""
     if value.kind is Kind.MIXED and value.type.element is None:
-        value = Value(filled(_NO_STRING, coercions.json(value)), types.JSON)
+        value = Value(filled(_NO_STRING, coercions.json(value)), replace(value.type, sql="JSON"))
     listed = coercions.as_list(value)
     nodes = [coercions.integer(one) for one in bounds]
     result = types.TEXT if value.kind is Kind.TEXT else listed.type

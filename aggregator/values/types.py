@@ -15,6 +15,7 @@ from duckdb.sqltypes import DuckDBPyType
 
 from alder.catalog.field_types import NULL_TYPE
 from alder.common_errors import over_limit
+from alder.sql.inner_strings import is_inner
 from alder.sql.text_times import ANY, Spellings, has_times
 
 
@@ -39,6 +40,7 @@ class Kind(Enum):
 
 Origin = tuple[str, str] | Spellings
 """Where strings come from: a collection and a path, or else the spellings that they may have."""
+UNKNOWN_ORIGIN: Final[frozenset[Origin]] = frozenset({ANY})
 
 
 def _no_fields() -> Mapping[str, "Type"]:
@@ -58,8 +60,8 @@ class Type:
     computed have no origin, and are plain text. ``coerced``: a DOUBLE that stands for values that
     may have been sent as integers. ``made``: JSON that the statement made with a cast or a JSON
     function, whose subscripts are DuckDB's. ``explicit``: such JSON from ``->`` or a subscript,
-    whose text and equality are also those of the JSON text. ``members``: the number of types
-    inside a struct.
+    whose text and equality are also those of the JSON text. ``inner_origins``: the origins of the
+    strings at any depth inside a dynamic value. ``members``: the number of types inside a struct.
     """
 
     kind: Kind
@@ -70,6 +72,7 @@ class Type:
     coerced: bool = False
     made: bool = False
     explicit: bool = False
+    inner_origins: frozenset[Origin] = UNKNOWN_ORIGIN
     members: int = 0
 
     @property
@@ -101,6 +104,20 @@ class Type:
             return frozenset({frozenset()})
         return self.origins or UNKNOWN_ORIGIN
 
+    @property
+    def has_no_schema(self) -> bool:
+        """True for mixed values of which no schema says whether they are numbers or strings."""
+        return self.kind is Kind.MIXED and any(
+            is_inner(one[1]) if isinstance(one, tuple) else one == ANY for one in self.origins
+        )
+
+    @property
+    def extracted(self) -> "Type":
+        """The type of a JSON value that is extracted from a dynamic value of this type."""
+        if self.inner_origins is UNKNOWN_ORIGIN:
+            return JSON
+        return replace(JSON, origins=self.inner_origins, inner_origins=self.inner_origins)
+
     def made_from(self, arguments: Iterable["Type"]) -> "Type":
         """The type of a function's result, whose strings may be those of its arguments."""
         given = list(arguments)
@@ -127,11 +144,13 @@ class Type:
         """The type in which all strings have these origins."""
         if self.kind is Kind.TEXT:
             return replace(self, origins=origins)
+        if self.kind is Kind.MIXED and origins == UNKNOWN_ORIGIN:
+            element = self.element and JSON
+            return replace(self, element=element, origins=origins, inner_origins=origins)
         return self if self.is_dynamic else self._mapped(lambda one: one.with_origins(origins))
 
 
 MEMBERS_MAX: Final = 20_000
-UNKNOWN_ORIGIN: Final[frozenset[Origin]] = frozenset({ANY})
 JSON: Final = Type(Kind.MIXED, "JSON", origins=UNKNOWN_ORIGIN)
 VARIANT: Final = replace(JSON, sql="VARIANT")
 _MADE_JSON: Final = replace(JSON, made=True)
@@ -234,8 +253,9 @@ def common_type(types: Iterable[Type]) -> Type:
         are_lists = all(one.element for one in known)
         dynamic = [one for one in known if one.is_dynamic]
         made, explicit = all(one.made for one in dynamic), all(one.explicit for one in dynamic)
-        element = JSON if are_lists else None
-        return replace(JSON, element=element, origins=origins, made=made, explicit=explicit)
+        inner = frozenset[Origin]().union(*(one.inner_origins for one in known))
+        mixed = replace(JSON, origins=origins, made=made, explicit=explicit, inner_origins=inner)
+        return replace(mixed, element=mixed.extracted) if are_lists else mixed
     if kinds == {Kind.LIST}:
         return Type(Kind.LIST, sql, common_type(one.element or NULL for one in known))
     if kinds == {Kind.STRUCT}:
@@ -246,7 +266,7 @@ def common_type(types: Iterable[Type]) -> Type:
         return replace(known[0], sql=sql, origins=origins, coerced=coerced)
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]
-    return replace(others[0], sql="") if others else OTHER
+    return replace(others[0], sql="").made_from(others) if others else OTHER
 
 
 def paired_fields(

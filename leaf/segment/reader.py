@@ -14,6 +14,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder.sql.inner_strings import spellings_inside
 from alder.sql.spellings import Spellings, spellings_of
 from leaf.format import keyspace
 from leaf.format.postings import TermPostings, term_postings
@@ -177,13 +178,15 @@ class Segment:
         return self._bounds[column]
 
     def spellings(self, column: str) -> Spellings:
-        """The spellings of a string column. Raises AlderError(CORRUPT).
+        """The spellings of a string, list or JSON column. Raises AlderError(CORRUPT).
 
         If the segment has no note of them, the first call reads the dictionary or the column.
         """
         if column not in self._spellings:
             meta = self._meta.columns[column]
-            if meta.spellings is not None:
+            if not column.startswith("string:"):
+                self._spellings[column] = spellings_inside(column, self.column(column, None))
+            elif meta.spellings is not None:
                 self._spellings[column] = frozenset(meta.spellings)
             elif meta.coded:
                 self._spellings[column] = spellings_of(self.blocks.terms(column, meta))

@@ -8,9 +8,9 @@ from functools import reduce
 from math import inf
 from typing import Final, NamedTuple
 
-from alder.catalog.field_types import column_name
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
+from alder.sql.inner_strings import columns_of, key_for, spellings_inside
 from alder.sql.spellings import ANY, NONE, Spellings, covers, merged, spellings_of
 from alder.v1 import leaf_pb2
 from leaf.snapshot.view import ShardView
@@ -33,15 +33,15 @@ class StoredSpellings:
     def __init__(self) -> None:
         self._tails: LruCache[tuple[int, str], list[_Examined]] = LruCache(_TAILS_MAX)
 
-    def of(self, views: Iterable[ShardView], path: str) -> Spellings:
-        """The spellings of the strings at a path. Raises AlderError(CORRUPT)."""
-        column = column_name("string", path)
+    def of(self, views: Iterable[ShardView], key: str) -> Spellings:
+        """The spellings for a path or an inner key. Raises AlderError(CORRUPT)."""
         found: set[Spellings] = set()
         for view in views:
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
-            found.update(one.spellings(column) for one in view.segments if one.has(column))
-            found.update(one.spellings for one in self._of_tail(view, column))
+            for column in columns_of(key):
+                found.update(one.spellings(column) for one in view.segments if one.has(column))
+                found.update(one.spellings for one in self._of_tail(view, column))
         return reduce(merged, found, NONE)
 
     def check(
@@ -51,8 +51,8 @@ class StoredSpellings:
         for binding in columns:
             if not binding.HasField("spellings"):
                 continue
-            assumed = frozenset(binding.spellings.flags)
-            if assumed != ANY and not covers(assumed, found := self.of(views, binding.path)):
+            assumed, key = frozenset(binding.spellings.flags), key_for(binding.path, binding.types)
+            if assumed != ANY and not covers(assumed, found := self.of(views, key)):
                 raise AlderError(
                     Reason.SCHEMA_CHANGED,
                     f"the strings in {binding.path!r} include times or numbers in a format that "
@@ -75,7 +75,10 @@ class StoredSpellings:
             found = reduce(merged, (one.spellings for one in parts), NONE)
             rows = sum(one.rows for one in parts)
             if rows < chunk.rows and chunk.has(column):
-                found = merged(found, spellings_of(chunk.table.column(column).slice(rows)))
+                new = chunk.table.column(column).slice(rows)
+                is_text = column.startswith("string:")
+                own = spellings_of(new) if is_text else spellings_inside(column, new)
+                found = merged(found, own)
             examined.append(_Examined(chunk.first_block, chunk.rows, found))
         self._tails.put((view.replica, column), examined)
         return examined

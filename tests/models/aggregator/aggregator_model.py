@@ -33,6 +33,7 @@ from alder.catalog.field_types import (
     arrow_type,
     column_name,
     quote,
+    split_column_name,
     value_expression,
 )
 from alder.catalog.model import LOG_SOURCE, Collection, Node, Shard, Snapshot
@@ -46,8 +47,9 @@ from alder.contract.fragment_answer import FragmentAnswer, Take, joined
 from alder.contract.interfaces import LeafClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
+from alder.sql.inner_strings import columns_of, is_inner, key_for, spellings_inside
 from alder.sql.size_bounds import TOO_LARGE
-from alder.sql.text_times import ANY, Spellings, covers, spellings_of
+from alder.sql.text_times import ANY, Spellings, covers, merged, spellings_of
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, log_pb2, quarantine_pb2, query_pb2
 from controller.changes import CatalogState, Change
 from controller.collections import definitions
@@ -192,13 +194,19 @@ class LeafModel(Streaming):
         schema = Schema(self.changes + len(rows)).with_first_seen(seen)
         return schema.with_columns(columns, self.overflow)
 
-    def spellings(self, numbers: Iterable[int], path: str) -> Spellings:
-        """The spellings of the strings at a path in these shards."""
+    def spellings(self, numbers: Iterable[int], key: str) -> Spellings:
+        """The spellings for a path or an inner key in these shards."""
         if self.overflow:
             return ANY
-        rows = (row for number in numbers for row in self.shards[number].rows)
-        strings = [self._physical(document).get(("string", path)) for _, document in rows]
-        return spellings_of(pa.array(strings, pa.string()))
+        rows = [self._physical(row[1]) for number in numbers for row in self.shards[number].rows]
+        found: Spellings = frozenset()
+        for column in columns_of(key):
+            tag, path = split_column_name(column)
+            values = pa.array([row.get((tag, path)) for row in rows], arrow_type(tag))
+            if values.null_count < len(values):
+                own = spellings_inside(column, values) if is_inner(key) else spellings_of(values)
+                found = merged(found, own)
+        return found
 
     async def apply(
         self, request: leaf_pb2.ApplyRequest, timeout_s: float | None = None
@@ -243,7 +251,7 @@ class LeafModel(Streaming):
             raise AlderError(Reason.CORRUPT, "page 3 is damaged")
         for binding in request.fragment.columns:
             if self.knows_spellings and binding.HasField("spellings"):
-                found = self.spellings(request.shards, binding.path)
+                found = self.spellings(request.shards, key_for(binding.path, binding.types))
                 if not covers(frozenset(binding.spellings.flags), found):
                     raise AlderError(Reason.SCHEMA_CHANGED, "plan again", spellings=",".join(found))
         cut = PositionVector.from_proto(request.at)

@@ -18,6 +18,7 @@ from alder.catalog.model import Collection, Shard
 from alder.catalog.slots import split_evenly
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.runtime import duckdb_engine
+from alder.sql.inner_strings import inner_key
 from alder.v1 import query_pb2
 from equivalence.data import COLUMNS, sql_type
 from equivalence.statements import VIEWS
@@ -31,7 +32,8 @@ class Leaf:
     def __init__(self, rows):
         model = LeafModel("", [ShardModel(0, rows)])
         self.schema = model.schema()
-        self.spellings = {path: model.spellings([0], path) for path in self.schema.fields}
+        keys = [*self.schema.fields, *map(inner_key, self.schema.fields)]
+        self.spellings = {key: model.spellings([0], key) for key in keys}
         flat = [flattened(document) for _, document in rows]
         self.columns = {
             column_name(tag, path): pa.array(

@@ -64,7 +64,7 @@ def tag_of(value: object) -> str:
     if isinstance(value, str):
         return "string"
     if isinstance(value, list):
-        return f"list<{tag_of(value[0])}>"
+        return "json" if isinstance(value[0], dict) else f"list<{tag_of(value[0])}>"
     raise AssertionError(value)
 
 
@@ -107,6 +107,8 @@ def rows_bytes(
         for offset in offsets:
             value = (documents[offset] or {}).get(path)
             values.append(value if value is not None and tag_of(value) == tag else None)
+        if tag == "json":
+            values = [one and orjson.dumps(one).decode() for one in values]
         columns[name] = pa.array(values, arrow_type(tag))
     return to_bytes(pa.table(columns))
 

@@ -1,12 +1,15 @@
 """Leaves know the spellings of their strings, and refuse a fragment that assumes narrower ones."""
 
+import json
 from dataclasses import replace
 
+import pyarrow as pa
 import pytest
 from leaf_model import bound, push, rows_bytes, with_leaf
 from shard_model import add, merge_now, opened, seal_now
 
 from alder.errors import AlderError, Reason
+from alder.sql.inner_strings import JSON_SCALARS, inner_key, spellings_inside
 from alder.sql.text_times import ANY, merged, spellings_of, spellings_of_text
 from alder.v1 import leaf_pb2
 from leaf.segment import builder, merge_job, reader
@@ -79,6 +82,40 @@ def test_each_row_of_the_live_tail_is_examined_once(tmp_path, monkeypatch):
         for view in views[10:]:
             stored.of([shard.view], "many")
             assert stored.of([view], "many") == TWO_LAYOUTS, "an older snapshot after a newer one"
+
+
+def test_strings_inside_lists_and_json_have_spellings_of_their_own(tmp_path):
+    documents = [{"a": "x", "b": [{"at": [UTC]}]}, {"a": [UTC, None], "b": ["x"]}, {"n": 1}]
+    narrow = bound("c0", "a", "VARCHAR[]", "list<string>")
+    narrow.spellings.SetInParent()
+    with opened(tmp_path) as shard:
+        add(shard, {n: documents[n % 3] for n in range(60)}, 0)
+        for _ in ("in the live tail", "in a segment"):
+            stored = StoredSpellings()
+            assert stored.of([shard.view], "a") == frozenset()
+            assert stored.of([shard.view], inner_key("a")) == ONE_LAYOUT
+            assert stored.of([shard.view], inner_key("b")) == ONE_LAYOUT | JSON_SCALARS
+            with pytest.raises(AlderError, match="in 'a'"):
+                stored.check([shard.view], [narrow])
+            seal_now(shard)
+
+
+@pytest.mark.parametrize(
+    "string",
+    [
+        r'"2024\/05\/20"',
+        r'"2024-05-20T10:11:12\u002B02:00"',
+        r'"\u0032024-05-20\n"',
+        r'"2024-05-20T10:11:12Z[\"]"',
+        r'"say \"2024-05-20\""',
+        r'"2024-05-20\\n"',
+        r'"\ud83d\ude00"',
+    ],
+)
+def test_escapes_in_json_are_decoded(string):
+    texts = pa.array([None, rf'[{{"dir": "c:\\", "at": {string}}}]'])
+    wanted = merged(JSON_SCALARS, spellings_of_text(json.loads(string)))
+    assert spellings_inside("json:a", texts) == wanted
 
 
 def test_nothing_is_known_beyond_the_field_limit(tmp_path):

@@ -1,6 +1,7 @@
 """The aggregator fetches, remembers and corrects the spellings that its plans assume."""
 
 from contextlib import closing
+from datetime import datetime
 
 import pytest
 from aggregator_model import Cluster
@@ -59,6 +60,49 @@ def test_a_query_is_planned_again_when_spellings_widen(cluster, plan_class):
     calls = len(leaf.requests), len(leaf.spellings_asked)
     assert ordered(cluster, plan_class) == wanted
     assert (len(leaf.requests) - 1, len(leaf.spellings_asked)) == calls
+
+
+def with_lists(*strings):
+    return {"tags": list(strings), "items": [{"a": {"b": [one]}} for one in strings]}
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT unnest(tags) t FROM c ORDER BY ALL",
+        "SELECT t FROM c, unnest(list_filter(tags, lambda x: x <> '')) u(t) ORDER BY t",
+        "SELECT i.a.b[1]::VARCHAR FROM (SELECT unnest(items) i FROM c) ORDER BY i.a.b[1]",
+    ],
+)
+def test_strings_in_lists_are_parsed_only_once_some_are_times(sql):
+    with closing(Cluster({"c": [with_lists("b", "a")]})) as cluster:
+        assert "strftime" not in str(cluster.rows(f"EXPLAIN {sql}"))
+        assert cluster.rows(sql) == [("a",), ("b",)]
+        cluster.append("c", with_lists(TIMES[0], EARLIEST))
+        assert cluster.rows(sql) == [(EARLIEST,), (TIMES[0],), ("a",), ("b",)]
+
+
+@pytest.mark.parametrize(
+    "time",
+    [
+        "list_resize(tags, 2, {})[2]",
+        "list_resize(items, 2, {})[2]",
+        "(lag(tags, 1, [{}]) OVER ())[1]",
+        "coalesce(nullif(tags, tags), '[2024-05-20T07:00:00Z]')[1]",
+        "coalesce(items[9], to_json([{}]))[1]",
+    ],
+)
+def test_strings_that_join_a_list_are_not_taken_for_its_own(time):
+    with closing(Cluster({"c": [with_lists("a")]})) as cluster:
+        assert cluster.rows(f"SELECT hour({time.format(repr(EARLIEST))}) FROM c") == [(7,)]
+
+
+def test_a_list_of_times_has_a_mean_but_members_of_json_have_no_schema():
+    with closing(Cluster({"c": [with_lists(*TIMES)]})) as cluster:
+        assert cluster.rows("SELECT list_avg(tags) FROM c") == [(datetime(2024, 5, 20, 10),)]
+        for call in ("avg", "median"):
+            with pytest.raises(AlderError, match="cast them"):
+                cluster.rows(f"SELECT {call}(items[1].a.b[1]) FROM c")
 
 
 def test_nothing_is_assumed_or_remembered_while_a_leaf_is_of_an_older_release(cluster):
