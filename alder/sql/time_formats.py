@@ -64,7 +64,7 @@ ZONED_FORMAT: Final = (
 )
 """An ISO time with a zone name, or an offset with seconds. It is a time if DuckDB's cast says so.
 
-The cast may apply one row's zone to later rows that have none, so it gets only such strings.
+Each such string names its own zone, so neither other rows nor the TimeZone setting affect it.
 """
 
 ISO_CLOCK: Final = (
