@@ -165,7 +165,9 @@ class Aggregator:
         """Returns a statement's result columns and parameter types, without running it."""
         check_size(request.sql)
         limit_s = self._limit(timeout_s)
-        asked = query_pb2.ExecuteRequest(sql=request.sql, parameters=request.parameters)
+        asked = query_pb2.ExecuteRequest(
+            sql=request.sql, parameters=request.parameters, time_zone=request.time_zone
+        )
         run = Run(self._new_query_id(), asked, asked.sql, time.monotonic() + limit_s * LEAVES_SHARE)
         try:
             async with asyncio.timeout(limit_s):

@@ -39,6 +39,8 @@ class Bound:
     node: tree.Node
     bindings: Bindings
     columns: list[str]
+    instants: tuple[int, ...] = ()
+    """Under a time zone, the positions of the columns whose timestamps are instants."""
 
 
 def bind(
@@ -49,6 +51,8 @@ def bind(
     statistics: Statistics = MappingProxyType({}),
     assumptions: Assumptions | None = None,
     inline_ctes: bool = True,
+    zone: str = "",
+    now_us: int = 0,
 ) -> Bound:
     """Binds a statement. ``collections`` are by name as written.
 
@@ -56,10 +60,11 @@ def bind(
     functions.
     """
     bindings = Bindings(sql, collections, statistics, assumptions)
-    outputs = Outputs(bindings, Context(parser, bindings))
+    outputs = Outputs(bindings, Context(parser, bindings, zone, now_us))
     bound = Binder(outputs, inline_ctes).query(query, None, {}, closed=True)
     outputs.remove_unused(bound.node)
-    return Bound(bound.node, bindings, [column.name for column in bound.columns])
+    instants = [at for at, one in enumerate(bound.columns) if zone and not one.value.type.has_wall]
+    return Bound(bound.node, bindings, [column.name for column in bound.columns], tuple(instants))
 
 
 class Binder:

@@ -13,7 +13,7 @@ from aggregator.statement.access import key_of, steps
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.security import CLOCK, is_volatile
 from aggregator.statement.table_name import is_default_schema
-from aggregator.values import casts, coercions, comparisons, nested, types
+from aggregator.values import casts, coercions, comparisons, nested, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.common_errors import unsupported
@@ -149,6 +149,12 @@ class Expressions:
 
     def _cast(self, node: tree.Node, scope: Scope) -> Value:
         value, target = self.value(node["child"], scope), casts.type_of(self.context, node)
+        if self.context.zone and target.sql:
+            if zoned := time_zones.cast(self.context, value, target, node["try_cast"]):
+                return zoned
+            is_nested = time_zones.holds_instants(value.type)
+            if not (is_nested or time_zones.has_instants(self.context, value)):
+                target = target.as_wall()
         is_plain = value.type.is_plain and not value.parts
         if is_plain or value.literal is not None or not target.sql:
             return Value({**node, "child": value.node}, target)
@@ -204,7 +210,8 @@ class Expressions:
             return child.node, query.node
         equality = comparisons.is_equality(node["comparison_type"])
         left, right = [], []
-        for one, other in zip(outer, inner, strict=True):
+        for pair in zip(outer, inner, strict=True):
+            one, other = time_zones.aligned(context, pair)
             target = comparisons.comparison_type(context, one.type, other.type, equality)
             left.append(comparisons.key(context, one, target, equality).node)
             right.append(comparisons.key(context, other, target, equality).node)
@@ -278,6 +285,8 @@ class Expressions:
             for table in named or level.tables:
                 if table.is_open and (found := table.assume(parts[bool(named) :])):
                     return found
+        if is_bare and first in CLOCK_COLUMNS and self.context.zone:
+            return Column("", time_zones.clock(self.context, first)), ()
         tables = [table for level in chain for table in level.tables]
         # Beside a collection, `user` is far more likely a field that is missing.
         has_fields = any(isinstance(table, CollectionTable) for table in tables)

@@ -12,7 +12,7 @@ from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Outputs, renamed
 from aggregator.binding.scope import Column, Scope, Table
 from aggregator.statement import barriers, tree
-from aggregator.values import casts, coercions, nested, ordering, types
+from aggregator.values import casts, coercions, nested, ordering, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.errors import AlderError, Reason
@@ -81,7 +81,7 @@ class _Union:
             one.type.is_dynamic for one in known
         ):
             # DuckDB turns any other type into a string here.
-            nodes = [one.node for one in values]
+            nodes = [time_zones.text(context, one).node for one in values]
             common = types.common_type(
                 one.type if one.kind is Kind.TEXT else types.TEXT for one in known
             )

@@ -139,7 +139,7 @@ class _Select:
         names = (await self._queries.statement(sql)).statement.parameters
 
         async def with_examples(examples: Mapping[str, Parameter]) -> pa.Schema:
-            request = query_pb2.ExecuteRequest()
+            request = query_pb2.ExecuteRequest(time_zone=self._run.request.time_zone)
             for name in names:
                 value = self._given.get(name, examples.get(self._types[name], _NULL))
                 request.parameters.add(name=name).MergeFrom(value)

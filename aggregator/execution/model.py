@@ -24,6 +24,7 @@ from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.rpc.caller import IDENTITY
+from alder.sql.zone_names import checked_zone
 from alder.v1 import query_pb2
 
 
@@ -90,6 +91,9 @@ class Run:
         self.progress.concealed = True
         if self.request.as_of:
             raise needs_own_privileges("as_of", self.lent_by)
+        if checked_zone(self.request.time_zone):
+            # Another zone would move the times in the conditions that hide rows.
+            raise needs_own_privileges("a time zone other than UTC", self.lent_by)
         if Policy.from_proto(self.request.policy).tolerant:
             # A missing shard might hold the list of rows that the view must hide.
             raise needs_own_privileges("a result with missing shards", self.lent_by)

@@ -34,6 +34,7 @@ from aggregator.execution.run_plan import PlanRunner
 from aggregator.execution.staleness import LagSources
 from aggregator.execution.subqueries import Subqueries
 from aggregator.execution.warmup import warm_up
+from aggregator.execution.zoned_results import in_zone
 from aggregator.gather.coverage import Coverage
 from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
@@ -52,10 +53,12 @@ from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError, Reason
 from alder.runtime.lanes import Workers
+from alder.sql.zone_names import checked_zone
 from alder.v1 import catalog_pb2, query_pb2
 
 T = TypeVar("T")
@@ -199,7 +202,7 @@ class Queries:
         result = await combine(
             self._engine, self._finishing, plan.sql, inputs, plan.user_names, only_columns=True
         )
-        return prepared.at, result.schema
+        return prepared.at, in_zone(result, plan.instants, request.time_zone).schema
 
     async def with_parser(self, call: Callable[[Parser], T]) -> T:
         """Calls a function with the parser, which only one thread may use at a time."""
@@ -215,6 +218,8 @@ class Queries:
 
         Raises AlderError if the statement is invalid or the caller may not run it.
         """
+        if checked_zone(run.request.time_zone):
+            raise unsupported("DIFF works only in UTC; run RESET TimeZone first")
         allowed = await authorized(run, self._plans, self._metadata)
         return self._plans.literal_tree(allowed.statement, run.request.parameters)
 
@@ -273,7 +278,7 @@ class Queries:
 
     async def _run_plan(self, run: Run, prepared: Prepared) -> Answered:
         try:
-            return await self._plan_runner.run(run, prepared)
+            answered = await self._plan_runner.run(run, prepared)
         except AlderError as error:
             if not run.lent_by or error.reason not in _VALUE_ERRORS:
                 raise
@@ -283,6 +288,10 @@ class Queries:
                 f"may read that data only through {run.lent_by}; wrap the expression in try(...) "
                 "to get NULL instead of this error",
             ) from None
+        if not prepared.plan.instants:
+            return answered
+        result = in_zone(answered.result, prepared.plan.instants, run.request.time_zone)
+        return replace(answered, result=result)
 
     async def _with_retries(
         self, run: Run, step: Callable[[Prepared], Awaitable[T]], runs: bool = True

@@ -45,6 +45,7 @@ from alder.common_errors import unsupported
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError
 from alder.runtime.lru import LruCache
+from alder.sql.zone_names import checked_zone
 from alder.v1 import query_pb2
 
 T = TypeVar("T")
@@ -109,6 +110,7 @@ class _PlanRequest:
     distributions: Mapping[str, Distribution]
     values: Sequence[tree.Node | statement_shapes.Literal]
     nodes: Mapping[str, tree.Node]
+    zone: str
 
     def known_spellings(self) -> dict[str, KnownSpellings]:
         """The remembered spellings, by table name."""
@@ -240,7 +242,10 @@ class PlanCache:
         If the plan needs text statistics that are not in ``texts``, or spellings that are not in
         ``states``, returns what is missing instead of a plan.
         """
+        zone = checked_zone(request.time_zone)
         given = parameters.literals(parsed.statement, request.parameters)
+        if zone:
+            given = {name: parameters.with_utc_offsets(one) for name, one in given.items()}
         if any(isinstance(value, dict) and memberships.is_list(value) for value in given.values()):
             # List parameters change the structure of conditions, so the shape can't be shared.
             statement = parsed.statement
@@ -257,14 +262,25 @@ class PlanCache:
         )
         distributions = {name: _distribution(name, one) for name, one in collections.items()}
         spec = _PlanRequest(
-            parsed, request.plan_class, collections, states, texts, distributions, values, others
+            parsed,
+            request.plan_class,
+            collections,
+            states,
+            texts,
+            distributions,
+            values,
+            others,
+            zone,
         )
-        if sum(value.ByteSize() for value in request.parameters) > VALUES_BYTES_MAX:
+        # Under a zone, the binder replaces now(), so the bound statement does not show it.
+        reads_clock = zone and security.reads_clock(parsed.statement.node)
+        if reads_clock or sum(one.ByteSize() for one in request.parameters) > VALUES_BYTES_MAX:
             plan, _ = await self._in_thread(lambda: self._uncached_plan(spec))
             return plan
         left = json.dumps(others) if others else ""
         rest = (
             request.plan_class,
+            zone,
             parsed.accelerated,
             parsed.barriers,
             parsed.marks,
@@ -372,8 +388,22 @@ class PlanCache:
             for name, one in spec.collections.items()
         }
         as_written = spec.plan_class == PlanClass.GATHER
-        bound = bind(node, sql, names, self._parser, spec.texts, assumptions, not as_written)
-        return bound if as_written else inlined(bound, below_groups=not spec.parsed.accelerated)
+        bound = bind(
+            node,
+            sql,
+            names,
+            self._parser,
+            spec.texts,
+            assumptions,
+            not as_written,
+            spec.zone,
+            self._wall_clock_us() if spec.zone else 0,
+        )
+        if as_written:
+            return bound
+        return replace(
+            inlined(bound, below_groups=not spec.parsed.accelerated), instants=bound.instants
+        )
 
     def _names_of(self, schema: Schema, changes: bool) -> Names:
         """Returns the column names of a schema, cached by the schema's ``id()``.
@@ -391,7 +421,9 @@ class PlanCache:
         fixed = security.with_fixed_clock(bound.node, self._wall_clock_us())
         fixed = with_bounds(fixed, self._parser)
         plan = self._planner.plan(replace(bound, node=fixed), spec.plan_class, spec.distributions)
-        return replace(plan, assumed=frozenset(bound.bindings.assumptions.used))
+        return replace(
+            plan, assumed=frozenset(bound.bindings.assumptions.used), instants=bound.instants
+        )
 
     async def _in_thread(self, call: Callable[[], T]) -> T:
         try:

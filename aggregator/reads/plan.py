@@ -60,6 +60,7 @@ class Plan:
     ``reductions``: the possible semi-joins. ``broadcasts`` and ``colocated``: alternative plans,
     keyed by the table whose leaves run the join. In a colocated plan those leaves also read a
     second collection locally. ``assumed``: the paths on whose spellings the plan depends.
+    ``instants``: under a time zone, the positions of the result columns that get this zone.
     """
 
     plan_class: PlanClass
@@ -72,6 +73,7 @@ class Plan:
     broadcasts: tuple[tuple[str, "Plan"], ...] = ()
     colocated: tuple[tuple[str, "Plan"], ...] = ()
     assumed: frozenset[StringPath] = frozenset()
+    instants: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

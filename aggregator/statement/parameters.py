@@ -68,6 +68,18 @@ def as_node(value: Value) -> tree.Node:
     return tree.constant(*value) if isinstance(value, tuple) else value
 
 
+def with_utc_offsets(value: Value) -> Value:
+    """The value in which timestamps say that they are in UTC, so that no time zone shifts them."""
+
+    def marked(cast: tree.Node) -> tree.Node:
+        found = tree.literal(cast["child"])
+        if found is None or cast["type_expr"]["type_name"] != "TIMESTAMP":
+            return {**cast, "child": tree.replaced(cast["child"], "OPERATOR_CAST", marked)}
+        return {**cast, "child": tree.constant("STRING", f"{found[1]}+00")}
+
+    return value if isinstance(value, tuple) else tree.replaced(value, "OPERATOR_CAST", marked)
+
+
 def bound(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
     """Replaces the parameters in a tree with these literal nodes."""
     if not nodes:

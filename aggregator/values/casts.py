@@ -1,7 +1,5 @@
 """Casts that the user wrote. Unlike a coercion, a CAST fails for a value that does not fit."""
 
-from typing import Final
-
 from aggregator.statement import templates, tree
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, nested, types
@@ -9,8 +7,6 @@ from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder.sql import text_times
-
-_WITH_ZONE: Final = frozenset({"TIMESTAMP WITH TIME ZONE", "TIMESTAMPTZ_NS"})
 
 
 def type_of(context: Context, cast: tree.Node) -> Type:
@@ -59,6 +55,6 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> tree.No
     # DuckDB's cast ignores an offset, and knows fewer formats.
     is_exact = target.sql.endswith("_NS")
     time = (coercions.nanosecond_time if is_exact else coercions.time)(context, value)
-    if target.sql in _WITH_ZONE:
+    if target.sql in types.WITH_ZONE:
         time = filled("timezone('UTC', a0)", time)
     return tree.first_of([templates.cast(time, target.sql, attempt), plain])

@@ -12,7 +12,7 @@ from typing import Final
 
 from aggregator.statement import templates, tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, nested, ordering, types
+from aggregator.values import coercions, nested, ordering, time_zones, types
 from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
@@ -42,6 +42,7 @@ def is_equality(operator: str) -> bool:
 
 def compared(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
     """``left operator right``, where the operator is DuckDB's name of a comparison."""
+    left, right = time_zones.aligned(context, [left, right])
     if left.literal is not None and right.literal is not None:
         return tree.comparison(operator, left.node, right.node)
     if left.literal is not None:
@@ -62,6 +63,7 @@ def compared(context: Context, operator: str, left: Value, right: Value) -> tree
 
 def by_keys(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
     """A comparison of one expression of each side, so that DuckDB can join by it."""
+    left, right = time_zones.aligned(context, [left, right])
     if Kind.INTERVAL in (left.kind, right.kind):
         interval = types.named_type("INTERVAL")
         left, right = (coercions.to(context, one, interval) for one in (left, right))
@@ -82,6 +84,7 @@ def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Va
 
 def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
     """``value IN (others)``."""
+    value, *others = time_zones.aligned(context, [value, *others])
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
@@ -105,6 +108,7 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
     def combine(pair: list[Type]) -> Type:
         return comparison_type(context, pair[0], pair[-1], equality)
 
+    time_zones.check_alike(context, both)
     if Kind.LIST in kinds and kinds <= {Kind.LIST, Kind.MIXED}:
         return types.list_of(combine([one.element or types.JSON for one in both]))
     if kinds <= _CONTAINERS:

@@ -10,7 +10,7 @@ from typing import Final
 
 from aggregator.statement import templates, tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, types
+from aggregator.values import coercions, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, matching, position_of
 from aggregator.values.value import Value
@@ -156,7 +156,11 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
 
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
     """
+    values = time_zones.aligned(context, values)
+    time_zones.check_alike(context, [one.type for one in values])
     common = types.common_type(one.type for one in values)
+    if context.zone and any(one.type.has_wall for one in values):
+        common = common.as_wall()
     if common.kind is Kind.TIME:
         return [coercions.time(context, one) for one in values], common
     filled_types = {

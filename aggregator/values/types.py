@@ -62,6 +62,8 @@ class Type:
     function, whose subscripts are DuckDB's. ``explicit``: such JSON from ``->`` or a subscript,
     whose text and equality are also those of the JSON text. ``inner_origins``: the origins of the
     strings at any depth inside a dynamic value. ``members``: the number of types inside a struct.
+    ``wall``: a timestamp that is no instant; set only under a time zone
+    (:mod:`aggregator.values.time_zones`).
     """
 
     kind: Kind
@@ -74,6 +76,23 @@ class Type:
     explicit: bool = False
     inner_origins: frozenset[Origin] = UNKNOWN_ORIGIN
     members: int = 0
+    wall: bool = False
+
+    @property
+    def is_instant(self) -> bool:
+        """True for a timestamp that a connection's time zone applies to."""
+        return self.kind is Kind.TIME and self.sql != "DATE" and not self.wall
+
+    @property
+    def has_wall(self) -> bool:
+        """True if the values are or contain dates or wall times."""
+        return self.wall or self.sql == "DATE" or any(one.has_wall for one in self._inner())
+
+    def as_wall(self) -> "Type":
+        """The type in which timestamps without a zone, also those of a list, are wall times."""
+        if self.kind is Kind.LIST and self.element is not None:
+            return replace(self, element=self.element.as_wall())
+        return replace(self, wall=True) if self.is_instant and self.sql not in WITH_ZONE else self
 
     @property
     def is_dynamic(self) -> bool:
@@ -163,6 +182,7 @@ TIMESTAMP: Final = Type(Kind.TIME, "TIMESTAMP")
 BOOLEAN: Final = Type(Kind.BOOLEAN, "BOOLEAN")
 OTHER: Final = Type(Kind.OTHER)
 
+WITH_ZONE: Final = frozenset({"TIMESTAMP WITH TIME ZONE", "TIMESTAMPTZ_NS"})
 _SIGNED: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
 INTEGERS: Final = frozenset({*_SIGNED, *(f"U{name}" for name in _SIGNED)})
 _KINDS: Final = {
@@ -263,7 +283,8 @@ def common_type(types: Iterable[Type]) -> Type:
     if len(kinds) == 1:
         origins = origins if all(one.origins for one in known) else frozenset()
         coerced = any(one.coerced for one in known)
-        return replace(known[0], sql=sql, origins=origins, coerced=coerced)
+        wall = any(one.wall for one in known)
+        return replace(known[0], sql=sql, origins=origins, coerced=coerced, wall=wall)
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]
     return replace(others[0], sql="").made_from(others) if others else OTHER

@@ -312,6 +312,7 @@ def request_of(
         no_direct_lookup=not settings.direct_lookup,
         no_index_kinds=[kind for kind in ACCESS_KINDS if kind not in settings.index_kinds],
         join_strategy="" if settings.join_strategy == "auto" else settings.join_strategy,
+        time_zone="" if settings.timezone == "UTC" else settings.timezone,
         policy=(settings.policy if policy is None else policy_of(policy)).to_proto(),
     )
 

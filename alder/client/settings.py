@@ -31,7 +31,8 @@ class Settings:
     ``latest``, each shard returns its newest data. ``timeout_s`` is the time limit of a query; None
     selects the limit given to ``connect``. ``as_of`` is the text of a position token: queries
     without an ``AS OF`` clause read the data as it was at those positions, or the newest data if
-    the text is empty. ``policy`` says whether shards may be missing from a result.
+    the text is empty. ``policy`` says whether shards may be missing from a result. ``timezone``
+    is the name of a time zone; the server checks it with each query.
 
     The other settings are for tests and comparisons; they change only how a result is computed.
     ``plan_class`` chooses what the leaves send: partial aggregates (``partials`` or ``a``),
@@ -54,6 +55,7 @@ class Settings:
     timeout_s: float | None = None
     as_of: str = ""
     policy: Policy = field(default_factory=Policy)
+    timezone: str = "UTC"
 
 
 DEFAULTS: Final = Settings()
@@ -103,6 +105,10 @@ def leading(sql: str) -> Script:
 
 def _change(words: Sequence[Token]) -> Change:
     verb, *rest = words
+    if [one.word for one in rest[:2]] == ["TIME", "ZONE"] and (verb.word == "SET") == (
+        len(rest) > 2
+    ):
+        return _assignment("timezone", _text(rest[2:]) if rest[2:] else None)
     named = bool(rest) and rest[0].kind is Kind.WORD
     if named and verb.word == "RESET" and len(rest) == 1:
         return (lambda _: DEFAULTS) if rest[0].word == "ALL" else _assignment(rest[0].text, None)
@@ -206,6 +212,7 @@ _PARSERS: Final[Mapping[str, Callable[[str, str], Any]]] = {
     "timeout_s": _seconds,
     "as_of": lambda _, text: str(Positions.from_text(text)) if text else "",
     "policy": lambda _, text: policy_of(text),
+    "timezone": lambda _, text: "UTC" if text.upper() == "LOCAL" else text,
 }
 """The parser of each setting. A parser takes the setting's name and text, and returns the value."""
 _NAMES: Final = ", ".join(_PARSERS)

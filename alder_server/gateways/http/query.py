@@ -24,6 +24,7 @@ MEMBERS: Final = {
     "min_positions": "string",
     "as_of": "string",
     "timeout_s": "number",
+    "time_zone": "string",
     "query_id": "string",
     "rows_max": "integer",
 }
@@ -92,6 +93,7 @@ def _request(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, float 
     except (RecursionError, DecodeError):
         raise invalid("the parameters are nested too deeply") from None
     request.sql, request.query_id = script.rest, given.get("query_id", "")
+    request.time_zone = given.get("time_zone", request.time_zone)
     if positions := given.get("min_positions"):
         request.min_positions.extend(Token.from_text(positions).to_proto())
     return request, timeout_s

@@ -142,12 +142,28 @@ def test_an_error_has_its_sqlstate_and_the_session_continues(pg, sql, state):
         assert pg.execute("SELECT 1").fetchall() == [(1,)]
 
 
+def test_only_an_explicit_set_changes_the_time_zone(server):
+    sql = "SELECT hour(to_timestamp(%s)), date_trunc('day', to_timestamp(0))::VARCHAR, now()"
+    with connected(server.pg_port, options="-c TimeZone=Asia/Tokyo") as pg:
+        assert pg.execute(sql, [0]).fetchone()[0] == 0
+        pg.execute("SET TIME ZONE 'asia/tokyo'")
+        assert pg.info.parameter_status("TimeZone") == "Asia/Tokyo"
+        hour, day, now = pg.execute(sql, [0], prepare=True, binary=True).fetchone()
+        assert (hour, day, now.tzname()) == (9, "1970-01-01 00:00:00+09", "JST")
+        with fails_with("22023"):
+            pg.execute("SET TimeZone = 'Mars'")
+        assert pg.execute("SHOW TimeZone").fetchone() == ("Asia/Tokyo",)
+        pg.execute("RESET TimeZone")
+        assert pg.info.parameter_status("TimeZone") == "UTC"
+
+
 def test_settings_and_transactions(server):
     with connected(server.pg_port, options="-c consistency=latest") as pg:
         said = warnings_of(pg)
         pg.execute("SET application_name TO 'it''s'; SET TIME ZONE 'Asia/Tokyo'; SET NAMES 'utf-8'")
         assert pg.info.parameter_status("application_name") == "it's"
-        assert said == ["timezone can't be changed and stays UTC"]
+        pg.execute("SET DateStyle = 'German'")
+        assert said == ["datestyle can't be changed and stays ISO, MDY"]
         with pg.transaction(), pg.transaction():
             pg.execute("SET LOCAL plan_class = gather")
             assert pg.info.transaction_status == TransactionStatus.INTRANS

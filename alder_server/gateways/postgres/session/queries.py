@@ -80,6 +80,7 @@ class Queries:
             oids, schema = await self._catalog.describe(query.sql)
             return {str(number): oid for number, oid in enumerate(oids, 1)}, schema
         request = query_pb2.DescribeStatementRequest(sql=query.sql, parameters=to_proto(values))
+        request.time_zone = self.settings.request.time_zone
         answer = await self._backend.query.describe_statement(request, self.settings.timeout_s)
         types = {one.name: oid_of_sql_type(one.sql_type) for one in answer.parameters}
         return types, from_bytes(answer.arrow).schema

@@ -8,6 +8,7 @@ from typing import Final
 
 from alder.client import settings as own
 from alder.client.cursor import request_of
+from alder.sql.zone_names import checked_zone
 from alder_server.gateways.postgres.errors import PgError, State
 
 SETTINGS_MAX: Final = 100
@@ -16,7 +17,7 @@ _FIXED: Final = {
     "client_encoding": "UTF8", "datestyle": "ISO, MDY", "integer_datetimes": "on",
     "intervalstyle": "postgres", "is_superuser": "off", "server_encoding": "UTF8",
     "server_version": "15.0", "server_version_num": "150000", "standard_conforming_strings": "on",
-    "timezone": "UTC", "bytea_output": "hex", "max_identifier_length": "63", "max_index_keys": "32",
+    "bytea_output": "hex", "max_identifier_length": "63", "max_index_keys": "32",
     "transaction_isolation": "read committed", "default_transaction_isolation": "read committed",
     "transaction_read_only": "off", "default_transaction_read_only": "off", "in_hot_standby": "off",
     "lc_collate": "C", "lc_ctype": "C", "role": "none", "session_authorization": "",
@@ -39,8 +40,6 @@ _SAME: Final = {
     "utf-8": "utf8",
     "unicode": "utf8",
     "iso": "iso, mdy",
-    "etc/utc": "utc",
-    "gmt": "utc",
 }
 _UNITS_S: Final = {"us": 1e-6, "ms": 1e-3, "": 1e-3, "s": 1, "min": 60, "h": 3_600, "d": 86_400}
 _OPTION: Final = re.compile(r"(?:^|\s)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
@@ -64,6 +63,8 @@ class Settings:
         given = {name.lower(): value for name, value in parameters.items()}
         for name, value in _OPTION.findall(given.get("options", "")):
             given[name.lower().replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
+        # Drivers such as JDBC send the zone of their machine without being asked.
+        given.pop("timezone", None)
         self._user = parameters["user"]
         self._initial = {name: value for name, value in given.items() if _is_setting(name)}
         self._reported: dict[str, str] = {}
@@ -128,6 +129,7 @@ class Settings:
         for name in given.keys() & _OWN:
             literal = given[name].replace("'", "''")
             settings = own.leading(f"SET {name} = '{literal}'").changed(settings)
+        settings = dataclasses.replace(settings, timezone=checked_zone(settings.timezone) or "UTC")
         self.timeout_s = _seconds(given.get("statement_timeout", "0")) or settings.timeout_s
         self.request = request_of(settings, None)
         shown = {name: _shown(getattr(settings, name)) for name in _OWN}

@@ -5,6 +5,7 @@ import io
 import json
 import re
 import shutil
+import re
 import socket
 import subprocess
 from contextlib import ExitStack, closing, suppress
@@ -313,3 +314,10 @@ def test_idle_connections_are_evicted_and_harm_no_other_client(http, monkeypatch
     monkeypatch.setattr(connections, "IDLE_S", 0.05)
     with connected(http) as client:
         assert client.recv(1) == b""
+
+
+def test_a_request_names_its_time_zone(http):
+    body = {"sql": "SELECT hour(to_timestamp(0)) h, to_timestamp(0) t", "time_zone": "Asia/Tokyo"}
+    for form in "csv", "jsonl":
+        text = http("POST", f"/v1/query?format={form}", body).body.decode()
+        assert re.search(r"9,.*1970-01-01.00:00:00(Z|\+00)", text), text

@@ -1,0 +1,29 @@
+"""The names of time zones that the setting ``TimeZone`` accepts."""
+
+import re
+from functools import cache
+
+from alder.common_errors import invalid
+from alder.runtime import duckdb_engine
+
+
+def checked_zone(name: str) -> str:
+    """DuckDB's spelling of a zone's name, which is safe inside an SQL string; "" for UTC.
+
+    Raises AlderError(INVALID_ARGUMENT) for an unknown zone.
+    """
+    if name.lower().removeprefix("etc/") in {"", "utc", "gmt"}:
+        return ""
+    found = _zones().get(name.lower())
+    if found is None:
+        raise invalid(
+            f"there is no time zone {name[:80]!r}; set TimeZone to a name such as 'Europe/Berlin'"
+        )
+    return found
+
+
+@cache
+def _zones() -> dict[str, str]:
+    with duckdb_engine.connect() as connection:
+        rows = connection.execute("SELECT name FROM pg_timezone_names()").fetchall()
+    return {name.lower(): name for (name,) in rows if re.fullmatch(r"[\w/+-]+", name)}
