@@ -25,6 +25,7 @@ _OF_WALL_TIME: Final = re.compile(
 _BELOW_HOUR: Final = re.compile(r"epoch|m|mins?|minutes?|(micro|milli|m|u)?(s|secs?|seconds?)")
 _HOUR: Final = re.compile(r"h|hrs?|hours?")
 _EXACT_INTERVAL: Final = re.compile(r"to_(hours|minutes|(milli|micro)?seconds)")
+_ZERO: Final = "INTERVAL 0 DAY"
 _OFFSETS: Final = {
     "timezone": "{}",
     "timezone_hour": "{} // 3600",
@@ -111,25 +112,36 @@ def _arithmetic(context: Context, adds: bool, left: Value, right: Value) -> tree
     if _is_exact(interval):
         return None
     step = "CAST(a1 AS INTERVAL)" if adds else "(-CAST(a1 AS INTERVAL))"
+    if tree.function_name(interval.node) in {"to_days", "to_weeks"}:
+        return filled(_days_later(context, "a0", step), time.node, interval.node)
     months = f"to_months(CAST(year({step}) * 12 + month({step}) AS INTEGER))"
     days = f"to_days(CAST(day({step}) AS INTEGER))"
     rest = f"({step} - {months} - {days})"
-    forward = utc_sql(context, f"{local_sql(context, 'a0')} + {months} + {days}")
-    backward = utc_sql(context, f"{local_sql(context, f'a0 + {rest}')} + {months} + {days}")
-    zero = "INTERVAL 0 DAY"
-    sql = (
-        f"CASE WHEN {months} = {zero} AND {days} = {zero} THEN a0 + {step} "
-        f"WHEN least({months}, {days}, {rest}) < {zero} THEN {backward} ELSE {forward} + {rest} END"
-    )
-    return filled(sql, time.node, interval.node)
+    # DuckDB adds the hours first if any part is negative, and else last.
+    first = f"CASE WHEN least({months}, {days}, {rest}) < {_ZERO} THEN {rest} ELSE {_ZERO} END"
+    moved = utc_sql(context, f"{local_sql(context, 'a0')} + {months}")
+    node = time.node
+    for sql in (
+        f"a0 + {first}",
+        f"CASE WHEN {months} = {_ZERO} THEN a0 ELSE {moved} END",
+        f"{_days_later(context, 'a0', days)} + ({rest} - {first})",
+    ):
+        node = filled(sql, node, interval.node)
+    return node
+
+
+def _days_later(context: Context, start: str, days: str) -> str:
+    """In an hour that occurs twice, the result keeps the offset of ``start``."""
+    wall, plain = f"{local_sql(context, start)} + {days}", f"{start} + {days}"
+    is_right = f"{local_sql(context, plain)} = {wall}"
+    return f"CASE WHEN {is_right} THEN {plain} ELSE {utc_sql(context, wall)} END"
 
 
 def _difference(context: Context, end: str, start: str) -> str:
     days = f"day({local_sql(context, end)} - {local_sql(context, start)})"
     whole = f"to_days(CAST({days} AS INTEGER))"
-    reached = utc_sql(context, f"{local_sql(context, start)} + {whole}")
-    since = f"CASE WHEN {days} = 0 THEN epoch_us({start}) ELSE epoch_us({reached}) END"
-    return f"{whole} + to_microseconds(epoch_us({end}) - {since})"
+    reached = _days_later(context, start, whole)
+    return f"{whole} + to_microseconds(epoch_us({end}) - epoch_us({reached}))"
 
 
 def _refusal(context: Context, what: str, advice: str) -> AlderError:

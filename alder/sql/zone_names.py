@@ -12,7 +12,7 @@ def checked_zone(name: str) -> str:
 
     Raises AlderError(INVALID_ARGUMENT) for an unknown zone.
     """
-    if name.lower().removeprefix("etc/") in {"", "utc", "gmt"}:
+    if name.lower().removeprefix("etc/") in {"", "utc", "gmt", "uct", "z", "zulu", "universal"}:
         return ""
     found = _zones().get(name.lower())
     if found is None:

@@ -88,7 +88,8 @@ def test_connections_in_different_zones_get_the_results_of_duckdb(server, sql):
                 found = in_utc(connection.execute(sql, plan_class=plan_class).fetchall())
                 for row, wanted in zip(found, expected, strict=True):
                     pairs = enumerate(zip(row, wanted, strict=True))
-                    assert not [(at, a, b) for at, (a, b) in pairs if a != b], (zone, row[:3])
+                    wrong = [f"{at}: {a}, not {b}" for at, (a, b) in pairs if a != b]
+                    assert not wrong, f"{zone}, {row[:3]}: {wrong}"
 
 
 def test_the_clock_is_local_and_parameters_are_instants(server):

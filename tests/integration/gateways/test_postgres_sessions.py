@@ -153,17 +153,18 @@ def test_only_an_explicit_set_changes_the_time_zone(server):
         with fails_with("22023"):
             pg.execute("SET TimeZone = 'Mars'")
         assert pg.execute("SHOW TimeZone").fetchone() == ("Asia/Tokyo",)
-        pg.execute("RESET TimeZone")
-        assert pg.info.parameter_status("TimeZone") == "UTC"
+        for reset in "RESET TimeZone", "SET TIME ZONE INTERVAL '+00:00' HOUR TO MINUTE":
+            pg.execute("SET TimeZone = 'Asia/Tokyo'")
+            pg.execute(reset)
+            assert pg.info.parameter_status("TimeZone") == "UTC"
 
 
 def test_settings_and_transactions(server):
     with connected(server.pg_port, options="-c consistency=latest") as pg:
         said = warnings_of(pg)
-        pg.execute("SET application_name TO 'it''s'; SET TIME ZONE 'Asia/Tokyo'; SET NAMES 'utf-8'")
+        pg.execute("SET application_name TO 'it''s'; SET TIME ZONE '+09:00'; SET NAMES 'utf-8'")
         assert pg.info.parameter_status("application_name") == "it's"
-        pg.execute("SET DateStyle = 'German'")
-        assert said == ["datestyle can't be changed and stays ISO, MDY"]
+        assert said == ["timezone can't be changed and stays UTC"]
         with pg.transaction(), pg.transaction():
             pg.execute("SET LOCAL plan_class = gather")
             assert pg.info.transaction_status == TransactionStatus.INTRANS

@@ -43,6 +43,7 @@ _SAME: Final = {
 }
 _UNITS_S: Final = {"us": 1e-6, "ms": 1e-3, "": 1e-3, "s": 1, "min": 60, "h": 3_600, "d": 86_400}
 _OPTION: Final = re.compile(r"(?:^|\s)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
+_OFFSET: Final = re.compile(r"(?:interval|utc|gmt|<.*>)?[+-]?([\d:.]+)[a-z ]*", re.IGNORECASE)
 _CUSTOM: Final = re.compile(r"\w+(\.\w+)+")
 
 
@@ -79,8 +80,14 @@ class Settings:
     def change(self, name: str, value: str | None, local: bool = False) -> bool:
         """Changes a setting. A ``value`` of None resets the setting to its default.
 
-        Returns false if the setting is read-only and ``value`` differs from its fixed value.
+        Returns false if the setting is read-only and ``value`` differs from its fixed value, or
+        if a time zone is an offset other than zero.
         """
+        if name == "timezone" and (offset := _OFFSET.fullmatch(value or "")):
+            # Some drivers, such as Sequelize, set an offset by themselves. That must not fail.
+            if offset[1].strip("0:."):
+                return False
+            value = "UTC"
         if name == "all" and value is None:
             self._apply({}, {})
         elif not _is_setting(name):

@@ -5,7 +5,6 @@ import io
 import json
 import re
 import shutil
-import re
 import socket
 import subprocess
 from contextlib import ExitStack, closing, suppress
