@@ -72,6 +72,9 @@ def _node(context: Context, name: str, values: Sequence[Value], build: Build) ->
             if any(re.search("%[zZ]", (one.literal or "").replace("%%", "")) for one in values):
                 raise _refusal(context, "strftime with %z or %Z", "cast the time to VARCHAR")
             return over_wall_times()
+        case "time_bucket" if len(values) == 3 and values[2].kind is Kind.TEXT:
+            moment = tree.cast(values[1].node, "TIMESTAMPTZ")
+            return tree.function(name, values[0].node, moment, values[2].node)
         case "concat" | "concat_ws" | "||":
             return build([time_zones.text(context, one) for one in values])
         case "+" | "-" | "add" | "subtract" if len(values) == 2:

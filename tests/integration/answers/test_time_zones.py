@@ -30,6 +30,7 @@ EXPRESSIONS = [
     "age(@, TIMESTAMP '2026-01-31')", "last_day(@)", "@::TIMESTAMPTZ::DATE", "hour(@::TIMESTAMP)",
     "@ IN (SELECT TIMESTAMPTZ '2026-03-27 22:40')", "date_sub('day', DATE '2026-03-01', @)",
     "lag(hour(@)) OVER (ORDER BY n)", "hour(min(@) OVER ())", "@ = make_date(2026, 3, 29)",
+    "time_bucket(INTERVAL 1 DAY, @, 'Asia/Tokyo')", "CASE @ WHEN '2026-03-27 22:40' THEN 1 END",
 ]  # fmt: skip
 STATEMENTS = [
     f"SELECT {', '.join(EXPRESSIONS).replace('@', 'ts')} FROM t ORDER BY n",
