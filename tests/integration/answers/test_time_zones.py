@@ -30,7 +30,7 @@ EXPRESSIONS = [
     "age(@, TIMESTAMP '2026-01-31')", "last_day(@)", "@::TIMESTAMPTZ::DATE", "hour(@::TIMESTAMP)",
     "@ IN (SELECT TIMESTAMPTZ '2026-03-27 22:40')", "date_sub('day', DATE '2026-03-01', @)",
     "lag(hour(@)) OVER (ORDER BY n)", "hour(min(@) OVER ())", "@ = make_date(2026, 3, 29)",
-    "time_bucket(INTERVAL 1 DAY, @, 'Asia/Tokyo')", "CASE @ WHEN '2026-03-27 22:40' THEN 1 END",
+    "CASE @ WHEN '2026-03-27 22:40' THEN 1 END",
 ]  # fmt: skip
 STATEMENTS = [
     f"SELECT {', '.join(EXPRESSIONS).replace('@', 'ts')} FROM t ORDER BY n",
@@ -119,6 +119,13 @@ def test_a_local_bound_is_an_index_term(server, bound):
         connection.execute("SET TimeZone = 'Europe/Berlin'")
         plan = str(connection.execute(f"EXPLAIN SELECT n FROM t WHERE _time >= {bound}").fetchall())
         assert "timezone" not in plan
+
+
+def test_time_bucket_takes_a_zone(server):
+    with server.connect() as connection:
+        connection.execute("SET TimeZone = 'Asia/Tokyo'")
+        sql = "SELECT DISTINCT hour(time_bucket(INTERVAL 1 DAY, _time, 'Asia/Tokyo')) FROM t"
+        assert connection.execute(sql).fetchall() == [(0,)]
 
 
 def test_an_unknown_zone_is_refused(server):
