@@ -173,20 +173,20 @@ def _number_or_time(
     if len(unclear) == 1 and coercions.parts_of(unclear[0], Kind.NUMBER):
         # One odd event must not break a query over a column of numbers.
         return _chosen(context, call, choices[0], None, False)
-    numbers, times = (_chosen(context, call, one, None, False) for one in choices)
-    if numbers.kind is times.kind:
-        return Value(tree.first_of([numbers.node, times.node]), numbers.type)
+    as_number, as_time = (_chosen(context, call, one, None, False) for one in choices)
+    if as_number.kind is as_time.kind:
+        return Value(tree.first_of([as_number.node, as_time.node]), as_number.type)
     marks = [
         Value(filled(_ONE_IF_TIME, coercions.text(one)), types.NUMBER) if one in unclear else one
         for one in call.arguments
     ]
     node = unless_null(
-        numbers.node,
+        as_number.node,
         call.build(marks),
         f"{call.describe()} takes numbers or times, and its arguments could be either; cast them, "
         "as in TRY_CAST(value AS TIMESTAMP) or TRY_CAST(value AS DOUBLE)",
     )
-    return Value(node, numbers.type, as_interval=times.node if call.name == "-" else None)
+    return Value(node, as_number.type, as_interval=as_time.node if call.name == "-" else None)
 
 
 def unless_null(result: tree.Node, evidence: tree.Node, message: str) -> tree.Node:
