@@ -320,7 +320,7 @@ def _by_position(index: int, scope: Scope) -> Column:
     columns = [column for table in scope.tables for column in table.columns()]
     if not 1 <= index <= len(columns):
         raise AlderError(
-            Reason.UNKNOWN_COLUMN, f"there is no column #{index}; FROM has {len(columns)} columns"
+            Reason.WRONG_TYPE, f"there is no column #{index}; FROM has {len(columns)} columns"
         )
     return columns[index - 1]
 

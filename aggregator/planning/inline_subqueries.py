@@ -39,8 +39,9 @@ def inlined(bound: Bound, below_groups: bool = True) -> Bound:
 
     If ``below_groups`` is true, conditions may move into subqueries that aggregate.
     """
-    node = _Inliner(bound.bindings, below_groups).inlined(bound.node)
-    return bound if node is bound.node else replace(bound, node=node)
+    if not any("column_name_alias" in one and "subquery" in one for one in tree.walk(bound.node)):
+        return bound
+    return replace(bound, node=_Inliner(bound.bindings, below_groups).inlined(bound.node))
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,15 +49,8 @@ class _Inliner:
     bindings: Bindings
     below_groups: bool
 
-    def inlined(self, statement: tree.Node) -> tree.Node:
-        if not any(
-            "column_name_alias" in one and "subquery" in one for one in tree.walk(statement)
-        ):
-            return statement
-        return self._inlined(statement)
-
-    def _inlined(self, node: tree.Node) -> tree.Node:
-        node = tree.mapped(node, self._inlined)
+    def inlined(self, node: tree.Node) -> tree.Node:
+        node = tree.mapped(node, self.inlined)
         if node.get("type") != "SELECT_NODE" or node["sample"] is not None:
             return node
         for table in _subqueries(node["from_table"]):
@@ -74,9 +68,8 @@ class _Inliner:
         # Only a table's own columns become NULL in an outer join.
         own_table = [inner["from_table"]["alias"]]
         are_columns = all(one.get("column_names", [])[:1] == own_table for one in columns.values())
-        if not all(map(tree.column_names, columns.values())) and _has_subquery(
-            {**node, "from_table": None}
-        ):
+        has_constant = not all(map(tree.column_names, columns.values()))
+        if has_constant and _has_subquery({**node, "from_table": None}):
             return None  # An aggregate of a constant would come to belong to that subquery.
         in_where = alias in pushdown.kept_whole(node["from_table"], {alias})
         source = _with_table(
@@ -123,25 +116,18 @@ class _Inliner:
         tables = {table["alias"]: table for table in _subqueries(node["from_table"])}
         if not tables or node["where_clause"] is None:
             return node
-        reachable, source, rest = (
-            pushdown.kept_whole(node["from_table"], set(tables)),
-            node["from_table"],
-            [],
-        )
+        source, rest = node["from_table"], []
+        reachable = pushdown.kept_whole(source, set(tables))
         for condition in tree.conjuncts(node["where_clause"]):
-            alias = pushdown.only_alias(condition, reachable)
-            table = tables.get(alias or "")
-            can_move = table and not (is_volatile(condition) or barriers.is_guarded(condition))
-            inner = (
-                table
-                and can_move
-                and self._filtered(table["subquery"]["node"], table["alias"], condition)
-            )
-            if not (table and inner):
+            alias, inner = pushdown.only_alias(condition, reachable), None
+            if alias is not None and not (is_volatile(condition) or barriers.is_guarded(condition)):
+                inner = self._filtered(tables[alias]["subquery"]["node"], alias, condition)
+            if alias is None or inner is None:
                 rest.append(condition)
                 continue
-            tables[table["alias"]] = {**table, "subquery": {**table["subquery"], "node": inner}}
-            source = _with_table(source, table, tables[table["alias"]], []) or source
+            table = tables[alias]
+            tables[alias] = {**table, "subquery": {**table["subquery"], "node": inner}}
+            source = _with_table(source, table, tables[alias], []) or source
         return {**node, "from_table": source, "where_clause": tree.conjunction(rest)}
 
     def _filtered(self, query: tree.Node, alias: str, condition: tree.Node) -> tree.Node | None:
@@ -158,12 +144,8 @@ class _Inliner:
         if query["qualify"] or query["sample"] or tree.has_window({**query, "from_table": None}):
             return None
         columns = self._filterable(query)
-        if (
-            not {names[-1] for names in tree.column_names(condition) if names[0] == alias}
-            <= columns.keys()
-        ):
-            return None
-        if _copied_nodes(condition, alias, columns) > _MERGED_NODES_MAX:
+        read = {names[-1] for names in tree.column_names(condition) if names[0] == alias}
+        if read - columns.keys() or _copied_nodes(condition, alias, columns) > _MERGED_NODES_MAX:
             return None
         moved = _substituted(condition, alias, columns)
         if barriers.is_marked(query) and not self._cannot_fail(moved):

@@ -88,8 +88,8 @@ def test_everything_has_a_rule() -> None:
     assert own == RULES.keys()
     assert set(ROUTES) - PUBLIC == table.ROUTES.keys()
     sendable = {*pg.FrontendMessage.__subclasses__(), *pg.CommonMessage.__subclasses__()}
-    sendable.remove(pg.CommonMessage)
-    assert {one.__name__ for one in sendable} == {
+    # By name: a dataclass with slots leaves a namesake behind until garbage is collected.
+    assert {one.__name__ for one in sendable} - {"CommonMessage"} == {
         one.__name__ for one in (*MESSAGES, *table.OF_LOGINS)
     }
     assert REQUESTS.keys() <= {one.identifier for one in MESSAGES}

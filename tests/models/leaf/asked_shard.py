@@ -7,18 +7,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from bound_statements import bound_without_times
 from kernels_model import FIELDS, rows_of
 from leaf_model import Document
 from shard_model import add, fragment_tools, opened, seal_now
 
-from aggregator.binding.binder import bind
 from aggregator.planning.planner import Planner
 from aggregator.reads.distribution import Distribution
 from aggregator.statement import security
-from aggregator.statement.names import Names
 from aggregator.statement.syntax import Parser
 from alder.catalog.positions import PositionVector
-from alder.catalog.schema import Schema
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.query.executor import run_fragment
@@ -66,7 +64,7 @@ def asked_shard(path: Path, **settings: Any) -> Iterator[AskedShard]:
 @cache
 def fragment_of(sql: str) -> leaf_pb2.Fragment:
     parser, planner = _planning()
-    bound = bind(parser.parse(sql).node, sql, {"c": Names(Schema(1, FIELDS))}, parser)
+    bound = bound_without_times(sql, FIELDS, parser)
     return planner.plan(bound, "", {"c": Distribution(sole=True)}).reads[0].fragment
 
 

@@ -10,20 +10,18 @@ from typing import Any
 
 import duckdb
 import pyarrow as pa
+from bound_statements import bound_without_times
 from leaf_model import NODE, Document, StillCatalog, collection_of, push, rows_bytes, snapshot_of
 from waiting import WAIT_S_MAX, until
 
-from aggregator.binding.binder import bind
 from aggregator.engine import engine as finishing
 from aggregator.planning.planner import Planner
 from aggregator.reads.direct_finish import finished
 from aggregator.reads.distribution import Distribution
 from aggregator.reads.plan import Plan
 from aggregator.statement import security
-from aggregator.statement.names import Names
 from aggregator.statement.syntax import Parser
 from alder.catalog.positions import PositionVector
-from alder.catalog.schema import Schema
 from alder.contract.arrow_ipc import join_chunks
 from alder.v1 import leaf_pb2
 from leaf.service import Leaf
@@ -104,8 +102,7 @@ class Asker:
         return self._plans[sql, sole]
 
     def _planned(self, sql: str, sole: bool) -> Plan:
-        node = self._parser.parse(sql).node
-        bound = bind(node, sql, {"c": Names(Schema(1, FIELDS))}, self._parser)
+        bound = bound_without_times(sql, FIELDS, self._parser)
         return self._planner.plan(bound, "a", {"c": Distribution(sole=sole)})
 
     async def ask(

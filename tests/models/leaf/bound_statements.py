@@ -1,0 +1,14 @@
+"""Binds statements for tests of leaves, as an aggregator does once it knows the spellings."""
+
+from aggregator.binding.binder import bind
+from aggregator.statement.assumptions import Assumptions, KnownSpellings
+from aggregator.statement.names import Names
+from alder.catalog.schema import Schema
+from alder.sql.spellings import DIGIT, NUMBER
+
+
+def bound_without_times(sql, fields, parser):
+    """Binds a statement over the collection ``c``, none of whose string columns has a time."""
+    known = KnownSpellings(1, dict.fromkeys(fields, frozenset({NUMBER, DIGIT})))
+    names = {"c": Names(Schema(1, fields))}
+    return bind(parser.parse(sql).node, sql, names, parser, {}, Assumptions({"c": known}))
