@@ -10,6 +10,7 @@ match per shape locates the year, month and other fields in all strings of that 
 
 import re
 from collections.abc import Mapping
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -28,10 +29,10 @@ _DAY: Final = r"(?P<day>\d\d?)"
 _MONTH: Final = r"(?P<month>[A-Za-z]{3})"
 _CLOCK: Final = r"(?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d(?:\.\d+)?))?"
 _ZONE: Final = r"(?P<zone>[+-]\d\d:?\d\d|[A-Za-z]{1,5})"
-_NUMBER: Final = re.compile(r"[+-]?\d+(\.\d*)?([eE][+-]?\d\d?)?")
+_NUMBER: Final = re.compile(r"[+-]?\d+(\.\d*)?([eE][+-]?\d\d?)?", re.ASCII)
 _FORMS: Final = tuple(
     map(
-        re.compile,
+        partial(re.compile, flags=re.ASCII),
         (
             # As epoch numbers, these would be in 1970 or after the year 2286.
             r"(?P<year>\d{4})(?P<month>\d\d)(?P<day>\d\d)"
@@ -136,7 +137,7 @@ def _iso(texts: pa.Array, found: re.Match[str]) -> pa.Array:
     All strings must have their fields at the same positions. ``found`` is the regular expression
     match of the first string, which gives those positions.
     """
-    length = len(found.string)
+    length = len(found.string.encode())  # Only a zone name at the end can be non-ASCII.
     data = np.frombuffer(texts.buffers()[2], np.uint8)[: length * len(texts)]
     table = data.reshape(-1, length)
     groups = found.groupdict()

@@ -59,6 +59,13 @@ def test_common_time_formats_are_parsed_regardless_of_other_rows() -> None:
     assert alone == expected
 
 
+def test_characters_beyond_ascii_do_not_shift_the_following_rows() -> None:
+    texts = [f"2024-05-20T12:11:0{second}+02:00[Europe/Zürich]" for second in (8, 9)]
+    texts += ["٢٠٢٤-05-20T10:11:08Z", "١٧١٦١٩٩٨٦٨"] * 2
+    found = times_in_texts(pa.array(texts), ENGINE).to_pylist()
+    assert found == [SECOND * 10**6, (SECOND + 1) * 10**6, None, None, None, None]
+
+
 def test_numbers_are_not_times_when_epochs_are_disabled() -> None:
     found = times_in_texts(pa.array(["1716199868", "1.5", "2024-05"]), ENGINE, with_epochs=False)
     assert found.to_pylist() == [None, None, 1_714_521_600_000_000]
