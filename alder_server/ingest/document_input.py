@@ -154,14 +154,9 @@ class DocumentInput:
     def _documents(self, batch: RawBatch, decoder: TableDecoder) -> list[Document]:
         """Returns a batch's records in file order, including invalid records for the quarantine."""
         records = batch.records
-        documents: list[Document]
-        if isinstance(records, pa.Table):
-            documents = _rows(records, decoder)
-        elif batch.types is None:
-            documents = records.to_pylist()
-        else:
-            texts = records.cast(pa.string()).to_pylist()
-            documents = list(map(TypedDocument, texts, batch.types.to_pylist()))
+        documents: list[Document] = (
+            _rows(records, decoder) if isinstance(records, pa.Table) else records.to_pylist()
+        )
         if not batch.quarantined:
             return documents
         numbered = list(zip(batch.offsets.tolist(), documents, strict=True))

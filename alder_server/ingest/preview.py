@@ -12,12 +12,9 @@ from alder.cli.errors import CommandError
 from alder.cli.options import print_table
 from alder.runtime.logs.lines import printable
 from alder_server.ingest.document_input import DocumentInput
-from tailer.decode.engine import Engine
 from tailer.decode.json.decoder import JsonDecoder
-from tailer.decode.json.sent_types import with_sent_types
 from tailer.decode.model import Decoded
 from tailer.decode.typed.tables import TableDecoder
-from tailer.sources.model import RawBatch
 
 _ROWS_SHOWN: Final = 5
 
@@ -31,20 +28,16 @@ def show(file: DocumentInput) -> None:
     for batch, _ in file.records():
         refused += (entry.reason for entry in batch.quarantined)
         if len(batch.records):
-            _print(file.name, batch, refused)
+            _print(file.name, batch.records, refused)
             return
     if refused:
         raise CommandError(refused[0])
     click.echo(f"{file.name} has no documents")
 
 
-def _print(name: str, batch: RawBatch, refused: list[str]) -> None:
-    records = batch.records
+def _print(name: str, records: pa.Array | pa.Table, refused: list[str]) -> None:
     is_table = isinstance(records, pa.Table)
     decoded = TableDecoder().decode(records) if is_table else JsonDecoder().decode(records)
-    if batch.types is not None:
-        kept = records.take(decoded.kept).cast(pa.string())
-        decoded = with_sent_types(decoded, kept, batch.types, Engine())
     click.echo(f"{name}:")
     print_table(["column", "type"], _types(decoded, records.column_names if is_table else []))
     click.echo("\nThe first documents:")

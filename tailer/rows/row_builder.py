@@ -96,7 +96,7 @@ class RowBuilder:
         self._spec = spec
         self._settings = settings
         self._decoder = decoder
-        self._tables = TableDecoder()
+        self._tables = TableDecoder(decoder)
         self._engine = Engine()
         self._rules = rules_of(spec.rules, spec.envelope)
 

@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from alder.sql.transformation import KAFKA_COLUMNS, Transformation, Transformed
 from tailer.decode import JsonDecoder, TableDecoder
+from tailer.decode.typed.json_columns import has_json_columns
 from tailer.rows.row_builder import Builder, Rows, refusal
 from tailer.settings import TailerSettings
 from tailer.sources.model import RawBatch
@@ -50,14 +51,13 @@ class TransformingBuilder:
     def build(self, raw: RawBatch) -> list[Rows]:
         """Runs the transformation on a batch, then builds rows from the new documents."""
         records = raw.records
+        is_valid = isinstance(records, pa.Table) and not has_json_columns(records)
         if isinstance(records, pa.Table):
-            texts = self._tables.documents(records).combine_chunks()
-            records, good = texts.cast(pa.binary()), np.arange(len(texts))
-        else:
-            good = self._checker.decode(records).kept.astype(np.int64)
+            records = self._tables.documents(records).combine_chunks().cast(pa.binary())
+        good = np.arange(len(records)) if is_valid else self._checker.decode(records).kept
+        raw = replace(raw, records=records)
         if not len(good):
             return [self._finished(rows, raw, good) for rows in self._then.build(raw)]
-        raw = replace(raw, records=records)
         found: list[Rows] = []
         begin = raw.begin
         for made in self._transformation.apply(self._input(raw, good)):

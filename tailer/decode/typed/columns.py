@@ -18,7 +18,7 @@ from alder.catalog.arrow_types import is_list, plain, scalar_tag
 from alder.catalog.field_types import arrow_type, column_name
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
-from tailer.decode.engine import Engine
+from tailer.decode.engine import Engine, one_array
 from tailer.decode.model import Decoded, NewPath, rejected_rows
 from tailer.decode.parts import Part, join_parts
 from tailer.decode.typed.json_text import json_texts
@@ -59,6 +59,11 @@ def decode_table(table: pa.Table, engine: Engine) -> Decoded:
     kept, joined = join_parts(parts)
     first = (NewPath(path, int(row), at) for row in kept[:1] for at, path in enumerate(known))
     return Decoded(joined, kept, rejected_rows(reasons), overflow=False, first_seen=tuple(first))
+
+
+def leaf_paths(table: pa.Table) -> list[str]:
+    """The paths of a table's columns; a struct is replaced by its fields."""
+    return [path for path, _ in _leaves("", table.schema, list(map(one_array, table.columns)))]
 
 
 def _leaves(

@@ -1,14 +1,15 @@
-"""Converts tables that have JSON columns to documents, in which that JSON is no longer a string.
+"""Finds the JSON columns of a typed table, and writes its rows with that JSON embedded.
 
 A JSON column has Arrow's extension type ``arrow.json``, which is how Arrow reads Parquet's logical
 type JSON. A query result of Alder may show it only by the SQL type in the column's metadata.
 
-The paths and types inside JSON differ from row to row. So these rows are decoded like any other
-JSON documents, and their other columns keep their types through a declaration.
+Earlier reading rules treat these columns as strings. So they count as JSON only in a table whose
+metadata says so, which :func:`with_json_columns` adds.
 """
 
 import re
 from collections.abc import Iterator
+from itertools import groupby
 from json.encoder import encode_basestring
 from typing import Final
 
@@ -18,9 +19,8 @@ import pyarrow.compute as pc
 
 from alder.catalog.arrow_types import is_json, is_list, plain
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
-from alder.contract.sent_types import types_of
-from tailer.decode.engine import Engine
-from tailer.decode.typed.documents import plain_throughout
+from tailer.decode.engine import Engine, one_array
+from tailer.decode.typed.documents import documents, plain_throughout
 from tailer.decode.typed.json_text import json_texts
 
 _QUOTED: Final = re.compile(r"""(?:"[^"]*")+|(?:'[^']*')+""")
@@ -28,19 +28,51 @@ _PARAMETERS: Final = re.compile(r"\([\d, ]*\)")
 _INNERMOST: Final = re.compile(r"\w+(?=[,)\[]|$)")
 """Finds the innermost types in a SQL type from which quoted names and parameters were removed."""
 _VALID_OR_STRING: Final = "CASE WHEN json_valid(v) THEN v ELSE to_json(v)::VARCHAR END"
+_PARSED: Final = {b"alder.json_columns": b"parsed"}
 
 
-def typed_documents(batch: pa.RecordBatch, engine: Engine) -> tuple[pa.Array, str | None] | None:
-    """Returns the rows as JSON texts (binary), with the declaration of the types that JSON lacks.
-
-    Returns None if no column contains JSON. A value that is not valid JSON stays a string.
-    """
+def with_json_columns(batch: pa.RecordBatch) -> pa.Table:
+    """Returns the rows as a table whose JSON columns, if it has any, are decoded as JSON."""
     kinds = [_marked(field) for field in batch.schema]
     if not any(map(_has_json, kinds)):
-        return None
+        return pa.Table.from_batches([batch])
     columns = list(map(_retyped, batch.columns, kinds))
-    texts = _objects(batch.schema.names, columns, engine)
-    return texts.cast(pa.binary()), types_of(batch.schema.names, columns, "binary")
+    return pa.Table.from_arrays(columns, batch.schema.names, metadata=_PARSED)
+
+
+def has_json_columns(table: pa.Table) -> bool:
+    """True if :func:`with_json_columns` found JSON in the table."""
+    return bool(table.schema.metadata == _PARSED)
+
+
+def json_documents(table: pa.Table, engine: Engine) -> pa.Array:
+    """The JSON text of each row. A value of a JSON column that is not valid stays a string."""
+    return _objects(table.column_names, list(map(one_array, table.columns)), engine)
+
+
+def split_json(table: pa.Table) -> tuple[pa.Table, pa.Table]:
+    """Returns the table with nulls in place of its JSON columns, and those columns alone.
+
+    Both tables keep the structs around the columns, and so their paths.
+    """
+    rows = pa.StructArray.from_arrays(list(map(one_array, table.columns)), table.column_names)
+    typed, untyped = map(pa.Table.from_struct_array, _split(rows))
+    return typed, untyped
+
+
+def _split(column: pa.Array) -> tuple[pa.Array, pa.Array]:
+    values = plain(column)
+    if not pa.types.is_struct(values.type):
+        return pa.nulls(len(column)), column
+    names, typed = values.type.names, values.flatten()
+    untyped = {}
+    for index, member in enumerate(typed):
+        if _has_json(member.type):
+            typed[index], untyped[names[index]] = _split(member)
+    return (
+        pa.StructArray.from_arrays(typed, names),
+        pa.StructArray.from_arrays(list(untyped.values()), list(untyped)),
+    )
 
 
 def _marked(field: pa.Field) -> pa.DataType:
@@ -118,10 +150,18 @@ def _texts(column: pa.Array, engine: Engine) -> pa.Array:
 
 
 def _objects(names: list[str], columns: list[pa.Array], engine: Engine) -> pa.Array:
+    """Writes objects. Adjacent columns without JSON are written together, which is much faster."""
     pieces: list[str | pa.Array] = []
-    for name, column in zip(names, columns, strict=True):
-        pieces += [("," if pieces else "{") + encode_basestring(name) + ":", _texts(column, engine)]
-    return pc.binary_join_element_wise(*pieces, "}", "")
+    named = zip(names, columns, strict=True)
+    for has_json, group in groupby(named, lambda one: _has_json(one[1].type)):
+        if has_json:
+            for name, column in group:
+                pieces += [",", encode_basestring(name) + ":", _texts(column, engine)]
+        else:
+            keys, values = zip(*group, strict=True)
+            texts = one_array(documents(pa.Table.from_arrays(values, keys), engine))
+            pieces += [",", pc.binary_slice(texts.view(pa.binary()), 1, -1).view(pa.string())]
+    return pc.binary_join_element_wise("{", *pieces[1:], "}", "")
 
 
 def _enclosed(opening: str, lists: pa.Array, items: pa.Array, closing: str) -> pa.Array:

@@ -117,6 +117,5 @@ def _from_offset(batch: RawBatch, offset: int) -> RawBatch:
         records=batch.records.slice(first),
         offsets=batch.offsets[first:],
         log_times_us=batch.log_times_us[first:],
-        types=None if batch.types is None else batch.types.slice(first),
         quarantined=tuple(entry for entry in batch.quarantined if entry.offset >= offset),
     )

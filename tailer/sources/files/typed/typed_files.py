@@ -1,8 +1,7 @@
 """Reads files whose rows have types: Parquet, Arrow IPC, ORC and Avro.
 
 A file is read in runs. A run is a group of rows that are read together, such as a Parquet row
-group. The offset of a record is its row number, and types are kept as they are. Rows that have
-JSON columns are returned as JSON documents with declared types.
+group. The offset of a record is its row number, and types are kept as they are.
 
 A run that can't be read goes to quarantine as one record. Reading continues with the next run only
 if the file says how many rows the lost run had, because otherwise the offsets of later rows are
@@ -16,8 +15,7 @@ from typing import Final, TypeAlias
 import numpy as np
 import pyarrow as pa
 
-from tailer.decode.engine import Engine
-from tailer.decode.typed.json_columns import typed_documents
+from tailer.decode.typed.json_columns import with_json_columns
 from tailer.sources.files.damage import damaged_rest, damaged_rows
 from tailer.sources.files.storage import StoredFile, is_damage
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
@@ -61,13 +59,12 @@ class TableRows:
     def batches(self, offset: int) -> Iterator[RawBatch]:
         """Yields consecutive batches to the file's end. The first may begin before ``offset``."""
         row = 0
-        engine = Engine()
         try:
             for run in self._runs(self._file, self._limits):
                 if run.rows is not None and row + run.rows <= offset:
                     row += run.rows
                     continue
-                for batch in self._run(row, run, engine):
+                for batch in self._run(row, run):
                     yield batch
                     row = batch.end
         except (pa.ArrowException, OSError) as error:
@@ -75,12 +72,12 @@ class TableRows:
                 raise
             yield damaged_rest(self._file.name, row, str(error))
 
-    def _run(self, begin: int, run: Run, engine: Engine) -> Iterator[RawBatch]:
+    def _run(self, begin: int, run: Run) -> Iterator[RawBatch]:
         row = begin
         why = "it has fewer rows than the file says"
         try:
             for records in run.read():
-                yield from self._raw(row, records, engine)
+                yield from self._raw(row, records)
                 row += len(records)
         except (pa.ArrowException, OSError) as error:
             if run.rows is None or (isinstance(error, OSError) and not is_damage(error)):
@@ -89,15 +86,15 @@ class TableRows:
         if run.rows is not None and row < begin + run.rows:
             yield damaged_rows(self._file.name, row, begin + run.rows, why)
 
-    def _raw(self, begin: int, records: Records, engine: Engine) -> Iterator[RawBatch]:
+    def _raw(self, begin: int, records: Records) -> Iterator[RawBatch]:
         valid = not _validation_error(records)
         size = self._limits.rows_per_read(records.nbytes, len(records)) if valid else _SUSPECT_ROWS
         for first in range(0, len(records), size):
             piece = records.slice(first, size)
             bad = {} if valid else _bad_rows(piece)
-            yield self._batch(begin + first, piece, bad, engine)
+            yield self._batch(begin + first, piece, bad)
 
-    def _batch(self, begin: int, records: Records, bad: dict[int, str], engine: Engine) -> RawBatch:
+    def _batch(self, begin: int, records: Records, bad: dict[int, str]) -> RawBatch:
         end = begin + len(records)
         offsets = begin + np.arange(len(records), dtype=np.int64)
         if bad:
@@ -109,12 +106,11 @@ class TableRows:
             Quarantined(begin + row, f"row {begin + row} of {self._file.name}: {why}", b"", 0)
             for row, why in bad.items()
         )
-        types = None
-        if not isinstance(records, pa.Array):
-            found = typed_documents(records, engine) if self._parses_json else None
-            records, declared = found or (pa.Table.from_batches([records]), None)
-            types = None if declared is None else pa.repeat(declared, len(records))
-        return RawBatch(begin, end, records, offsets, times, types=types, quarantined=refused)
+        if isinstance(records, pa.RecordBatch):
+            # The file's own metadata must not decide how its rows are decoded.
+            rows = records.replace_schema_metadata()
+            records = with_json_columns(rows) if self._parses_json else pa.table(rows)
+        return RawBatch(begin, end, records, offsets, times, quarantined=refused)
 
 
 def _validation_error(records: Records) -> str:

@@ -1,21 +1,21 @@
 """JSON columns of Parquet and Arrow files become objects, lists and values of mixed types."""
 
-import asyncio
 import datetime as dt
 import json
-from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
 import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from file_reading import LIMITS, read_all, source
+from file_reading import LIMITS
 
 from alder.client.documents import TypedDocument
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder_server.ingest import preview
 from alder_server.ingest.document_input import DocumentInput
+from tailer.decode import JsonDecoder, TableDecoder
+from tailer.decode.typed.json_columns import with_json_columns
 from tailer.sources.files.formats import choose_format
 from tailer.sources.files.storage import LocalFile
 
@@ -32,11 +32,11 @@ def write(path, table):
     return path
 
 
-def texts(path, offset=0):
-    with ThreadPoolExecutor(1) as pool:
-        rows, refused, _ = read_all(source(path, pool), offset)
-    assert not refused
-    return [text for _, text in rows]
+def texts(path):
+    batches = list(choose_format(LocalFile(str(path)), 0, LIMITS, rules=3).batches(0))
+    assert not any(batch.quarantined for batch in batches)
+    decoder = TableDecoder()
+    return [text for batch in batches for text in decoder.documents(batch.records).to_pylist()]
 
 
 @pytest.mark.parametrize("name", ["a.parquet", "a.arrow"])
@@ -105,11 +105,9 @@ def dated(tmp_path):
 
 
 def test_other_columns_keep_their_types(dated, capsys):
-    with ThreadPoolExecutor(1) as pool:
-        batch = asyncio.run(source(dated, pool).read(1, 0))
-    assert batch.types.to_pylist() == ['{"day":"date"}']
     [sent] = DocumentInput(str(dated)).batches()
-    assert sent.documents[1] == TypedDocument(batch.records[0].as_py().decode(), '{"day":"date"}')
+    text = '{"j":[{"a":1},{}],"l":[{"a":{"b":1.50}}],"day":"2020-02-29"}'
+    assert sent.documents[1] == TypedDocument(text, '{"day":"date"}')
     preview.show(DocumentInput(str(dated)))
     shown = capsys.readouterr().out
     assert "DATE" in shown
@@ -119,4 +117,54 @@ def test_other_columns_keep_their_types(dated, capsys):
 def test_json_is_a_string_under_earlier_reading_rules(dated):
     [batch] = choose_format(LocalFile(str(dated)), 0, LIMITS, rules=2).batches(0)
     assert batch.records == pq.read_table(dated)
-    assert batch.types is None
+    decoded = TableDecoder().decode(batch.records.select(["j"]))
+    assert decoded.batch["string:j"].to_pylist() == VALUES[:2]
+
+
+def decode(columns, decoder=None):
+    return TableDecoder(decoder).decode(with_json_columns(pa.record_batch(columns)))
+
+
+def test_only_the_json_columns_are_parsed():
+    parsed = []
+
+    class Watched(JsonDecoder):
+        def decode(self, values):
+            parsed.extend(values.to_pylist())
+            return super().decode(values)
+
+    nested = pa.StructArray.from_arrays([pa.array(["x"]), JSON[:1], pa.array([2])], list("ajz"))
+    maps = pa.MapArray.from_arrays([0, 1], pa.array(["k"]), JSON[3:4])
+    decoded = decode({"n": [1], "s": nested, "m": maps, "day": [dt.date(2020, 2, 29)]}, Watched())
+    assert parsed == ['{"s":{"j":{"a":{"b":1.50}}},"m":{"k":"5"}}']
+    assert decoded.batch.to_pylist() == [
+        {
+            "date:day": dt.date(2020, 2, 29),
+            "float:s.j.a.b": 1.5,
+            "int:n": 1,
+            "int:s.z": 2,
+            "json:m": '{"k":"5"}',
+            "string:s.a": "x",
+        }
+    ]
+    in_order = [one.path for one in sorted(decoded.first_seen, key=lambda one: one.place)]
+    assert in_order == ["n", "s.a", "s.j.a.b", "s.z", "m", "day"]
+
+
+def test_a_row_is_rejected_for_a_typed_value_or_for_its_json():
+    values = pa.array(['{"lost":1}', '{"a":1,"a":2}', '{"a":3}', '{"b":4}'], pa.json_())
+    decoded = decode({"t": pa.array([2**62, 1, 2, 3], pa.timestamp("s")), "j": values})
+    assert decoded.rejected.rows.tolist() == [0, 1]
+    assert decoded.rejected.reasons[1] == "duplicate key 'a'"
+    assert decoded.kept.tolist() == [2, 3]
+    assert decoded.batch["int:j.a"].to_pylist() == [3, None]
+    assert [time.second for time in decoded.batch["timestamp:t"].to_pylist()] == [2, 3]
+    assert {one.path: one.row for one in decoded.first_seen} == {"t": 2, "j.a": 2, "j.b": 3}
+
+
+@pytest.mark.parametrize("rows", [0, 1])
+def test_a_batch_may_have_no_valid_row(rows):
+    table = with_json_columns(pa.record_batch({"n": [1], "j": pa.array(["NaN"], pa.json_())}))
+    decoder = TableDecoder()
+    assert not len(decoder.decode(table.slice(0, rows)).kept)
+    assert len(decoder.documents(table.slice(0, rows))) == rows
