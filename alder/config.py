@@ -120,6 +120,7 @@ class NodeConfig:
     - ``checkpoints``: where leaves store checkpoints, from which new replicas start.
     - ``pg_port``, ``http_port``: the ports of an aggregator's gateways, or ``"off"``.
     - ``auth``, ``tls``: authentication and encryption.
+    - ``memory_bytes``: the memory budget of a leaf or an aggregator; 0 for the default.
     """
 
     node_id: str
@@ -137,6 +138,7 @@ class NodeConfig:
     http_port: int | str = ""
     auth: Mapping[str, object] = field(default_factory=dict)
     tls: TlsSettings = field(default_factory=TlsSettings)
+    memory_bytes: int = 0
 
     def __post_init__(self) -> None:
         check_listen(self.listen)

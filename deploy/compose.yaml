@@ -41,7 +41,7 @@ services:
     <<: *leaf
     command: >-
       leaf --node-id leaf-0 --advertise leaf-0 --controller controller:7700
-      --listen 0.0.0.0:7700 --metrics-port 9700 --data /data
+      --listen 0.0.0.0:7700 --metrics-port 9700 --data /data --memory 2GiB
       --auth required --secret-file /run/secrets/node-secret
     volumes: ["leaf-0:/data"]
 
@@ -49,7 +49,7 @@ services:
     <<: *leaf
     command: >-
       leaf --node-id leaf-1 --advertise leaf-1 --controller controller:7700
-      --listen 0.0.0.0:7700 --metrics-port 9700 --data /data
+      --listen 0.0.0.0:7700 --metrics-port 9700 --data /data --memory 2GiB
       --auth required --secret-file /run/secrets/node-secret
     volumes: ["leaf-1:/data"]
 
@@ -57,7 +57,7 @@ services:
     <<: *leaf
     command: >-
       leaf --node-id leaf-2 --advertise leaf-2 --controller controller:7700
-      --listen 0.0.0.0:7700 --metrics-port 9700 --data /data
+      --listen 0.0.0.0:7700 --metrics-port 9700 --data /data --memory 2GiB
       --auth required --secret-file /run/secrets/node-secret
     volumes: ["leaf-2:/data"]
 
@@ -72,7 +72,7 @@ services:
     <<: *member
     command: >-
       aggregator --node-id aggregator --advertise aggregator --controller controller:7700
-      --listen 0.0.0.0:7700 --metrics-port 9700 --data /data
+      --listen 0.0.0.0:7700 --metrics-port 9700 --data /data --memory 2GiB
       --auth required --secret-file /run/secrets/node-secret
       --pg-port 5433
     # Loopback only: without TLS, access tokens should not leave this machine.

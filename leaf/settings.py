@@ -1,11 +1,17 @@
 """Limits and sizes of a leaf."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+from alder.runtime.resources import usable_cores
 
 
 @dataclass(frozen=True, slots=True)
 class LeafSettings:
-    """The settings of a leaf. The defaults suit one leaf with a few gigabytes of memory."""
+    """The settings of a leaf.
+
+    A server replaces the defaults of cache sizes, memory limits and ``query_threads`` by values
+    that follow from its memory budget (``alder_server/nodes/budget.py``).
+    """
 
     seal_rows: int = 65_536
     """The live tail is sealed into a segment when it has this many rows."""
@@ -53,6 +59,8 @@ class LeafSettings:
     """
     query_threads: int = 4
     """How many fragments run at the same time. Further fragments wait in a queue."""
+    scan_threads: int = field(default_factory=usable_cores)
+    """How many threads decode the pages that fragments scan."""
     query_memory_bytes: int = 2 << 30
     """The DuckDB memory limit for one fragment."""
     scan_bytes_max: int = 4 << 30

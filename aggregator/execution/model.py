@@ -33,6 +33,9 @@ class AggregatorSettings:
     """Limits of an aggregator, in bytes, seconds or counts.
 
     ``killers_refused_s``: how long a statement is refused after leaves crashed while running it.
+    ``gathered_total_bytes_max``: the limit for all running queries together; 0 for none. A server
+    replaces the defaults of memory limits and thread counts by values that follow from its memory
+    budget (``alder_server/nodes/budget.py``).
     """
 
     engine: EngineSettings = field(default_factory=EngineSettings)
@@ -40,6 +43,7 @@ class AggregatorSettings:
     joins: JoinLimits = field(default_factory=JoinLimits)
     hedging: HedgeSettings = field(default_factory=HedgeSettings)
     gathered_bytes_max: int = 2 << 30
+    gathered_total_bytes_max: int = 0
     timeout_s_default: float = 60.0
     killers_refused_s: float = 600.0
     slow_query_s: float = 10.0

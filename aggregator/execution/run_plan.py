@@ -25,6 +25,7 @@ from aggregator.gather.scatter import Budget, Scatter
 from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
+from aggregator.protection.gather_pool import GatherPool
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import TableName
@@ -54,6 +55,7 @@ class PlanRunner:
         self._engine = engine
         self._finishing = finishing
         self._sealed_values = SealedValuesCache(settings.known_values_bytes)
+        self._pool = GatherPool(settings.gathered_total_bytes_max)
         self._constants: LruCache[str, pa.Table] = LruCache(PLANS_MAX)
         self._instant: LruCache[str, None] = LruCache(PLANS_MAX)
 
@@ -63,10 +65,14 @@ class PlanRunner:
 
     async def run(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan. Raises AlderError."""
+        with self._pool.holding(run.progress):
+            return await self._run(run, prepared)
+
+    async def _run(self, run: Run, prepared: Prepared) -> Answered:
         plan = prepared.plan
         begin = time.monotonic()
         run.progress.stage = Stage.GATHERING
-        budget = Budget(self._settings.gathered_bytes_max, run.progress)
+        budget = Budget(self._settings.gathered_bytes_max, run.progress, self._pool)
         try:
             unfinished = plan.plan_class is not PlanClass.ROWS or plan.direct is None
             gathered = await gathered_in_stages(

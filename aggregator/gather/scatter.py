@@ -23,6 +23,7 @@ from aggregator.gather.served import Served
 from aggregator.gather.spellings import SpellingsMemory
 from aggregator.gather.survey import Surveyor
 from aggregator.protection.circuits import Circuits
+from aggregator.protection.gather_pool import GatherPool
 from aggregator.protection.hedge_budget import HedgeBudget, HedgeSettings
 from aggregator.protection.running import Progress
 from aggregator.reads.plan import State
@@ -49,13 +50,20 @@ _SEVERITY: Final = {
 
 @dataclass(slots=True)
 class Budget:
-    """How many more bytes a query may gather. ``progress`` counts the bytes gathered so far."""
+    """How many more bytes a query may gather. ``progress`` counts the bytes gathered so far.
+
+    ``pool`` limits the bytes of all running queries together.
+    """
 
     left_bytes: int
     progress: Progress
+    pool: GatherPool | None = None
 
     def take(self, size_bytes: int) -> None:
-        """Subtracts bytes from the budget. Raises AlderError(LIMIT) once it is exceeded."""
+        """Subtracts bytes from the budget.
+
+        Raises AlderError: LIMIT once the budget is exceeded, OVERLOADED if the pool is full.
+        """
         self.left_bytes -= size_bytes
         self.progress.size_bytes_gathered += size_bytes
         if self.left_bytes < 0:
@@ -63,6 +71,8 @@ class Budget:
                 "the query gathers more data than the server allows; "
                 "filter more, aggregate, or read fewer columns"
             )
+        if self.pool is not None:
+            self.pool.check(self.progress)
 
 
 @dataclass(slots=True)

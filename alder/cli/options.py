@@ -5,6 +5,7 @@ Slow imports are inside the functions, so that the prompt opens quickly.
 
 import dataclasses
 import enum
+import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
@@ -48,6 +49,26 @@ def metrics_port_option(function: Function) -> Function:
         type=click.IntRange(1, 65535),
         help="Port that serves this process's Prometheus metrics (default: none).",
     )(function)
+
+
+def memory_option(function: Function) -> Function:
+    """Adds ``--memory``, which the command receives as ``memory_bytes`` (default: None)."""
+    return click.option(
+        "--memory",
+        "memory_bytes",
+        metavar="SIZE",
+        callback=lambda _context, _option, text: None if text is None else _size_bytes(text),
+        help="Memory budget, from which the sizes of caches and the limits of queries follow, "
+        "such as 4GiB (default: 80 % of the machine's or container's memory).",
+    )(function)
+
+
+def _size_bytes(text: str) -> int:
+    found = re.fullmatch(r"(\d+(?:\.\d+)?) ?(?:([kmgt])(i?)b)?", text.lower())
+    if found is None:
+        raise click.BadParameter(f"{text!r} is not a size; write 4GiB, 1500MB or a number of bytes")
+    number, prefix, binary = found.groups()
+    return int(float(number) * (1024 if binary else 1000) ** " kmgt".index(prefix or " "))
 
 
 def gateway_options(function: Function) -> Function:

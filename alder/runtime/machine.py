@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from alder.config import SYSTEM_CA
+from alder.runtime.resources import memory
 from alder.v1 import common_pb2
 
 
@@ -64,25 +65,6 @@ async def machine_if(asked: bool) -> common_pb2.Machine | None:
     return await asyncio.to_thread(THIS_HOST.measure) if asked else None
 
 
-def memory(root: Path = Path("/")) -> tuple[int, int]:
-    """Returns the available and the total memory in bytes, within container or service limits.
-
-    Raises OSError if they can't be read.
-    """
-    kibibytes = _numbers(root / "proc/meminfo")
-    available, total = kibibytes["MemAvailable:"] << 10, kibibytes["MemTotal:"] << 10
-    own = Path((root / "proc/self/cgroup").read_text().partition("0::/")[2].strip())
-    for group in (root / "sys/fs/cgroup" / one for one in (own, *own.parents)):
-        with suppress(OSError, ValueError):  # without a limit the file says "max"
-            limit = int((group / "memory.max").read_text())
-            parts = _numbers(group / "memory.stat")
-            # Cached files count as used, but the system gives them up when memory is needed.
-            cached = parts["active_file"] + parts["inactive_file"]
-            used = int((group / "memory.current").read_text()) - cached
-            available, total = min(available, max(limit - used, 0)), min(total, limit)
-    return available, total
-
-
 def clock_ahead_us(read_us: int, asked_us: int, answered_us: int) -> int:
     """Estimates how far a remote clock is ahead of the local clock; negative if it is behind.
 
@@ -91,10 +73,6 @@ def clock_ahead_us(read_us: int, asked_us: int, answered_us: int) -> int:
     times: 0 if the reading lies between them. So a slow response is not mistaken for skew.
     """
     return read_us - min(max(read_us, asked_us), answered_us)
-
-
-def _numbers(path: Path) -> dict[str, int]:
-    return {words[0]: int(words[1]) for words in map(str.split, path.read_text().splitlines())}
 
 
 def _disks(data: Path) -> Iterator[common_pb2.Disk]:

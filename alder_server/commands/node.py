@@ -9,7 +9,13 @@ from pathlib import Path
 
 import click
 
-from alder.cli.options import gateway_options, log_options, metrics_port_option, security_options
+from alder.cli.options import (
+    gateway_options,
+    log_options,
+    memory_option,
+    metrics_port_option,
+    security_options,
+)
 from alder.config import NodeConfig, load_node
 from alder.rpc.ports import check_ports
 from alder.runtime.machine import THIS_HOST
@@ -59,6 +65,8 @@ def _command(name: str, summary: str) -> click.Command:
 
 
 controller = _command("controller", "Run a controller of a cluster.")
-leaf = _command("leaf", "Run a leaf of a cluster.")
+leaf = memory_option(_command("leaf", "Run a leaf of a cluster."))
 tailer = _command("tailer", "Run a tailer of a cluster.")
-aggregator = gateway_options(_command("aggregator", "Run an aggregator of a cluster."))
+aggregator = gateway_options(
+    memory_option(_command("aggregator", "Run an aggregator of a cluster."))
+)

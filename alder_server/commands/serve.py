@@ -6,7 +6,13 @@ from pathlib import Path
 
 import click
 
-from alder.cli.options import gateway_options, log_options, metrics_port_option, security_options
+from alder.cli.options import (
+    gateway_options,
+    log_options,
+    memory_option,
+    metrics_port_option,
+    security_options,
+)
 from alder.config import DEFAULT_ADDRESS, check_listen, load_with_options, settings_from
 from alder.rpc.ports import check_ports
 from alder.runtime.latency import PROCESSES_MAX
@@ -14,7 +20,7 @@ from alder.runtime.machine import THIS_HOST
 from alder_server.nodes.gateways import listening
 from alder_server.nodes.process import run_until_signal, server_process
 from alder_server.serve.separated import run_separated
-from alder_server.serve.shares import default_query_processes
+from alder_server.serve.shares import default_query_processes, server_budget, within_budget
 from alder_server.serve.standalone import Standalone, StandaloneSettings, standalone
 
 
@@ -44,6 +50,7 @@ from alder_server.serve.standalone import Standalone, StandaloneSettings, standa
     help="Number of processes that run queries, beside the one that ingests. With 0, one process "
     "does both.  [default: 1 to 4 on Linux, by the number of cores; 0 elsewhere]",
 )
+@memory_option
 @gateway_options
 @security_options
 @metrics_port_option
@@ -60,7 +67,7 @@ def serve(
     metrics_port: int | None,
     log_format: str,
     log_level: str,
-    **security: object,
+    **options: object,
 ) -> None:
     """Run a whole server on this machine.
 
@@ -69,7 +76,7 @@ def serve(
     """
     with server_process(log_format, log_level, "serve"):
         check_listen(listen)
-        table = load_with_options(config, security)
+        table = load_with_options(config, options)
         settings = settings_from(StandaloneSettings, table, str(config))
         if shards is not None:
             settings = replace(
@@ -79,8 +86,12 @@ def serve(
         THIS_HOST.use("serve", str(data), settings.tls.cert, settings.tls.ca)
         if query_processes is None:
             query_processes = default_query_processes()
+        budget = server_budget(settings.memory_bytes, query_processes)
+        settings = within_budget(settings, table, budget, query_processes, leaves)
         with listening(listen, pg_port, http_port, metrics_port or 0) as listeners:
-            server = Standalone(data, listen, leaves, settings, metrics_port or 0, listeners)
+            server = Standalone(
+                data, listen, leaves, settings, metrics_port or 0, listeners, budget
+            )
             if query_processes:
                 run_separated(server, query_processes)
             else:

@@ -10,6 +10,13 @@ from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
 from alder.rpc.clients import access_client, checkpoint_client, cluster_client
 from alder.v1 import catalog_pb2
+from alder_server.nodes.budget import (
+    AGGREGATOR_WEIGHT,
+    PROCESS_RESERVE_BYTES,
+    aggregator_defaults,
+    memory_budget,
+    with_defaults,
+)
 from alder_server.nodes.gateways import WithWarnings, listening, serve_users
 from alder_server.nodes.kafka_log import with_kafka
 from alder_server.nodes.parts import (
@@ -46,6 +53,9 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     catalog, log = controller_clients(controllers)
     cluster = controllers.client(CLUSTER, cluster_client)
     settings = settings_from(AggregatorSettings, config.settings, "settings")
+    budget = memory_budget(config.memory_bytes, PROCESS_RESERVE_BYTES, AGGREGATOR_WEIGHT)
+    defaults = aggregator_defaults(budget, config.settings)
+    settings = with_defaults(settings, config.settings, defaults)
     follower, directory = await join(stack, catalog, security)
     aggregator = Aggregator(
         follower,
@@ -80,4 +90,5 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         address,
         revision_in_use=aggregator.revision_in_use,
     )
+    budget.log()
     return f"alder aggregator {config.node_id} ready on {address}{listeners.described(config.tls)}"

@@ -6,6 +6,13 @@ from alder.cluster.source_history import SourceHistory
 from alder.cluster.source_reach import TailersReach
 from alder.config import NodeConfig, settings_from
 from alder.v1 import catalog_pb2
+from alder_server.nodes.budget import (
+    INGEST_RESERVE_BYTES,
+    LEAF_WEIGHT,
+    leaf_defaults,
+    memory_budget,
+    with_defaults,
+)
 from alder_server.nodes.parts import (
     CHECKPOINTS,
     LEAF,
@@ -34,6 +41,8 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     catalog, log = controller_clients(controllers_of(stack, config, security))
     own, decode = without_table("decode", config)
     settings = settings_from(LeafSettings, own, "settings")
+    budget = memory_budget(config.memory_bytes, INGEST_RESERVE_BYTES, LEAF_WEIGHT)
+    settings = with_defaults(settings, own, leaf_defaults(budget, own))
     limits = settings_from(DecodeLimits, decode, "settings.decode")
     follower, directory = await join(stack, catalog, security)
     leaf = Leaf(
@@ -54,4 +63,5 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     await announce(
         stack, catalog, config, catalog_pb2.NODE_ROLE_LEAF, address, generation=leaf.generation
     )
+    budget.log()
     return f"alder leaf {config.node_id} ready on {address}"

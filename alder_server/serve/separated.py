@@ -28,7 +28,7 @@ from alder_server.nodes.parts import (
 )
 from alder_server.nodes.process import say_ready
 from alder_server.serve.query_process import UPDATES, WRITER, Siblings, query_process
-from alder_server.serve.shares import share_of
+from alder_server.serve.shares import share_of, writer_share
 from alder_server.serve.standalone import Standalone, ingest_parts, remove_leftovers
 from alder_server.serve.supervisor import Child, Supervisor
 from leaf.following.publisher import Publisher
@@ -42,10 +42,12 @@ def run_separated(server: Standalone, processes: int) -> None:
         TemporaryDirectory(prefix="alder-") as sockets,
         closing(Supervisor()) as supervisor,
     ):
-        server = replace(server, listen=listen, settings=share_of(server.settings, processes))
+        whole = server.settings
+        server = replace(server, listen=listen, settings=share_of(whole, processes))
+        writer = replace(server, settings=writer_share(whole, processes, server.leaves))
         names = [f"query-{number}" for number in range(1, processes + 1)]
         siblings = Siblings(Path(sockets), names, Watermark(processes + 1), Watermark(processes))
-        supervisor.start([Child(0, WRITER, partial(_writer_process, server, siblings))])
+        supervisor.start([Child(0, WRITER, partial(_writer_process, writer, siblings))])
         remove_leftovers(server.data)
         supervisor.start(
             [

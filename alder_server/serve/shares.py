@@ -1,26 +1,34 @@
 """Chooses the default number of query processes, and divides memory and threads among them."""
 
-import os
 import sys
-from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 from typing import Final
 
 from aggregator.protection.admission import AdmissionSettings
+from alder.runtime.resources import usable_cores
+from alder_server.nodes.budget import (
+    AGGREGATOR_WEIGHT,
+    INGEST_RESERVE_BYTES,
+    LEAF_CACHE_WEIGHTS,
+    LEAF_WEIGHT,
+    PROCESS_RESERVE_BYTES,
+    MemoryBudget,
+    Table,
+    aggregator_defaults,
+    leaf_defaults,
+    memory_budget,
+    with_defaults,
+)
 from alder_server.serve.standalone import StandaloneSettings
 
 PROCESSES_DEFAULT_MAX: Final = 4
 """With more processes, each would get too small a share of the default caches and threads."""
+WRITER_CACHE_DIVISOR: Final = 16
+"""The caches of the writer process are this many times smaller than those of the query processes.
 
-
-def usable_cores(quota: Path = Path("/sys/fs/cgroup/cpu.max")) -> int:
-    """The number of cores that this process may use on Linux, within its container's limit."""
-    cores = len(os.sched_getaffinity(0))
-    with suppress(OSError, ValueError):
-        allowed_us, period_us = map(int, quota.read_text().split())
-        cores = min(cores, allowed_us // period_us)
-    return cores
+It reads segments only for upserts, accelerated views, index checks and rare forwarded fragments.
+"""
+_WRITER_WEIGHT: Final = -(-sum(LEAF_CACHE_WEIGHTS.values()) // WRITER_CACHE_DIVISOR)
 
 
 def default_query_processes() -> int:
@@ -38,6 +46,33 @@ def query_processes_for(cores: int) -> int:
     gets one query process, so that queries don't compete with ingest for the interpreter lock.
     """
     return max(1, min(cores // 2 - 1, PROCESSES_DEFAULT_MAX))
+
+
+def server_budget(size_bytes: int, processes: int) -> MemoryBudget:
+    """The budget of a server with this many query processes; see :func:`memory_budget`."""
+    reserve_bytes = INGEST_RESERVE_BYTES + PROCESS_RESERVE_BYTES * max(processes, 1)
+    weight = LEAF_WEIGHT + AGGREGATOR_WEIGHT + (_WRITER_WEIGHT if processes else 0)
+    return memory_budget(size_bytes, reserve_bytes, weight)
+
+
+def within_budget(
+    settings: StandaloneSettings, given: Table, budget: MemoryBudget, processes: int, leaves: int
+) -> StandaloneSettings:
+    """Derives from the budget those sizes and thread counts that the file ``given`` leaves open."""
+    leaf, aggregator = given.get("leaf", {}), given.get("aggregator", {})
+    defaults = {
+        "leaf": leaf_defaults(budget, leaf, processes, leaves),
+        "aggregator": aggregator_defaults(budget, aggregator, processes or 1),
+    }
+    return with_defaults(settings, given, defaults)
+
+
+def writer_share(settings: StandaloneSettings, processes: int, leaves: int) -> StandaloneSettings:
+    """The settings of the writer process, in which each of the leaves has its own small caches."""
+    share = share_of(settings, processes)
+    divisor = WRITER_CACHE_DIVISOR * leaves
+    caches = {name: getattr(settings.leaf, name) // divisor for name in LEAF_CACHE_WEIGHTS}
+    return replace(share, leaf=replace(share.leaf, **caches))
 
 
 def share_of(settings: StandaloneSettings, processes: int) -> StandaloneSettings:
@@ -66,6 +101,7 @@ def share_of(settings: StandaloneSettings, processes: int) -> StandaloneSettings
                 part(aggregator.admission.running_max), part(aggregator.admission.waiting_max)
             ),
             query_threads=part(aggregator.query_threads),
+            gathered_total_bytes_max=part(aggregator.gathered_total_bytes_max),
             known_values_bytes=part(aggregator.known_values_bytes),
         ),
     )

@@ -26,6 +26,7 @@ from alder.v1 import catalog_pb2
 from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
 from alder_log.guard import LogGuard
 from alder_server.nodes.aggregator import SPILL
+from alder_server.nodes.budget import MemoryBudget
 from alder_server.nodes.controller import control_checkpoints, control_plane
 from alder_server.nodes.gateways import Listeners, WithWarnings, serve_users
 from alder_server.nodes.metrics import serve_metrics
@@ -66,6 +67,8 @@ class StandaloneSettings:
     log: LogSettings = field(default_factory=LogSettings)
     auth: AuthSettings = field(default_factory=AuthSettings)
     tls: TlsSettings = field(default_factory=TlsSettings)
+    memory_bytes: int = 0
+    """The memory budget of all processes together; 0 for the default."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +81,8 @@ class Standalone:
     settings: StandaloneSettings
     metrics_port: int
     listeners: Listeners = field(default_factory=Listeners)
+    budget: MemoryBudget | None = None
+    """The budget from which ``settings`` were derived, for the log."""
 
     @property
     def leaf_ids(self) -> list[str]:
@@ -202,6 +207,8 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     nodes = {name: leaf.checkpoints for name, leaf in leaves.items()}
     nodes[CONTROLLER] = await control_checkpoints(stack, data, controller, log)
     checkpoints = CheckpointRouter(nodes.get)
+    if server.budget is not None:
+        server.budget.log()
     return IngestParts(controller, log, follower, directory, leaves, tailer, checkpoints, cluster)
 
 

@@ -38,6 +38,7 @@ terminationGracePeriodSeconds: 120
 zoneSpread: ScheduleAnyway
 
 # `settings` is TOML: the table [settings] of the node's configuration file. See docs/settings.md.
+# The memory request of a leaf or an aggregator is also its memory budget.
 controller:
   pods: 1
   settings: |

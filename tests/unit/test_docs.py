@@ -25,6 +25,7 @@ from alder.config import SERVER_VARIABLE
 from alder.sql.tokens import statements
 from alder.sql.transformation import COLUMNS, Transformation
 from alder_log import LogSettings
+from alder_server.nodes.budget import MemoryBudget, aggregator_defaults, leaf_defaults
 from controller.settings import ControllerSettings
 from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings
@@ -46,7 +47,10 @@ SETTINGS: Final[dict[str, type]] = {
 SIZES: Final = {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 BLOCK_S_MAX: Final = 240.0
 """Timeout for the README's first example, generous enough for a busy machine."""
-_SETTING: Final = re.compile(r"^\| `([\w.]+)` \| (\S+(?: [KMG]iB)?) \| .+ \|$", re.MULTILINE)
+DERIVED: Final = {"leaf": leaf_defaults, "aggregator": aggregator_defaults}
+_SETTING: Final = re.compile(
+    r"^\| `([\w.]+)` \| (\S+(?: [KMG]iB| budget)?) \| .+ \|$", re.MULTILINE
+)
 _NAMED_FILE: Final = re.compile(
     r"`((?:alder|alder_log|alder_server|tailer|leaf|aggregator|controller|tests|bench)/[\w/.*]+)`"
 )
@@ -89,14 +93,16 @@ def defaults(kind: type, prefix: str = "") -> dict[str, str]:
 def plain(default: str) -> str:
     """Converts a documented default to the form used in the code, where sizes are in bytes."""
     number, _, unit = default.partition(" ")
-    return str(int(number) * SIZES[unit]) if unit else number
+    return str(int(number) * SIZES[unit]) if unit in SIZES else default
 
 
 @pytest.mark.parametrize("tier", SETTINGS)
 def test_every_setting_is_documented_with_its_default(tier: str) -> None:
     section = text_of("docs/settings.md").split(f"\n### {tier}\n")[1].split("\n### ")[0]
     documented = {name: plain(default) for name, default in _SETTING.findall(section)}
-    assert documented == defaults(SETTINGS[tier])
+    derived = DERIVED[tier](MemoryBudget(4 << 30, 0, 100, 2), {}) if tier in DERIVED else {}
+    derived |= {f"engine.{name}": size for name, size in derived.pop("engine", {}).items()}
+    assert documented == defaults(SETTINGS[tier]) | dict.fromkeys(derived, "from budget")
 
 
 # Names and links

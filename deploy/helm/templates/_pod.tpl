@@ -68,7 +68,15 @@ args:
   - --advertise=$(POD_IP)
   - --zone=$(POD_ZONE)
   - --log-format={{ $values.logFormat }}
+  {{- $budgeted := has $role (list "leaf" "aggregator") }}
+  {{- if $budgeted }}
+  {{- /* A pod without a memory limit would otherwise count on the memory of its whole machine. */}}
+  - --memory=$(POD_MEMORY)
+  {{- end }}
 env:
+  {{- if $budgeted }}
+  - {name: POD_MEMORY, valueFrom: {resourceFieldRef: {resource: requests.memory}}}
+  {{- end }}
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
   - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
   - name: POD_ZONE

@@ -29,6 +29,7 @@ POD = {
     "metadata.name": "pod-7",
     "status.podIP": "127.0.0.7",
     "metadata.labels['topology.kubernetes.io/zone']": "west",
+    "requests.memory": str(3 << 30),
 }
 SHARED = (ROOT / "docs/cluster/kubernetes.md").read_text().split("```yaml\n")[1].split("```")[0]
 EXTRAS = """
@@ -80,6 +81,11 @@ def node_of(arguments: list[str]) -> NodeConfig:
     return node
 
 
+def from_pod(variable: dict) -> str:
+    (reference,) = variable["valueFrom"].values()
+    return POD[reference.get("fieldPath") or reference["resource"]]
+
+
 def node_in_pod(pod: dict, objects: dict, folder: Path) -> NodeConfig:
     """A pod's node configuration, with its file mounted and its variables expanded."""
     (container,) = pod["containers"]
@@ -87,10 +93,7 @@ def node_in_pod(pod: dict, objects: dict, folder: Path) -> NodeConfig:
     (config,) = (one for one in pod["volumes"] if "configMap" in one)
     for name, text in objects["ConfigMap", config["configMap"]["name"]]["data"].items():
         (folder / name).write_text(text)
-    variables = {
-        one["name"]: one.get("value") or POD[one["valueFrom"]["fieldRef"]["fieldPath"]]
-        for one in container["env"]
-    }
+    variables = {one["name"]: one.get("value") or from_pod(one) for one in container["env"]}
     filled = (re.sub(r"\$\((\w+)\)", lambda at: variables[at[1]], one) for one in container["args"])
     node = node_of([one.replace(mounts[config["name"]], str(folder)) for one in filled])
     assert Path(node.data).is_relative_to(mounts["data"])
@@ -119,7 +122,8 @@ def test_the_chart_gives_valid_objects_and_nodes(values: str, tmp_path: Path) ->
         spec = objects["StatefulSet" if role == "leaf" else "Deployment", f"a-{role}"]["spec"]
         pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
         node = node_in_pod(pod, objects, tmp_path)
-        assert [node.node_id, node.advertise, node.zone] == list(POD.values())
+        assert [node.node_id, node.advertise, node.zone] == list(POD.values())[:3]
+        assert node.memory_bytes == (3 << 30 if role in ("leaf", "aggregator") else 0)
         assert node.controller == ("" if role == "controller" else "a-controller:7700")
         assert bool(node.catalog and node.log and node.checkpoints) == shared
         assert bool(node.tls.cert and node.tls.peer_name) != shared

@@ -171,6 +171,27 @@ def test_the_bytes_of_a_query_are_bounded() -> None:
     cluster.close()
 
 
+def test_the_bytes_of_all_running_queries_are_bounded() -> None:
+    wide = [{"n": n, "text": f"{n:03}" * 500} for n in range(200)]
+    settings = AggregatorSettings(gathered_total_bytes_max=400_000, catalog_wait_s=0)
+    cluster = Cluster({"ev": wide}, settings=settings)
+    large, small = "select text from ev order by n", "select count(*) from ev"
+
+    async def ask(sql: str) -> int | Reason:
+        request = query_pb2.ExecuteRequest(sql=sql)
+        try:
+            return [one async for one in cluster.aggregator.execute(request)][-1].trailer.rows
+        except AlderError as error:
+            return error.reason
+
+    async def together() -> list[int | Reason]:
+        return await asyncio.gather(ask(large), ask(large), ask(small))
+
+    assert [cluster.run(ask(large)) for _ in range(2)] == [200, 200]
+    assert set(cluster.run(together())) == {200, Reason.OVERLOADED, 1}
+    cluster.close()
+
+
 def test_leaves_send_only_the_needed_rows(cluster: Cluster) -> None:
     leaves = [cluster.leaves["ev-leaf-0"], cluster.leaves["ev-leaf-1"]]
 

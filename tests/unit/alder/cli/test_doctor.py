@@ -14,7 +14,7 @@ from alder.cli.health.checks import Level, of_machines
 from alder.cli.health.screen import screen
 from alder.cli.main import cli
 from alder.client import ClusterStatus
-from alder.runtime.machine import clock_ahead_us, memory
+from alder.runtime.machine import clock_ahead_us
 from alder.v1 import catalog_pb2, common_pb2, query_pb2
 
 GIB, DAY_US = 1 << 30, 86_400_000_000
@@ -73,20 +73,6 @@ def test_one_fault_is_one_finding(changes, level, said):
 
 def test_a_slow_response_is_not_reported_as_clock_skew():
     assert [clock_ahead_us(read, 100, 900) for read in (40, 100, 899, 950)] == [-60, 0, 0, 50]
-
-
-def test_the_smallest_cgroup_limit_applies_and_page_cache_counts_as_available(tmp_path):
-    for name, text in {
-        "proc/meminfo": "MemTotal:  900 kB\nMemAvailable:  800 kB\nHugePages_Total:  0\n",
-        "proc/self/cgroup": "0::/pod/leaf\n",
-        "sys/fs/cgroup/pod/leaf/memory.max": "max\n",
-        "sys/fs/cgroup/pod/memory.max": "1000\n",
-        "sys/fs/cgroup/pod/memory.current": "990\n",
-        "sys/fs/cgroup/pod/memory.stat": "anon 600\ninactive_file 200\nactive_file 100\n",
-    }.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    assert memory(tmp_path) == (310, 1000)
 
 
 def test_doctor_with_data_checks_real_ports_and_certificates(tmp_path):

@@ -51,7 +51,7 @@ def test_a_server_beside_modules_with_the_names_of_its_tiers(
     monkeypatch.chdir(tmp_path)
     server = standalone(tmp_path, {"seal_rows": 1}, query_processes=1)
     process = server.processes["serve"]
-    process.arguments += ["--log-format", "json"]
+    process.arguments += ["--log-format", "json", "--memory", "1GiB"]
     try:
         server.start()
         with server.connect() as connection:
@@ -65,6 +65,7 @@ def test_a_server_beside_modules_with_the_names_of_its_tiers(
     finally:
         assert process.stop() == 0
     assert str(tmp_path / "data") in json.loads(second)["message"]
+    assert "memory budget: 1024 MiB" in process.log_path.read_text()
     lines = map(json.loads, process.log_path.read_text().splitlines())
     assert {line["process"] for line in lines} == {"main", "applying", "query-1"}
 
