@@ -1,17 +1,15 @@
 """Runs the aggregator's plans on a leaf with and without point lookup."""
 
 import pyarrow as pa
+from bound_statements import bound_without_times
 from kernels_model import FIELDS
 from waiting import WAIT_S_MAX
 
-from aggregator.binding.binder import bind
 from aggregator.planning.planner import Planner
 from aggregator.reads.distribution import Distribution
 from aggregator.reads.plan import Plan
 from aggregator.statement import security
-from aggregator.statement.names import Names
 from aggregator.statement.syntax import Parser
-from alder.catalog.schema import Schema
 from alder.contract.arrow_ipc import join_chunks
 from alder.v1 import leaf_pb2
 from leaf.service import Leaf
@@ -27,9 +25,7 @@ class Asker:
         self._planner = Planner(self._parser, security.Catalog.of_engine())
 
     def plan(self, sql: str) -> Plan:
-        bound = bind(
-            self._parser.parse(sql).node, sql, {"c": Names(Schema(1, FIELDS))}, self._parser
-        )
+        bound = bound_without_times(sql, FIELDS, self._parser)
         return self._planner.plan(bound, "", {"c": Distribution(sole=True)})
 
     async def ask(self, plan: Plan, lookup: bool) -> tuple[pa.Table, bool]:
