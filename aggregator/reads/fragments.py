@@ -19,7 +19,8 @@ from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
 from alder.catalog.field_types import ROW_COLUMN
 from alder.contract.plan_classes import PlanClass
-from alder.sql.inner_strings import key_for
+from alder.sql.inner_strings import key_for, split_key
+from alder.sql.spellings import ANY
 from alder.v1 import leaf_pb2
 
 
@@ -114,8 +115,14 @@ def fragment(
 
 def _assumed(bindings: Bindings, reference: Reference, entry: Field) -> leaf_pb2.Spellings | None:
     """The spellings that the plan assumes for a column's strings, if it assumes any."""
-    key = key_for(entry.path, entry.types)
-    assumed = bindings.assumptions.used.get((reference.collection, key))
-    if assumed is None or not entry.types:
+    used = bindings.assumptions.used
+    assumed = used.get((reference.collection, key_for(entry.path, entry.types)))
+    members = {
+        member: leaf_pb2.Spellings(flags=sorted(spellings))
+        for (collection, key), spellings in used.items()
+        for path, member in [split_key(key)]
+        if member and (collection, path) == (reference.collection, entry.path)
+    }
+    if (assumed is None and not members) or not entry.types:
         return None
-    return leaf_pb2.Spellings(flags=sorted(assumed))
+    return leaf_pb2.Spellings(flags=sorted(ANY if assumed is None else assumed), members=members)

@@ -17,6 +17,7 @@ from aggregator.values.context import Context, element_example
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
+from alder.sql import text_times
 
 Rule = Callable[[Context, Call], Value]
 _RULES: Final[dict[str, tuple[Rule, int]]] = {}
@@ -129,6 +130,7 @@ def _by_extreme(context: Context, call: Call) -> Value:
 
 @_rule("median quantile_disc")
 def _quantile(context: Context, call: Call) -> Value:
+    call = call.having(*_strings_if_no_numbers(context, call.arguments[:1]))
     value = _number_if_mixed(context, call.arguments[0])
     key, unpack = ordering.packed(context, value)
     node = call.build([key, *call.arguments[1:]])
@@ -138,6 +140,18 @@ def _quantile(context: Context, call: Call) -> Value:
     if any(one.kind is Kind.LIST for one in call.arguments[1:]):
         return context.mapped(Value(node, types.list_of(key.type)), unpack)
     return unpack(Value(node, key.type if key.kind is Kind.TEXT else replace(key.type, sql="")))
+
+
+def _strings_if_no_numbers(context: Context, values: Sequence[Value]) -> Sequence[Value]:
+    """Members of JSON objects whose values are all strings, and no numbers, order as strings."""
+    mixed = [one for one in values if one.kind is Kind.MIXED]
+    if all(one.type.is_member for one in mixed) and not any(
+        text_times.has_numbers(context.spellings(one.type.origins)) for one in mixed
+    ):
+        return [
+            _keeping_origins(context, one, types.TEXT) if one in mixed else one for one in values
+        ]
+    return values
 
 
 def _has_no_schema(value: Value) -> bool:
@@ -188,7 +202,10 @@ def _interpolates(context: Context, call: Call) -> Value:
 
 @_rule("greatest least")
 def _one_of(context: Context, call: Call) -> Value:
-    values = list(call.arguments)
+    values = call.arguments
+    if all(one.kind in {Kind.MIXED, Kind.NULL} for one in values):
+        values = _strings_if_no_numbers(context, values)
+        call = call.having(*values)
     kinds = {one.kind for one in values} - {Kind.NULL, Kind.MIXED}
     if kinds & {Kind.NUMBER, Kind.TIME} or any(one.kind is Kind.MIXED for one in values):
         kinds = kinds - {Kind.TEXT} or kinds

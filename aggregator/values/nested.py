@@ -57,7 +57,7 @@ def _extracted(value: Value, key: str, known: Type | None) -> Value:
     pointer = tree.constant("STRING", paths.json_pointer([key]))
     document = coercions.json(value)
     if known is None or known.kind is Kind.OBJECT:
-        return Value(filled(_MEMBER, document, pointer), known or value.type.extracted)
+        return Value(filled(_MEMBER, document, pointer), known or value.type.member_type(key))
     if known.has_dynamic or "BLOB" in known.sql or known.kind is Kind.NULL:
         extracted = replace(types.JSON, element=known.element and types.JSON)
         return Value(filled(_MEMBER, document, pointer), extracted)

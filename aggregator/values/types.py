@@ -15,7 +15,7 @@ from duckdb.sqltypes import DuckDBPyType
 
 from alder.catalog.field_types import NULL_TYPE
 from alder.common_errors import over_limit
-from alder.sql.inner_strings import is_inner
+from alder.sql.inner_strings import JSON_SCALARS, has_own_spellings, inner_key, is_inner, split_key
 from alder.sql.text_times import ANY, Spellings, has_times
 
 
@@ -129,6 +129,21 @@ class Type:
         return self.kind is Kind.MIXED and any(
             is_inner(one[1]) if isinstance(one, tuple) else one == ANY for one in self.origins
         )
+
+    @property
+    def is_member(self) -> bool:
+        """True for members of stored JSON, whose spellings say whether all values are strings."""
+        return self.has_no_schema and all(
+            isinstance(one, tuple) and split_key(one[1])[1] for one in self.origins
+        )
+
+    def member_type(self, name: str) -> "Type":
+        """The type of a member that is extracted from a dynamic value of this type."""
+        stored = [one for one in self.inner_origins if isinstance(one, tuple)]
+        if self.inner_origins != {*stored, JSON_SCALARS} or not has_own_spellings(name):
+            return self.extracted
+        origins = frozenset((table, inner_key(split_key(key)[0], name)) for table, key in stored)
+        return replace(self.extracted, origins=origins)
 
     @property
     def extracted(self) -> "Type":

@@ -1,33 +1,50 @@
 """The spellings of the strings inside a path's lists and JSON values.
 
-They are kept apart from those of the path's own strings, under a key that no path can have.
+They are kept apart from those of the path's own strings, under a key that no path can have. The
+members of JSON objects that have one name, at any depth, also have spellings of their own.
 """
 
 import json
+import re
 from collections.abc import Container
-from functools import reduce
+from functools import partial, reduce
 from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import column_name, split_column_name
-from alder.sql.spellings import DIGIT, NUMBER, Spellings, merged, spellings_of
+from alder.sql.spellings import DIGIT, NONE, NUMBER, Spellings, merged, spellings_of
 from alder.sql.time_formats import BYTES_MAX
 
 JSON_SCALARS: Final[Spellings] = frozenset({NUMBER, DIGIT})
 """The spellings of JSON's numbers, which are read as text just as its strings are."""
 
-_INSIDE: Final = "\\[]"
+_INSIDE: Final = "\\["
+_MEMBER: Final = re.compile(r"(?!\d+\Z)[\w$@][\w$@ .:-]{0,127}")
+"""Names that JSON writes without escapes, and that are not indexes of a list."""
 _TAGS: Final = ("list<string>", "json")
 _MAY_BE_ESCAPED_TIME: Final = r"^(?:[^\\]|\\[/tnr]|\\u0[01][[:xdigit:]]{2})*$"
 _ESCAPED_BYTES_MAX: Final = BYTES_MAX * len(r"\u0030")
 _BATCH_ROWS: Final = 8_192
 
 
-def inner_key(path: str) -> str:
-    """The key for the spellings of the strings inside the values at a path."""
-    return _INSIDE + path
+def inner_key(path: str, member: str = "") -> str:
+    """The key for the spellings of the strings inside the values at a path, or of one member."""
+    return f"{_INSIDE}{member}]{path}"
+
+
+def split_key(key: str) -> tuple[str, str]:
+    """The path of a key, and its member; "" if it has none."""
+    if not is_inner(key):
+        return key, ""
+    member, _, path = key.removeprefix(_INSIDE).partition("]")
+    return path, member
+
+
+def has_own_spellings(member: str) -> bool:
+    """True if :func:`inner_key` may be called with this name of a member."""
+    return _MEMBER.fullmatch(member) is not None
 
 
 def is_inner(key: str) -> bool:
@@ -42,30 +59,65 @@ def key_for(path: str, tags: Container[str]) -> str:
 
 def columns_of(key: str) -> list[str]:
     """The stored columns that have the strings for a path or an inner key."""
-    tags = _TAGS if is_inner(key) else ("string",)
-    return [column_name(tag, key.removeprefix(_INSIDE)) for tag in tags]
+    path, member = split_key(key)
+    tags = ("json",) if member else _TAGS if is_inner(key) else ("string",)
+    return [column_name(tag, path) for tag in tags]
 
 
-def spellings_inside(column: str, values: pa.Array | pa.ChunkedArray) -> Spellings:
-    """The spellings of a stored column of lists or JSON. Those of JSON may be too wide."""
+def spellings_inside(
+    column: str, values: pa.Array | pa.ChunkedArray, member: str = ""
+) -> Spellings:
+    """The spellings of a stored column of lists or JSON. Those of JSON may be too wide.
+
+    Those of a ``member`` include JSON_SCALARS if it has values other than strings and null.
+    """
     if split_column_name(column)[0] != "json":
         return spellings_of(pc.list_flatten(values))
     chunks = values.chunks if isinstance(values, pa.ChunkedArray) else [values]
     batches = (
-        one.slice(at, _BATCH_ROWS) for one in chunks for at in range(0, len(one), _BATCH_ROWS)
+        _without_escaped_quotes(one.slice(at, _BATCH_ROWS).cast(pa.string()))
+        for one in chunks
+        for at in range(0, len(one), _BATCH_ROWS)
     )
+    if member:
+        return reduce(merged, map(partial(_of_member, member), batches), NONE)
     return reduce(merged, map(_of_json, batches), JSON_SCALARS)
+
+
+def _without_escaped_quotes(texts: pa.Array) -> pa.Array:
+    """The same JSON, in which each quote begins or ends a string."""
+    if pc.match_substring(texts, "\\").true_count:
+        for escape, code in ((r"\\", r"\u005c"), (r"\"", r"\u0022")):
+            texts = pc.replace_substring(texts, escape, code)
+    return texts
 
 
 def _of_json(texts: pa.Array) -> Spellings:
     """Examines all text between quotes, which includes keys and what lies between two strings."""
-    texts = texts.cast(pa.string())
-    if not pc.match_substring(texts, "\\").true_count:
-        return spellings_of(pc.list_flatten(pc.split_pattern(texts, '"')))
-    for escape, code in ((r"\\", r"\u005c"), (r"\"", r"\u0022")):
-        texts = pc.replace_substring(texts, escape, code)
-    pieces = pc.list_flatten(pc.split_pattern(texts, '"'))
+    return _of_strings(pc.list_flatten(pc.split_pattern(texts, '"')))
+
+
+def _of_member(member: str, texts: pa.Array) -> Spellings:
+    found = NONE
+    # JSON may escape any character, so these rows may have the member in another spelling.
+    codes = "|".join(re.findall("....", member.encode("utf-16-be").hex()))
+    unclear = texts.filter(pc.match_substring_regex(texts, rf"\\u(?i:{codes})"))
+    if len(unclear):
+        found = merged(JSON_SCALARS, _of_json(unclear))
+    pieces = pc.split_pattern_regex(texts, rf'"\Q{member}\E"\s*:\s*')
+    values = pc.list_flatten(pc.list_slice(pieces, 1))
+    is_string = pc.starts_with(values, '"')
+    if is_string.true_count + pc.starts_with(values, "null").true_count < len(values):
+        found = merged(found, JSON_SCALARS)
+    quoted = pc.split_pattern(values.filter(is_string), '"', max_splits=2)
+    return merged(found, _of_strings(pc.list_element(quoted, 1)))
+
+
+def _of_strings(pieces: pa.Array) -> Spellings:
+    """The spellings of JSON strings without their quotes."""
     has_escape = pc.match_substring(pieces, "\\")
+    if not has_escape.true_count:
+        return spellings_of(pieces)
     is_short = pc.less_equal(pc.binary_length(pieces), _ESCAPED_BYTES_MAX)
     escaped = pieces.filter(pc.and_(has_escape, is_short))
     escaped = pc.unique(escaped.filter(pc.match_substring_regex(escaped, _MAY_BE_ESCAPED_TIME)))

@@ -169,10 +169,19 @@ class PositionsResponse(_message.Message):
     def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ...) -> None: ...
 
 class Spellings(_message.Message):
-    __slots__ = ("flags",)
+    __slots__ = ("flags", "members")
+    class MembersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: Spellings
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Spellings, _Mapping]] = ...) -> None: ...
     FLAGS_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
     flags: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, flags: _Optional[_Iterable[str]] = ...) -> None: ...
+    members: _containers.MessageMap[str, Spellings]
+    def __init__(self, flags: _Optional[_Iterable[str]] = ..., members: _Optional[_Mapping[str, Spellings]] = ...) -> None: ...
 
 class ColumnBinding(_message.Message):
     __slots__ = ("name", "path", "sql_type", "types", "overflow", "other_types", "spellings")

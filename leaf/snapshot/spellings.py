@@ -10,13 +10,16 @@ from typing import Final, NamedTuple
 
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
-from alder.sql.inner_strings import columns_of, key_for, spellings_inside
+from alder.sql.inner_strings import columns_of, inner_key, key_for, spellings_inside, split_key
 from alder.sql.spellings import ANY, NONE, Spellings, covers, merged, spellings_of
 from alder.v1 import leaf_pb2
+from leaf.segment.reader import Segment
 from leaf.snapshot.view import ShardView
 
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
+_MEMBERS_MAX: Final = 65_536
+"""For how many pairs of a segment and a member of JSON objects the spellings are cached."""
 
 
 class _Examined(NamedTuple):
@@ -31,17 +34,20 @@ class StoredSpellings:
     """The spellings in the shards of a leaf. Thread-safe; calls may block on I/O."""
 
     def __init__(self) -> None:
-        self._tails: LruCache[tuple[int, str], list[_Examined]] = LruCache(_TAILS_MAX)
+        self._tails: LruCache[tuple[int, str, str], list[_Examined]] = LruCache(_TAILS_MAX)
+        self._members: LruCache[tuple[int, str, str], Spellings] = LruCache(_MEMBERS_MAX)
 
     def of(self, views: Iterable[ShardView], key: str) -> Spellings:
         """The spellings for a path or an inner key. Raises AlderError(CORRUPT)."""
         found: set[Spellings] = set()
+        _, member = split_key(key)
         for view in views:
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
             for column in columns_of(key):
-                found.update(one.spellings(column) for one in view.segments if one.has(column))
-                found.update(one.spellings for one in self._of_tail(view, column))
+                segments = (one for one in view.segments if one.has(column))
+                found.update(self._of_segment(one, column, member) for one in segments)
+                found.update(one.spellings for one in self._of_tail(view, column, member))
         return reduce(merged, found, NONE)
 
     def check(
@@ -49,23 +55,30 @@ class StoredSpellings:
     ) -> None:
         """Raises AlderError(SCHEMA_CHANGED) if a column has spellings that its plan excludes."""
         for binding in columns:
-            if not binding.HasField("spellings"):
-                continue
-            assumed, key = frozenset(binding.spellings.flags), key_for(binding.path, binding.types)
-            if assumed != ANY and not covers(assumed, found := self.of(views, key)):
-                raise AlderError(
-                    Reason.SCHEMA_CHANGED,
-                    f"the strings in {binding.path!r} include times or numbers in a format that "
-                    "the plan does not know; run the query again",
-                    spellings=",".join(sorted(found)),
-                )
+            for key, assumed in assumed_spellings(binding).items():
+                if assumed != ANY and not covers(assumed, found := self.of(views, key)):
+                    raise AlderError(
+                        Reason.SCHEMA_CHANGED,
+                        f"the strings in {binding.path!r} include times or numbers in a format "
+                        "that the plan does not know; run the query again",
+                        spellings=",".join(sorted(found)),
+                    )
 
-    def _of_tail(self, view: ShardView, column: str) -> list[_Examined]:
+    def _of_segment(self, segment: Segment, column: str, member: str) -> Spellings:
+        if not member:
+            return segment.spellings(column)
+        found = self._members.get((segment.scope, column, member))
+        if found is None:
+            found = spellings_inside(column, segment.column(column, None), member)
+            self._members.put((segment.scope, column, member), found)
+        return found
+
+    def _of_tail(self, view: ShardView, column: str, member: str) -> list[_Examined]:
         """Examines only the rows that arrived since the last call.
 
         Chunks are concatenated but never split, so a chunk begins with the rows of earlier chunks.
         """
-        earlier = self._tails.get((view.replica, column)) or []
+        earlier = self._tails.get((view.replica, column, member)) or []
         ends = [*(chunk.first_block for chunk in view.tail[1:]), inf]
         examined = []
         for chunk, end in zip(view.tail, ends, strict=False):
@@ -77,8 +90,17 @@ class StoredSpellings:
             if rows < chunk.rows and chunk.has(column):
                 new = chunk.table.column(column).slice(rows)
                 is_text = column.startswith("string:")
-                own = spellings_of(new) if is_text else spellings_inside(column, new)
+                own = spellings_of(new) if is_text else spellings_inside(column, new, member)
                 found = merged(found, own)
             examined.append(_Examined(chunk.first_block, chunk.rows, found))
-        self._tails.put((view.replica, column), examined)
+        self._tails.put((view.replica, column, member), examined)
         return examined
+
+
+def assumed_spellings(binding: leaf_pb2.ColumnBinding) -> dict[str, Spellings]:
+    """The spellings that a fragment assumes for a column, by key."""
+    if not binding.HasField("spellings"):
+        return {}
+    sent = {inner_key(binding.path, name): one for name, one in binding.spellings.members.items()}
+    sent[key_for(binding.path, binding.types)] = binding.spellings
+    return {key: frozenset(one.flags) for key, one in sent.items()}

@@ -47,7 +47,7 @@ from alder.contract.fragment_answer import FragmentAnswer, Take, joined
 from alder.contract.interfaces import LeafClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
-from alder.sql.inner_strings import columns_of, is_inner, key_for, spellings_inside
+from alder.sql.inner_strings import columns_of, is_inner, spellings_inside, split_key
 from alder.sql.size_bounds import TOO_LARGE
 from alder.sql.text_times import ANY, Spellings, covers, merged, spellings_of
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, log_pb2, quarantine_pb2, query_pb2
@@ -55,6 +55,7 @@ from controller.changes import CatalogState, Change
 from controller.collections import definitions
 from controller.settings import ControllerSettings
 from leaf.engine.input_tables import engine_inputs, filtered_sql
+from leaf.snapshot.spellings import assumed_spellings
 
 T = TypeVar("T")
 Document = Mapping[str, object]
@@ -204,7 +205,12 @@ class LeafModel(Streaming):
             tag, path = split_column_name(column)
             values = pa.array([row.get((tag, path)) for row in rows], arrow_type(tag))
             if values.null_count < len(values):
-                own = spellings_inside(column, values) if is_inner(key) else spellings_of(values)
+                _, member = split_key(key)
+                own = (
+                    spellings_inside(column, values, member)
+                    if is_inner(key)
+                    else spellings_of(values)
+                )
                 found = merged(found, own)
         return found
 
@@ -250,9 +256,9 @@ class LeafModel(Streaming):
         if self.damaged_shards & set(request.shards):
             raise AlderError(Reason.CORRUPT, "page 3 is damaged")
         for binding in request.fragment.columns:
-            if self.knows_spellings and binding.HasField("spellings"):
-                found = self.spellings(request.shards, key_for(binding.path, binding.types))
-                if not covers(frozenset(binding.spellings.flags), found):
+            for key, assumed in assumed_spellings(binding).items():
+                found = self.spellings(request.shards, key)
+                if self.knows_spellings and not covers(assumed, found):
                     raise AlderError(Reason.SCHEMA_CHANGED, "plan again", spellings=",".join(found))
         cut = PositionVector.from_proto(request.at)
         rows = [

@@ -18,12 +18,23 @@ from alder.catalog.model import Collection, Shard
 from alder.catalog.slots import split_evenly
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.runtime import duckdb_engine
-from alder.sql.inner_strings import inner_key
 from alder.v1 import query_pb2
 from equivalence.data import COLUMNS, sql_type
 from equivalence.statements import VIEWS
 from leaf.engine.projection import engine_names, projection
 from leaf.snapshot.selection import COUNTING_COLUMN
+
+
+class _Spellings(dict):
+    """The spellings of a leaf, which are computed when a plan needs them."""
+
+    def __init__(self, model):
+        self._model = model
+
+    def get(self, key):
+        if key not in self:
+            self[key] = self._model.spellings([0], key)
+        return self[key]
 
 
 class Leaf:
@@ -32,8 +43,7 @@ class Leaf:
     def __init__(self, rows):
         model = LeafModel("", [ShardModel(0, rows)])
         self.schema = model.schema()
-        keys = [*self.schema.fields, *map(inner_key, self.schema.fields)]
-        self.spellings = {key: model.spellings([0], key) for key in keys}
+        self.spellings = _Spellings(model)
         flat = [flattened(document) for _, document in rows]
         self.columns = {
             column_name(tag, path): pa.array(

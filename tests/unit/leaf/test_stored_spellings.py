@@ -116,6 +116,45 @@ def test_escapes_in_json_are_decoded(string):
     texts = pa.array([None, rf'[{{"dir": "c:\\", "at": {string}}}]'])
     wanted = merged(JSON_SCALARS, spellings_of_text(json.loads(string)))
     assert spellings_inside("json:a", texts) == wanted
+    assert spellings_inside("json:a", texts, "at") == spellings_of_text(json.loads(string))
+
+
+@pytest.mark.parametrize(
+    ("text", "wanted"),
+    [
+        ('[{"a.t": null, "a-t": 1, "b": "a.t"}, {"a.t": "a.t"}, {"\\"a.t": 1}]', frozenset()),
+        (f'[{{"b": {{"a.t" : "{UTC}"}}, "c": "{LOCAL}"}}]', ONE_LAYOUT),
+        ('[{"a.t": "x"}, {"a.t": -1}]', JSON_SCALARS),
+        ('[{"a.t": "12"}]', JSON_SCALARS),
+        ('[{"a.t": false}]', JSON_SCALARS),
+        (f'[{{"a.t": ["{UTC}"]}}]', JSON_SCALARS),
+        (f'[{{"a\\u002Et": "{UTC}"}}]', JSON_SCALARS | ONE_LAYOUT),
+    ],
+)
+def test_a_member_has_the_spellings_of_its_own_values(text, wanted):
+    assert spellings_inside("json:a", pa.array([None, "[]", text]), "a.t") == wanted
+
+
+def test_the_spellings_of_a_member_are_checked_and_found_once(tmp_path, monkeypatch):
+    examined, stored = [], StoredSpellings()
+    monkeypatch.setattr(
+        stored_spellings,
+        "spellings_inside",
+        lambda *given: examined.append(given[2]) or spellings_inside(*given),
+    )
+    binding = bound("c0", "b", "JSON", "json")
+    binding.spellings.flags.extend(ANY)
+    binding.spellings.members["at"].flags.extend(ONE_LAYOUT)
+    with opened(tmp_path) as shard:
+        end = add(shard, {n: {"b": [{"at": UTC, "n": n}]} for n in range(40)}, 0)
+        seal_now(shard)
+        assert stored.of([shard.view], inner_key("b", "n")) == JSON_SCALARS
+        for _ in range(2):
+            stored.check([shard.view], [binding])
+        assert examined == ["n", "at"]
+        add(shard, {end: {"b": [{"at": 5}]}}, end)
+        with pytest.raises(AlderError, match="in 'b'"):
+            stored.check([shard.view], [binding])
 
 
 def test_nothing_is_known_beyond_the_field_limit(tmp_path):

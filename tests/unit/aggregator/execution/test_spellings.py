@@ -97,12 +97,20 @@ def test_strings_that_join_a_list_are_not_taken_for_its_own(time):
         assert cluster.rows(f"SELECT hour({time.format(repr(EARLIEST))}) FROM c") == [(7,)]
 
 
-def test_a_list_of_times_has_a_mean_but_members_of_json_have_no_schema():
+def test_a_list_of_times_has_a_mean_but_lists_inside_json_have_no_schema():
     with closing(Cluster({"c": [with_lists(*TIMES)]})) as cluster:
         assert cluster.rows("SELECT list_avg(tags) FROM c") == [(datetime(2024, 5, 20, 10),)]
         for call in ("avg", "median"):
             with pytest.raises(AlderError, match="cast them"):
                 cluster.rows(f"SELECT {call}(items[1].a.b[1]) FROM c")
+
+
+def test_a_member_of_json_is_ordered_as_strings_until_it_has_a_number():
+    sql = "SELECT quantile_disc(i.size, 1) FROM c, unnest(items) t(i)"
+    with closing(Cluster({"c": [{"items": [{"size": "S", "n": 1}, {"size": "M"}]}]})) as cluster:
+        assert cluster.rows(sql) == [("S",)]
+        cluster.append("c", {"items": [{"size": 9}, {"size": "10"}]})
+        assert cluster.rows(sql) == [(10,)]
 
 
 def test_nothing_is_assumed_or_remembered_while_a_leaf_is_of_an_older_release(cluster):

@@ -18,13 +18,15 @@ TRIPS = [
         "driver": {"name": "ida", "years": 8, "home": {"floor": 20}},
         "left": "2026-05-04T10:00:00.25+02:00", "back": "2026-05-04T08:30:00Z",
         "stops": [{"town": "Chur", "wait": 8.5, "due": "2026-05-04T09:00:00Z", "paid": True},
-                  {"town": "Aarau", "wait": 70, "due": "2026-05-04T10:30:00+02:00", "paid": None}],
+                  {"town": "Aarau", "wait": 70, "due": "2026-05-04T10:30:00+02:00", "paid": None,
+                   "at": 5}],
     },
     {
         "id": 2, "line": "north", "fare": 0.3, "seats": "30",
         "driver": {"name": "max", "years": 11, "home": {"floor": 3}},
         "left": "2026-05-04T08:00:00.000000002Z", "back": "Mon, 4 May 2026 09:00:00 GMT",
-        "stops": [{"town": "Chur", "wait": 100, "due": "2026-05-05T00:00:00Z", "paid": True}],
+        "stops": [{"town": "Chur", "wait": 100, "due": "2026-05-05T00:00:00Z", "paid": True,
+                   "at": "2026-05-05"}],
     },
     {
         "id": 3, "line": "North", "fare": "2", "seats": "none",
@@ -75,16 +77,22 @@ RESULTS = {
     "SELECT count(*) OVER (ORDER BY back RANGE INTERVAL 1 HOUR PRECEDING) FROM {} t WHERE id < 3 "
     "ORDER BY id": [(1,), (2,)],
     "SELECT stops[1].due - stops[2].due > INTERVAL 1 MINUTE FROM {} t WHERE id = 1": [(True,)],
+    "SELECT (stops[1].due - stops[2].due)::VARCHAR FROM {} t WHERE id = 1": [("00:30:00",)],
+    "SELECT avg(s.due), quantile_disc(s.town, 0.1) FROM {} t, unnest(stops) u(s) WHERE id = 1": [
+        (datetime(2026, 5, 4, 8, 45), "Aarau")
+    ],
+    "SELECT least(stops[1].due, stops[2].due), greatest(stops[2].wait, stops[1].unknown) "
+    "FROM {} t WHERE id = 1": [("2026-05-04T10:30:00+02:00", 70)],
     "SELECT count(DISTINCT line COLLATE NOCASE) FROM {} t": [(1,)],
     "SELECT (driver->'name')::VARCHAR, driver->>'name' FROM {} t WHERE id = 1": [('"ida"', "ida")],
     "WITH RECURSIVE r(n) AS (SELECT seats FROM {} t WHERE id = 1 UNION ALL SELECT n + 0.5 FROM r "
     "WHERE n < 8) SELECT sum(n) FROM r": [(22.5,)],
 }  # fmt: skip
 REFUSED = {
-    "SELECT stops[1].due - stops[2].due FROM trips": "takes numbers or times",
-    "SELECT avg(stops[1].due) FROM trips": "TRY_CAST(value AS TIMESTAMP)",
-    "SELECT median(stops[1].town) FROM trips": "CAST(value AS VARCHAR)",
-    "SELECT greatest(stops[1].town, stops[2].town) FROM trips": "found none",
+    "SELECT stops[1].at - stops[1].at FROM trips": "takes numbers or times",
+    "SELECT avg(stops[1].at) FROM trips": "TRY_CAST(value AS TIMESTAMP)",
+    "SELECT median(stops[1].at) FROM trips": "CAST(value AS VARCHAR)",
+    "SELECT greatest(stops[1].paid, stops[2].paid) FROM trips": "found none",
     "SELECT stops[1].town[1:2] FROM trips": "to slice a string",
     "SELECT equi_width_bins(seats, [seats], 2, true) FROM trips": "does not say which type",
     "SELECT s.* FROM trips, unnest(stops) u(s)": "name the members",
