@@ -36,7 +36,7 @@ class LeafSettings:
     seal_workers: int = 1
     """The number of worker processes that seal segments. The first one starts with the leaf."""
     cache_bytes: int = 256 << 20
-    """The size of the cache of decoded pages and shard-wide postings."""
+    """The size of the cache of decoded pages, dictionaries and index blocks."""
     codes_bytes: int = 256 << 20
     """The size of the cache of dictionary codes and numeric columns that query kernels read."""
     dictionary_bytes: int = 256 << 20

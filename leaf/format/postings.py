@@ -5,9 +5,7 @@ and stored delta-encoded in pages. A separate block has the row count of each te
 reads no page.
 
 A term that occurs in many rows is called dense. Its rows are also stored as a bitmap with one bit
-per row, which is fast to intersect with the result of a selective condition. Postings that span
-several segments are not stored; they are built in memory as roaring bitmaps
-(`leaf/query/shard_postings.py`).
+per row, which is fast to intersect with the result of a selective condition.
 
 For values that rarely repeat, (hash, row) pairs are stored instead. The pairs are sorted by hash,
 and the top bits of a hash select its page, so a lookup reads one small page. A lookup may return a
@@ -17,7 +15,9 @@ Exact postings and hash pairs are each built by a single sort, without a Python 
 """
 
 import struct
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -137,11 +137,11 @@ def term_offsets(data: bytes, what: str) -> NDArray[np.uint32]:
         if terms_count > ROWS_MAX or width > 4:
             raise ValueError("invalid header: too many terms, or the row counts are too wide")
         counts = from_planes(payload[_COUNTS_HEADER.size :], terms_count, width)
-        offsets = np.zeros(terms_count + 1, dtype=np.uint64)
-        np.cumsum(counts, out=offsets[1:])
-        if offsets[-1] > ROWS_MAX:
+        if counts.sum() > ROWS_MAX:
             raise ValueError("the row count exceeds the limit for a segment")
-    return offsets.astype(np.uint32)
+    offsets = np.zeros(terms_count + 1, dtype=np.uint32)
+    offsets[1:] = counts
+    return np.cumsum(offsets, out=offsets)
 
 
 def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) -> NDArray[np.uint32]:
@@ -157,7 +157,8 @@ def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) ->
         if count <= 0 or width > 4:
             raise ValueError("the page number is invalid, or the row numbers are too wide")
         steps = from_planes(payload[1:], count, width)
-        inside = np.searchsorted(offsets, [begin, begin + count], "right")
+        # With bounds of another type, numpy would first convert all offsets.
+        inside = offsets.searchsorted(np.asarray([begin, begin + count], np.uint32), "right")
         firsts = offsets[inside[0] : inside[1]].astype(np.int64) - begin
         firsts = np.concatenate([[0], firsts[firsts < count]])
         rows = np.cumsum(steps, dtype=np.uint64)
@@ -227,15 +228,23 @@ def hash_pages(pairs: HashedRows, bits: int) -> list[tuple[int, bytes]]:
     return pages
 
 
-def rows_with_hash(data: bytes, wanted: int, bits: int, what: str) -> RowNumbers:
-    """Looks up a hash in a stored page of a hash index, and returns the matching rows, ascending.
+def rows_with_hashes(
+    data: bytes, wanted: NDArray[np.int64], bits: int, what: str
+) -> NDArray[np.uint32]:
+    """Looks up hashes in a stored page of a hash index, and returns the matching rows.
 
-    The result may include false positives. Raises AlderError(CORRUPT).
+    The result is unordered, and may have duplicates and false positives. Raises
+    AlderError(CORRUPT).
     """
-    hashes, rows, kept = hash_entries(data, what)
+    hashes, kept, read_rows = _hash_page(data, what)
     sought = ((wanted << bits) & 0xFFFFFFFF) >> (32 - kept)
-    begin, end = np.searchsorted(hashes, [sought, sought + 1])
-    return np.sort(rows[begin:end]).astype(np.int64)
+    begins, ends = hashes.searchsorted(sought, "left"), hashes.searchsorted(sought, "right")
+    counts = ends - begins
+    if not counts.any():
+        return np.empty(0, dtype=np.uint32)
+    entries = np.arange(counts.sum()) + np.repeat(ends - np.cumsum(counts), counts)
+    rows: NDArray[np.uint32] = read_rows()[entries]
+    return rows
 
 
 def hash_entries(data: bytes, what: str) -> tuple[NDArray[np.int64], NDArray[np.uint32], int]:
@@ -245,6 +254,14 @@ def hash_entries(data: bytes, what: str) -> tuple[NDArray[np.int64], NDArray[np.
     The hashes lack their top bits, because those bits are the page number. Raises
     AlderError(CORRUPT).
     """
+    hashes, kept, read_rows = _hash_page(data, what)
+    return hashes, read_rows(), kept
+
+
+def _hash_page(
+    data: bytes, what: str
+) -> tuple[NDArray[np.int64], int, Callable[[], NDArray[np.uint32]]]:
+    """Like :func:`hash_entries`, but decodes the rows only on demand: most lookups find none."""
     payload = memoryview(unframed(data, what))
     try:
         count, kept, half_bytes = _HASH_HEADER.unpack_from(payload)
@@ -254,8 +271,10 @@ def hash_entries(data: bytes, what: str) -> tuple[NDArray[np.int64], NDArray[np.
         bits = np.unpackbits(np.frombuffer(payload[_HASH_HEADER.size : middle], np.uint8))
         highs = np.flatnonzero(bits.view(np.bool_)) - np.arange(count)
         lows = np.frombuffer(payload, np.uint8, count, middle)
-        hashes = (highs << LOW_BITS) | lows
-        return hashes, _unpacked_rows(payload[middle + count :], count, half_bytes), kept
+        rows = payload[middle + count :]
+        if len(rows) != count * (half_bytes // 2) + (half_bytes % 2) * ((count + 1) // 2):
+            raise ValueError("the packed row numbers have the wrong length")
+        return (highs << LOW_BITS) | lows, kept, partial(_unpacked_rows, rows, count, half_bytes)
     except (ValueError, struct.error) as error:
         raise corrupt(f"{what} can't be decoded: {error}") from error
 
@@ -288,10 +307,8 @@ def _packed_rows(rows: NDArray[np.uint32], half_bytes: int) -> bytes:
 
 
 def _unpacked_rows(body: memoryview, count: int, half_bytes: int) -> NDArray[np.uint32]:
-    """The inverse of :func:`_packed_rows`. Raises ValueError."""
+    """The inverse of :func:`_packed_rows`. ``body`` must have the right length."""
     whole = half_bytes // 2
-    if len(body) != count * whole + (half_bytes % 2) * ((count + 1) // 2):
-        raise ValueError("the packed row numbers have the wrong length")
     parts = np.zeros((count, 4), dtype=np.uint8)
     for plane in range(whole):
         parts[:, plane] = np.frombuffer(body, np.uint8, count, plane * count)

@@ -11,7 +11,6 @@ Litwin's linear hashing without the growth.
 """
 
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
 from typing import Final
 
 import numpy as np
@@ -31,7 +30,9 @@ from leaf.indexes.base import (
     Scalar,
 )
 from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entries_of
-from leaf.indexes.row_sets import RowSet, no_rows, of_numbers, union
+from leaf.indexes.paged import by_page
+from leaf.indexes.row_sets import no_rows, of_numbers
+from leaf.indexes.search_values import SearchValues
 
 PATH: Final = "hash pages"
 _BITS: Final = "bits"
@@ -92,8 +93,15 @@ class _HashIndex:
         """Looks up the rows that may match ``=`` or ``in``; None for any other operator."""
         if operator not in {"=", "in"}:
             return None
-        found = union([self._rows(wanted) for wanted in {_hash(value) for value in values}])
-        return Candidates(PATH, found.count, not found.count, 0, lambda: found)
+        hashes, what, parts = SearchValues.of(values).hashes, self._blocks.what(), []
+        for page, own in by_page(hashes >> (32 - self._bits)):
+            if (data := self._blocks.stored(HASH_PAGE, page)) is not None:
+                parts.append(postings.rows_with_hashes(data, hashes[own], self._bits, what))
+        if not any(map(len, parts)):
+            return Candidates(PATH, 0, True, 0, no_rows)
+        rows = np.sort(np.concatenate(parts))
+        found = of_numbers(rows[np.append(True, rows[1:] != rows[:-1])])
+        return Candidates(PATH, found.count, False, 0, lambda: found)
 
     def check(self, column: pa.Array) -> Checked:
         """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
@@ -116,13 +124,6 @@ class _HashIndex:
             wanted >>= 32 - self._bits - kept.pop()
         return compared(Entries(pa.array(hashes), rows), Entries(pa.array(wanted), real.rows))
 
-    def _rows(self, wanted: int) -> RowSet:
-        data = self._blocks.stored(HASH_PAGE, wanted >> (32 - self._bits))
-        if data is None:
-            return no_rows()
-        found = postings.rows_with_hash(data, wanted, self._bits, self._blocks.what())
-        return of_numbers(np.unique(found).astype(np.uint32))
-
 
 def _built(number: int, pairs: postings.HashedRows) -> Built:
     bits = postings.hash_bits(len(pairs))
@@ -131,9 +132,3 @@ def _built(number: int, pairs: postings.HashedRows) -> Built:
         for page, data in postings.hash_pages(pairs, bits)
     )
     return Built(IndexMeta(Index.HASHES, {_BITS: bits}), blocks)
-
-
-@lru_cache(maxsize=4096, typed=True)
-def _hash(value: Scalar) -> int:
-    """Hashes a search value. The result is cached, because a query needs it for every segment."""
-    return int(hash_values(pa.array([value]))[0])

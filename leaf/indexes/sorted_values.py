@@ -30,7 +30,9 @@ from leaf.format.pages import PAGE_ROWS, integers_of, is_integral
 from leaf.format.segment_meta import SORTED_PAGE, SORTED_TOP, Block, Index, IndexMeta, suffix
 from leaf.indexes.base import ALWAYS, Built, Candidates, Column, ColumnBlocks, ColumnIndex, Scalar
 from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entries_of
-from leaf.indexes.row_sets import RowSet, no_rows, of_numbers, union
+from leaf.indexes.paged import by_page, rows_in_ranges
+from leaf.indexes.row_sets import Bounds, RowSet, of_numbers
+from leaf.indexes.search_values import SearchValues
 
 PATH: Final = "sorted values"
 PAIRS_PER_PAGE: Final = 4096
@@ -93,13 +95,18 @@ class SortedPairs:
         firsts = self._firsts()
         return self._place(firsts, low, "left"), self._place(firsts, high, "right")
 
+    def equal_to(self, keys: Keys) -> tuple[Bounds, Bounds]:
+        """Returns the start and end position of the pairs with each of the ascending ``keys``."""
+        firsts = self._firsts()
+        return self._places(firsts, keys, "left"), self._places(firsts, keys, "right")
+
     def rows(self, begin: int, end: int) -> NDArray[np.uint32]:
         """Reads the row numbers of the sorted (key, row) pairs at positions ``[begin, end)``."""
-        parts = []
-        for page in range(begin // PAIRS_PER_PAGE, -(-end // PAIRS_PER_PAGE)):
-            first = page * PAIRS_PER_PAGE
-            parts.append(self._page(page)[1][max(0, begin - first) : end - first])
-        return np.concatenate(parts) if parts else np.empty(0, dtype=np.uint32)
+        return self.rows_in(np.asarray([begin]), np.asarray([end]))
+
+    def rows_in(self, begins: Bounds, ends: Bounds) -> NDArray[np.uint32]:
+        """Like :meth:`rows`, for several ascending, disjoint ranges."""
+        return rows_in_ranges(begins, ends, PAIRS_PER_PAGE, lambda page: self._page(page)[1])
 
     def all(self) -> Pairs | None:
         """All (key, row) pairs; None if the stored data is inconsistent."""
@@ -113,11 +120,19 @@ class SortedPairs:
 
     def _place(self, firsts: Keys, key: int, side: Literal["left", "right"]) -> int:
         """Finds the insertion point of ``key`` among the sorted pairs, like ``np.searchsorted``."""
-        page = int(np.searchsorted(firsts, key, side)) - 1
+        page = int(firsts.searchsorted(key, side)) - 1
         if page < 0:
             return 0
-        keys, _ = self._page(page)
-        return page * PAIRS_PER_PAGE + int(np.searchsorted(keys, key, side))
+        return page * PAIRS_PER_PAGE + int(self._page(page)[0].searchsorted(key, side))
+
+    def _places(self, firsts: Keys, keys: Keys, side: Literal["left", "right"]) -> Bounds:
+        """Like :meth:`_place` for many ascending keys, with one search in each page."""
+        places = np.zeros(len(keys), dtype=np.int64)
+        for page, own in by_page(firsts.searchsorted(keys, side) - 1):
+            if page >= 0:
+                within = self._page(page)[0].searchsorted(keys[own], side)
+                places[own] = page * PAIRS_PER_PAGE + within
+        return places
 
     def _firsts(self) -> Keys:
         def load(data: bytes, what: str) -> Keys:
@@ -148,21 +163,23 @@ class _SortedIndex:
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
         """Looks up the rows that meet a comparison; None if the condition is not supported."""
-        if not values:
+        if not values or isinstance(values[0], str):
             return None
-        wanted = "=" if operator in {"in", "<>"} else operator
-        ranges = []
-        for value in set(values):
-            bounds = self._bounds(wanted, value)
+        if operator == "in" and len(values) > 1:
+            wanted = SearchValues.of(values)
+            keys = _float_keys(wanted.ordered) if self._floats else wanted.integers
+            begins, ends = self._pairs.equal_to(keys)
+        else:
+            bounds = self._bounds("=" if operator in {"in", "<>"} else operator, values[0])
             if bounds is None:
                 return None
             begin, end = self._pairs.between(*bounds)
-            places = [(begin, end)]
+            begins, ends = np.asarray([begin]), np.asarray([end])
             if operator == "<>":
-                places = [(0, begin), (end, self._pairs.between(_KEY_MIN, _KEY_MAX)[1])]
-            ranges += [(first, last) for first, last in places if first < last]
-        count = sum(end - begin for begin, end in ranges)
-        return Candidates(PATH, count, True, count, lambda: self._rows(ranges))
+                _, total = self._pairs.between(_KEY_MIN, _KEY_MAX)
+                begins, ends = np.asarray([0, end]), np.asarray([begin, total])
+        count = int((ends - begins).sum())
+        return Candidates(PATH, count, True, count, lambda: self._rows(begins, ends))
 
     def check(self, column: pa.Array) -> Checked:
         """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
@@ -174,20 +191,16 @@ class _SortedIndex:
         wanted = Entries(pa.array(keys_of(real.values)), real.rows)
         return compared(Entries(pa.array(keys), rows), wanted)
 
-    def _rows(self, ranges: Sequence[tuple[int, int]]) -> RowSet:
-        if not ranges:
-            return no_rows()
-        return union([of_numbers(np.sort(self._pairs.rows(*places))) for places in ranges])
+    def _rows(self, begins: Bounds, ends: Bounds) -> RowSet:
+        return of_numbers(np.sort(self._pairs.rows_in(begins, ends)))
 
-    def _bounds(self, operator: str, value: Scalar) -> tuple[int, int] | None:
+    def _bounds(self, operator: str, value: float) -> tuple[int, int] | None:
         """Converts a comparison with ``value`` to the inclusive range of index keys that match.
 
-        Returns None if the operator is not a comparison or the value is a string.
+        Returns None if the operator is not a comparison.
         """
-        if isinstance(value, str):
-            return None
         if self._floats:
-            below = above = int(keys_of(pa.array([float(value)], pa.float64()))[0])
+            below = above = _float_keys(np.asarray([float(value)])).item()
         else:
             below, above = floor(value), ceil(value)
         match operator:
@@ -206,9 +219,11 @@ class _SortedIndex:
 
 def keys_of(values: pa.Array) -> Keys:
     """Converts non-null numbers or times to int64 keys that sort in the same order."""
-    if is_integral(values.type):
-        return integers_of(values)
-    floats = np.asarray(values).astype(np.float64) + 0.0
+    return integers_of(values) if is_integral(values.type) else _float_keys(np.asarray(values))
+
+
+def _float_keys(numbers: NDArray[np.number]) -> Keys:
+    floats = numbers.astype(np.float64) + 0.0
     bits: Keys = np.where(np.isnan(floats), np.nan, floats).view(np.int64)
     return np.where(bits < 0, np.int64(_KEY_MIN) - bits, bits)
 

@@ -9,12 +9,13 @@ dictionary-encoded, the index shares the column's dictionary. The dictionary is 
 for a range of values are contiguous in the postings.
 """
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Mapping, Sequence
-from typing import Final
+from bisect import bisect_left
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
@@ -32,13 +33,20 @@ from leaf.format.segment_meta import (
 )
 from leaf.indexes.base import ALWAYS, Built, Candidates, Column, ColumnBlocks, ColumnIndex, Scalar
 from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entries_of
-from leaf.indexes.row_sets import RowSet, no_rows, of_bits, of_numbers
+from leaf.indexes.paged import rows_in_ranges
+from leaf.indexes.row_sets import Bounds, RowSet, no_rows, of_bits, of_numbers
+from leaf.indexes.search_values import SearchValues
 
 PATH: Final = "postings"
 _REPEATS_MIN: Final = 2
 """How often values must repeat on average, if the index needs a dictionary of its own."""
 _BITS_PER_ROW: Final = 32
 """Reading the bits of this many rows costs as much as reading one row number."""
+_TERMS_PER_SEARCH: Final = 512
+"""Testing this many strings of a dictionary in one call costs as much as one binary search."""
+_SEARCHES_MIN: Final = 4
+"""This many binary searches cost less than any such call."""
+_OPERATORS: Final = frozenset({"=", "in", "<>", "<", "<=", ">", ">=", "prefix"})
 _PAGES: Final = "pages"
 _DENSE: Final = "dense"
 _TAGS: Final = frozenset({"string", "int", "bool", "list<string>", "list<int>", "list<bool>"})
@@ -97,35 +105,26 @@ class _TermIndex:
     def __init__(self, blocks: ColumnBlocks, pages: int) -> None:
         self._blocks = blocks
         self._pages = pages
+        self._dense_terms: list[int] | None = None
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
         """Looks up the rows that meet a condition; None if the condition is not supported."""
-        if not values:
+        if not values or operator not in _OPERATORS:
             return None
-        terms = self._blocks.terms()
-        if operator in {"=", "in"}:
-            numbers = [number for value in set(values) if (number := _number(terms, value)) >= 0]
-            ranges = [(number, number + 1) for number in numbers]
-        elif operator == "<>":
-            other = _number(terms, values[0])
-            around = [(0, other), (other + 1, len(terms))]
-            ranges = [(begin, end) for begin, end in around if begin < end]
-        else:
-            bounds = _bounds(terms, operator, values[0])
-            if bounds is None:
-                return None
-            ranges = [bounds] if bounds[0] < bounds[1] else []
-        if not ranges:
+        if operator == "prefix" and not isinstance(values[0], str):
+            return None
+        firsts, lasts = _term_ranges(self._blocks.terms(), operator, SearchValues.of(values))
+        if not len(firsts):
             return Candidates(PATH, 0, True, 0, no_rows)
         offsets = term_offsets(self._blocks)
-        places = [(int(offsets[begin]), int(offsets[end])) for begin, end in ranges]
-        count = sum(end - begin for begin, end in places)
-        one = len(ranges) == 1 and ranges[0][1] - ranges[0][0] == 1
+        begins, ends = offsets[firsts].astype(np.int64), offsets[lasts].astype(np.int64)
+        count = int((ends - begins).sum())
+        one = len(firsts) == 1 and lasts.item() - firsts.item() == 1
         if one and postings.is_dense(count, self._blocks.rows):
-            place = int(np.searchsorted(self._dense(offsets), ranges[0][0]))
+            place = bisect_left(self._dense(offsets), firsts.item())
             unread = self._blocks.rows // _BITS_PER_ROW
             return Candidates(PATH, count, True, unread, lambda: of_bits(self._bits(place)))
-        return Candidates(PATH, count, True, count, lambda: _rows(self._slices(places), one))
+        return Candidates(PATH, count, True, count, lambda: self._rows(begins, ends, one))
 
     def check(self, column: pa.Array) -> Checked:
         """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
@@ -134,21 +133,25 @@ class _TermIndex:
         counts = offsets[1:].astype(np.int64) - offsets[:-1]
         if len(counts) != len(terms):
             return CONTRADICTING
-        (rows,) = self._slices([(0, int(offsets[-1]))])
+        total = offsets[-1:].astype(np.int64)
+        rows = rows_in_ranges(np.zeros_like(total), total, ROWS_PER_PAGE, self._page)
         numbers = np.repeat(np.arange(len(counts)), counts)
         checked = compared(Entries(terms.take(pa.array(numbers)), rows), entries_of(column))
-        for place, term in enumerate(self._dense(offsets).tolist()):
+        for place, term in enumerate(self._dense(offsets)):
             own = rows[offsets[term] : offsets[term + 1]]
             if not checked.fault and not np.array_equal(of_bits(self._bits(place)).rows(), own):
                 return CONTRADICTING
         return checked
 
-    def _dense(self, offsets: NDArray[np.uint32]) -> NDArray[np.intp]:
+    def _dense(self, offsets: NDArray[np.uint32]) -> list[int]:
         """The dictionary positions of the frequent values that also have a stored row bitmap.
 
         The positions ascend, which is also the order in which the bitmaps are stored.
         """
-        return np.flatnonzero(postings.are_dense(offsets, self._blocks.rows))
+        if self._dense_terms is None:
+            dense = postings.are_dense(offsets, self._blocks.rows)
+            self._dense_terms = np.flatnonzero(dense).tolist()
+        return self._dense_terms
 
     def _bits(self, place: int) -> postings.Bits:
         return self._blocks.decoded(
@@ -158,16 +161,10 @@ class _TermIndex:
             lambda bits: bits.nbytes,
         )
 
-    def _slices(self, places: Sequence[tuple[int, int]]) -> list[NDArray[np.uint32]]:
-        """Reads the row numbers in each of the given ``[begin, end)`` ranges of the postings."""
-        slices = []
-        for begin, end in places:
-            parts = [np.empty(0, dtype=np.uint32)]
-            for page in range(begin // ROWS_PER_PAGE, -(-end // ROWS_PER_PAGE)):
-                first = page * ROWS_PER_PAGE
-                parts.append(self._page(page)[max(0, begin - first) : end - first])
-            slices.append(np.concatenate(parts))
-        return slices
+    def _rows(self, begins: Bounds, ends: Bounds, one: bool) -> RowSet:
+        """Reads ranges of the postings. The rows of only ``one`` term are already sorted."""
+        rows = rows_in_ranges(begins, ends, ROWS_PER_PAGE, self._page)
+        return of_numbers(rows if one else np.sort(rows))
 
     def _page(self, page: int) -> NDArray[np.uint32]:
         if page >= self._pages:
@@ -216,53 +213,61 @@ def _built(
     return Built(IndexMeta(Index.TERMS, details), (*blocks, counts, *stored, *bits))
 
 
-def _rows(slices: Sequence[NDArray[np.uint32]], one: bool) -> RowSet:
-    """Builds a row set from slices of postings.
+def _term_ranges(terms: pa.Array, operator: str, wanted: SearchValues) -> tuple[Bounds, Bounds]:
+    """Finds the positions in the sorted dictionary ``terms`` whose values meet a condition.
 
-    Set the flag ``one`` if all rows have the same value. Such rows are already sorted.
+    Returns the starts and the ends of ascending ranges, none of which is empty.
     """
-    if one:
-        return of_numbers(slices[0])
-    return of_numbers(np.sort(np.concatenate(slices)))
+    if operator in {"=", "in"}:
+        numbers = _numbers(terms, wanted)
+        return numbers, numbers + 1
+    value, count = wanted[0], len(terms)
+    term_at, sought = _reader(terms), value.encode() if isinstance(value, str) else value
+    below = bisect_left(range(count), sought, key=term_at)
+    if operator == "prefix" and isinstance(sought, bytes):
+        # No UTF-8 string has this byte, so it sorts after every continuation of the prefix.
+        up_to = bisect_left(range(count), sought + b"\xff", below, key=term_at)
+    else:
+        up_to = below + int(below < count and term_at(below) == sought)
+    ranges = {
+        "<": [(0, below)],
+        "<=": [(0, up_to)],
+        ">": [(up_to, count)],
+        ">=": [(below, count)],
+        "<>": [(0, below), (up_to, count)],
+        "prefix": [(below, up_to)],
+    }[operator]
+    firsts, lasts = np.asarray(ranges, dtype=np.int64).T
+    return firsts[firsts < lasts], lasts[firsts < lasts]
 
 
-def _number(terms: pa.Array, value: Scalar) -> int:
-    """The position of a value in the sorted dictionary ``terms``; -1 if the value is absent."""
-    place = _below(terms, value)
-    return place if place < len(terms) and terms[place].as_py() == value else -1
+def _numbers(terms: pa.Array, wanted: SearchValues) -> Bounds:
+    """The ascending positions of those wanted values that the sorted dictionary ``terms`` has."""
+    count = len(terms)
+    if not count:
+        return np.empty(0, dtype=np.int64)
+    if not isinstance(wanted[0], str):
+        integers = np.asarray(terms)
+        numbers = integers.searchsorted(wanted.integers)
+        found: Bounds = numbers[integers.take(numbers, mode="clip") == wanted.integers]
+        return found
+    if len(wanted) > _SEARCHES_MIN + count // _TERMS_PER_SEARCH:
+        return np.asarray(pc.indices_nonzero(pc.is_in(terms, wanted.strings))).astype(np.int64)
+    term_at, known = _reader(terms), []
+    for sought in map(str.encode, wanted.ordered):
+        number = bisect_left(range(count), sought, key=term_at)
+        if number < count and term_at(number) == sought:
+            known.append(number)
+    return np.asarray(known, dtype=np.int64)
 
 
-def _bounds(terms: pa.Array, operator: str, value: Scalar) -> tuple[int, int] | None:
-    """Finds the range of dictionary positions whose values meet a condition.
+def _reader(terms: pa.Array) -> Callable[[int], Any]:
+    """Returns a function that reads one term: an integer, or the UTF-8 bytes of a string.
 
-    Returns None unless the operator is ``<``, ``<=``, ``>``, ``>=`` or ``prefix``.
+    The dictionary sorts strings by these bytes. Arrow's own indexing is several times slower.
     """
-    match operator:
-        case "<":
-            return 0, _below(terms, value)
-        case "<=":
-            return 0, _up_to(terms, value)
-        case ">":
-            return _up_to(terms, value), len(terms)
-        case ">=":
-            return _below(terms, value), len(terms)
-        case "prefix" if isinstance(value, str):
-            begin, characters = _below(terms, value), len(value)
-            end = bisect_right(
-                range(len(terms)), value, lo=begin, key=lambda n: terms[n].as_py()[:characters]
-            )
-            return begin, end
-    return None
-
-
-def _below(terms: pa.Array, value: Scalar) -> int:
-    """Counts the values in the sorted dictionary ``terms`` that are less than ``value``.
-
-    The dictionary sorts strings by their UTF-8 bytes, which is also how Python orders strings.
-    """
-    return bisect_left(range(len(terms)), value, key=lambda n: terms[n].as_py())
-
-
-def _up_to(terms: pa.Array, value: Scalar) -> int:
-    """Counts the values in the sorted dictionary ``terms`` that are at most ``value``."""
-    return bisect_right(range(len(terms)), value, key=lambda n: terms[n].as_py())
+    if not pa.types.is_string(terms.type):
+        return np.asarray(terms).item
+    _, offsets_data, data = terms.buffers()
+    offsets, texts = memoryview(offsets_data).cast("i")[terms.offset :], memoryview(data or b"")
+    return lambda number: texts[offsets[number] : offsets[number + 1]].tobytes()

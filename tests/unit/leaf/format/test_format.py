@@ -285,7 +285,7 @@ def test_hash_postings_find_every_row(values: list[str]) -> None:
         others = 0
         for row in range(len(values)):
             page = pages[int(names[row])]
-            found = postings.rows_with_hash(page, alone[row], bits, "it").tolist()
+            found = postings.rows_with_hashes(page, np.asarray([alone[row]]), bits, "it").tolist()
             same = [1000 * n for n in range(len(values)) if alone[n] == alone[row]]
             assert set(same) <= set(found) <= {1000 * n for n in range(len(values))}
             assert found == sorted(found)

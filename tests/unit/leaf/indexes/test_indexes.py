@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 import numpy as np
 import pyarrow as pa
 import pytest
+from asked_shard import calls_of
 from hypothesis import given
 from hypothesis import strategies as st
 from index_model import Blocks, fast, found_rows, opened
@@ -222,10 +223,11 @@ def test_a_hash_index_built_in_row_ranges_finds_every_row(data: st.DataObject) -
     assert expected <= found
 
 
+LONG_TEXT = st.text("ab", max_size=4).map(lambda end: "a" * 30 + end)
 ZONED = {
     "int": (pa.int64(), st.integers(-4, 4) | INT64),
     "float": (pa.float64(), FLOATS | st.just(math.nan)),
-    "string": (pa.string(), st.text("ab", max_size=36)),
+    "string": (pa.string(), st.text("ab\0", max_size=36) | LONG_TEXT),
 }
 
 
@@ -254,6 +256,12 @@ def test_zone_maps_miss_no_row_and_exclude_pages_without_matches(data: st.DataOb
         found = found_rows(index, operator, [wanted])
         assert found is not None
         assert expected <= found, operator
+        _, sure = index.matches(operator, [wanted])
+        assert {row for row in range(len(values)) if sure[row // 4]} <= expected, operator
+        assert not index.find(operator, [wanted]).exact or found == expected, operator
+    several = [wanted, *data.draw(st.lists(one.filter(lambda drawn: drawn == drawn), max_size=3))]
+    each = [found_rows(index, "=", [value]) for value in several]
+    assert found_rows(index, "in", several) == set().union(*each)
     for operator, there in (("null", False), ("not null", True)):
         expected = {row for row, value in enumerate(values) if (value is not None) == there}
         answer = index.find(operator, [])
@@ -332,3 +340,42 @@ def test_a_setting_chooses_the_index_kind() -> None:
             found = found_rows(index, operator, sought if isinstance(sought, list) else [sought])
             assert found is not None
             assert 7 in found
+
+
+def test_zone_maps_know_the_zones_in_which_all_rows_match() -> None:
+    column = pa.array([0, 1, 2, 3, 4, 5, 6, 7, 8, None, 10, 11, 12, 13, 14, 15])
+    zones = tuple(zone_of(column.slice(at, 4)) for at in range(0, 16, 4))
+    index = ZoneMap(ColumnMeta(0, 4, 4, False, (), zones), 16)
+    possible, sure = index.matches(">", [1])
+    assert (possible.tolist(), sure.tolist()) == ([True] * 4, [False, True, False, True])
+    found = [index.find(*one) for one in (("<", [8]), ("<=", [8]), (">", [11]), (">", [11.5]))]
+    assert [(one.count, one.exact) for one in found] == [
+        (8, True), (12, False), (4, True), (4, True),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("kind", "tag"),
+    [
+        ("terms", "int"), ("terms", "string"), ("hashes", "int"), ("hashes", "string"),
+        ("sorted", "int"), ("sorted", "float"),
+    ],
+)  # fmt: skip
+def test_many_values_are_searched_page_by_page(
+    kind: str, tag: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    convert = {"int": int, "float": lambda number: number / 2, "string": str}[tag]
+    chance = random.Random(3)
+    values = [convert(chance.randrange(-4000, 4000)) for _ in range(20_000)]
+    built = registry.KINDS[registry.Index(kind)].build(
+        Column(0, tag, pa.array(values)), {ALWAYS: ""}
+    )
+    index = opened(built, tag, len(values))
+    wanted = [convert(chance.randrange(-5000, 5000)) for _ in range(3000)]
+    reads = [calls_of(monkeypatch, Blocks, name) for name in ("stored", "decoded")]
+    found = found_rows(index, "in", wanted)
+    distinct = set(wanted)
+    expected = {row for row, value in enumerate(values) if value in distinct}
+    assert expected <= found
+    assert len(found) - len(expected) <= (len(values) // 100 if kind == "hashes" else 0)
+    assert sum(map(len, reads)) <= 3 * len(built.blocks), "the model has no cache"
