@@ -3,12 +3,13 @@
 import time
 from collections.abc import Container, Sequence
 from dataclasses import replace
+from functools import partial
 
 import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input, in_user_names
 from aggregator.execution.as_of import positions_of
-from aggregator.execution.finish import finish, finished_directly
+from aggregator.execution.finish import combine, finish, finished_directly
 from aggregator.execution.model import (
     AggregatorSettings,
     Answered,
@@ -21,6 +22,7 @@ from aggregator.execution.model import (
 from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import LeafError
 from aggregator.gather.distinct_count import SealedValuesCache, count_distinct
+from aggregator.gather.estimates import Estimates
 from aggregator.gather.scatter import Budget, Scatter
 from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
@@ -56,6 +58,7 @@ class PlanRunner:
         self._finishing = finishing
         self._sealed_values = SealedValuesCache(settings.known_values_bytes)
         self._pool = GatherPool(settings.gathered_total_bytes_max)
+        self._estimates = Estimates()
         self._constants: LruCache[str, pa.Table] = LruCache(PLANS_MAX)
         self._instant: LruCache[str, None] = LruCache(PLANS_MAX)
 
@@ -80,6 +83,8 @@ class PlanRunner:
                 lambda read, colocated, to_finish: self._read(
                     run, prepared.at, read, colocated, budget, unfinished and to_finish
                 ),
+                partial(combine, self._engine, self._finishing, user_names=plan.user_names),
+                self._estimates,
                 prepared.at.rows_stored(),
                 self._settings.joins,
                 run.request.join_strategy,

@@ -108,7 +108,9 @@ class Subqueries:
         self, run: Run, statement: ParsedStatement, at: Cut, texts: Statistics
     ) -> Plan | Missing:
         begin = time.monotonic()
-        plan = await self._plans.plan(statement, run.request, at.collections, at.states, texts)
+        collections = at.collections
+        shares = all(map(self._scatter.shares_memory, collections.values()))
+        plan = await self._plans.plan(statement, run.request, collections, at.states, texts, shares)
         run.plan_us += since_us(begin)
         return plan
 

@@ -89,6 +89,12 @@ EXPORTED: Final = NUMERIC | frozenset(
 )
 """Aggregates that can be split: leaves send partial states, which combine to the exact result."""
 
+SKETCHES: Final = {"approx_quantile": "FLOAT", "approx_top_k": "BIGINT"}
+"""Approximate aggregates whose states can be merged, with the type of their constant parameter.
+
+The exact quantiles are not listed, because their state is the list of all values.
+"""
+
 DISTINCT: Final = frozenset(
     {
         "avg",

@@ -38,7 +38,8 @@ class Split:
     ``groupings``: see :class:`aggregator.planning.aggregate_splitter.Splitter`. ``marker``: with
     several DISTINCT arguments, leaves group the rows once per argument, so each row is aggregated
     several times. ``marker`` is then the name of a column that is 0 in the groups of the first
-    argument; only the aggregate states of these groups are used.
+    argument; only the aggregate states of these groups are used. ``column_keys``: each column of
+    the collection that is a key, with the key's name.
     """
 
     table: str
@@ -56,6 +57,7 @@ class Split:
     sets: tuple[tuple[str, ...], ...] = ()
     groupings: tuple[tuple[str, tuple[str, ...]], ...] = ()
     marker: str = ""
+    column_keys: tuple[tuple[str, str], ...] = ()
 
     @property
     def partial(self) -> bool:
@@ -91,7 +93,8 @@ def _split(
         tree.named(item, name)
         for item, name in zip(node["select_list"], bound.columns, strict=True)
     ]
-    splitter = Splitter({reference.alias}, functions, bound.bindings.prefix, distribution, items)
+    prefix = bound.bindings.prefix
+    splitter = Splitter({reference.alias}, functions, prefix, distribution, items, parser)
     for key in _keys(node, items, splitter):
         splitter.add_key(tree.named(key, ""))
     conditions = _conditions(node, splitter)
@@ -127,10 +130,15 @@ def _split(
         sets=splitter.sets,
         groupings=tuple(splitter.groupings.values()),
         marker=marker,
+        column_keys=tuple(
+            (key["column_names"][-1], name)
+            for name, key in splitter.keys.values()
+            if key["type"] == "COLUMN_REF"
+        ),
     )
     if marker:
         return made
-    states = [(one.column, state) for one, state in calls if not one.key]
+    states = [(one.column, state) for one, state in calls if one.is_sent]
     aggregation = described(keys, states, conditions, parser, bound.bindings.field_of)
     made = replace(made, aggregation=aggregation)
     return made if splitter.sets else _with_ending(made, outer, bound, parser)
@@ -160,7 +168,7 @@ def _leaf(
     states = [
         tree.named(state, aggregate.column)
         for aggregate, state in splitter.states.values()
-        if not aggregate.key
+        if aggregate.is_sent
     ]
     rows, where = tree.table(pushdown.ROWS), tree.conjunction(conditions)
     if not marker:

@@ -4,14 +4,15 @@ Each key and each aggregate becomes a column of the table of final groups. If an
 any other data from the rows, the statement can't run as class `partials`.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
-from aggregator.functions.allowed import DISTINCT, EXPORTED, NUMERIC
+from aggregator.functions.allowed import DISTINCT, EXPORTED, NUMERIC, SKETCHES
 from aggregator.reads import pushdown
 from aggregator.reads.distribution import Distribution
 from aggregator.statement import tree
 from aggregator.statement.aliases import explicit
+from aggregator.statement.syntax import Parser
 
 GROUPS: Final = "__groups"
 """The name of the table of final groups, over which the rest of the statement runs."""
@@ -34,6 +35,8 @@ class Aggregate:
     ``types_of``: the columns that represent the call's arguments in the type inference query.
     ``key``: the extra group key for the argument of a DISTINCT aggregate. ``final``: each leaf
     sends a finished count instead of an aggregate state, and the aggregator adds up the counts.
+    ``parameter``: the SQL of a sketch's constant last argument. ``shared``: the column of another
+    aggregate, whose state this one uses.
     """
 
     function: str
@@ -41,6 +44,13 @@ class Aggregate:
     types_of: tuple[str, ...]
     key: str = ""
     final: bool = False
+    parameter: str = ""
+    shared: str = ""
+
+    @property
+    def is_sent(self) -> bool:
+        """True if leaves send a column for this aggregate."""
+        return not (self.key or self.shared)
 
 
 class NoSplitError(Exception):
@@ -66,12 +76,14 @@ class Splitter:
     prefix: str
     distribution: Distribution
     items: list[tree.Node]
+    parser: Parser
     keys: dict[str, tuple[str, tree.Node]] = field(default_factory=dict)
     states: dict[str, tuple[Aggregate, tree.Node]] = field(default_factory=dict)
     arguments: dict[str, tree.Node] = field(default_factory=dict)
     distinct: dict[str, tuple[str, tree.Node]] = field(default_factory=dict)
     sets: tuple[tuple[str, ...], ...] = ()
     groupings: dict[str, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
+    _digests: dict[str, str] = field(default_factory=dict)
 
     def add_key(self, node: tree.Node) -> None:
         if any(part.get("class") in {"WINDOW", "STAR"} for part in tree.walk(node)):
@@ -144,11 +156,12 @@ class Splitter:
         if known in self.states:
             return self.states[known][0].column
         name = tree.function_name(node)
-        if name not in EXPORTED or node["order_bys"]["orders"]:
+        if (name not in EXPORTED and name not in SKETCHES) or node["order_bys"]["orders"]:
             raise NoSplitError
         arguments = tree.arguments(node)
         _check_collation(*arguments)
-        parts = [*arguments, *([node["filter"]] if node["filter"] else [])]
+        values = arguments[:1] if name in SKETCHES else arguments
+        parts = [*values, *([node["filter"]] if node["filter"] else [])]
         for part in parts:
             if tree.literal(part) is None and pushdown.only_alias(part, self.aliases) is None:
                 raise NoSplitError
@@ -157,6 +170,8 @@ class Splitter:
         column = f"{self.prefix}a{len(self.states)}"
         if node["distinct"] and name not in {"min", "max"}:
             aggregate, state = self._distinct_aggregate(node, name, column, arguments)
+        elif name in SKETCHES:
+            aggregate, state = self._sketch(node, name, column, arguments)
         else:
             aggregate, state = self._exported(node, name, column, arguments)
         self.states[known] = (aggregate, state)
@@ -180,6 +195,23 @@ class Splitter:
             "export_state": not is_own_state(name, len(arguments)),
         }
         return Aggregate(name, column, tuple(probes)), pushdown.over_rows(call)
+
+    def _sketch(
+        self, node: tree.Node, name: str, column: str, arguments: list[tree.Node]
+    ) -> tuple[Aggregate, tree.Node]:
+        """Splits an approximate aggregate. All quantiles of one value share one t-digest."""
+        if [one["name"] for one in node["arguments"]] != ["", ""]:
+            raise NoSplitError
+        value, parameter = arguments
+        if tree.column_names(parameter):
+            raise NoSplitError
+        aggregate, state = self._exported(node, name, column, arguments)
+        aggregate = replace(aggregate, parameter=self.parser.expression_text(parameter))
+        if name == "approx_quantile":
+            known = tree.identity({"value": value, "filter": node["filter"]})
+            first = self._digests.setdefault(known, column)
+            aggregate = replace(aggregate, shared="" if first == column else first)
+        return aggregate, state
 
     def _distinct_aggregate(
         self, node: tree.Node, name: str, column: str, arguments: list[tree.Node]

@@ -59,12 +59,14 @@ def joins(
         return []
     whole = kept_whole(node["from_table"], aliases)
     found = [_joined(bound, pushed, one) for one in references.values() if one.alias in whole]
+    pairs: dict[tuple[str, str], Joined] = {}
     for one in reductions:
         big, colocated = references[one.source], references[one.target]
         own, others = (distributions.get(each.collection, UNKNOWN) for each in (big, colocated))
-        if big.alias in whole and own.together(one.source_column, others, one.column):
-            found.append(_joined(bound, pushed, big, colocated))
-    return found
+        is_new = big.alias in whole and (one.source, one.target) not in pairs
+        if is_new and own.together(one.source_column, others, one.column):
+            pairs[one.source, one.target] = _joined(bound, pushed, big, colocated)
+    return [*found, *pairs.values()]
 
 
 def over_join(leaf: tree.Node, join: tree.Node) -> tree.Node:

@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from aggregator.engine.engine import selected
 from aggregator.engine.tables import with_tables
+from aggregator.functions.allowed import SKETCHES
 from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, is_own_state
 from aggregator.reads import pushdown
@@ -82,7 +83,7 @@ def _finished(
         return None
     keys = [*split.keys, *split.distinct_keys]
     states = [split.marker] if split.marker else []
-    states += [aggregate.column for aggregate in split.aggregates if not aggregate.key]
+    states += [aggregate.column for aggregate in split.aggregates if aggregate.is_sent]
     own = {
         one.column: types[one.types_of[0]]
         for one in split.aggregates
@@ -160,6 +161,11 @@ def _final(aggregate: Aggregate, types: Mapping[str, str], marker: str) -> str:
     only = f" FILTER (WHERE {quote(marker)} = 0)" if marker else ""
     if is_own_state(aggregate.function, len(aggregate.types_of)):
         return f"{aggregate.function}({quote(aggregate.column)}){only}"
-    arguments = ", ".join(f"'{types[probe]}'" for probe in aggregate.types_of)
-    state = f"to_aggregate_state({aggregate.column}, '{aggregate.function}', [{arguments}])"
+    signature, constants = [types[probe] for probe in aggregate.types_of], ""
+    if aggregate.parameter:
+        signature[1] = SKETCHES[aggregate.function] + ("[]" if signature[1].endswith("]") else "")
+        constants = f", [NULL, CAST({aggregate.parameter} AS {signature[1]})]"
+    arguments = ", ".join(f"'{one}'" for one in signature)
+    column = aggregate.shared or aggregate.column
+    state = f"to_aggregate_state({column}, '{aggregate.function}', [{arguments}]{constants})"
     return f"finalize(combine_aggr({state}){only})"

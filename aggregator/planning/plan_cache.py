@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 
 from aggregator.binding.binder import Bound, bind
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
-from aggregator.planning import statement_shapes
+from aggregator.planning import join_strategy, statement_shapes
 from aggregator.planning.inline_subqueries import inlined
 from aggregator.planning.planner import Planner
 from aggregator.planning.statement_shapes import Shape, Template
@@ -111,6 +111,7 @@ class _PlanRequest:
     values: Sequence[tree.Node | statement_shapes.Literal]
     nodes: Mapping[str, tree.Node]
     zone: str
+    joins_on_leaves: bool
 
     def known_spellings(self) -> dict[str, KnownSpellings]:
         """The remembered spellings, by table name."""
@@ -236,11 +237,13 @@ class PlanCache:
         collections: Mapping[str, Collection],
         states: Mapping[int, State],
         texts: Statistics,
+        shares_memory: bool = False,
     ) -> Plan | Missing:
         """Plans a statement for the collections' current schemas. Raises AlderError.
 
         If the plan needs text statistics that are not in ``texts``, or spellings that are not in
-        ``states``, returns what is missing instead of a plan.
+        ``states``, returns what is missing instead of a plan. ``shares_memory``: all leaves are in
+        this process.
         """
         zone = checked_zone(request.time_zone)
         given = parameters.literals(parsed.statement, request.parameters)
@@ -271,6 +274,7 @@ class PlanCache:
             values,
             others,
             zone,
+            join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
         )
         # Under a zone, the binder replaces now(), so the bound statement does not show it.
         reads_clock = zone and security.reads_clock(parsed.statement.node)
@@ -281,6 +285,7 @@ class PlanCache:
         rest = (
             request.plan_class,
             zone,
+            spec.joins_on_leaves,
             parsed.accelerated,
             parsed.barriers,
             parsed.marks,
@@ -420,7 +425,13 @@ class PlanCache:
     def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
         fixed = security.with_fixed_clock(bound.node, self._wall_clock_us())
         fixed = with_bounds(fixed, self._parser)
-        plan = self._planner.plan(replace(bound, node=fixed), spec.plan_class, spec.distributions)
+        plan = self._planner.plan(
+            replace(bound, node=fixed),
+            spec.plan_class,
+            spec.distributions,
+            spec.joins_on_leaves,
+            spec.parsed.accelerated,
+        )
         return replace(
             plan, assumed=frozenset(bound.bindings.assumptions.used), instants=bound.instants
         )

@@ -17,12 +17,11 @@ from typing import Final
 
 from aggregator.binding.binder import Bound
 from aggregator.binding.select_list import default_name
-from aggregator.planning import aggregate_plan, broadcast_join
+from aggregator.planning import aggregate_plan, broadcast_join, join_inputs
 from aggregator.planning.finishing_sql import Types
 from aggregator.reads import fragments, pushdown, scan
 from aggregator.reads.distribution import NO_DISTRIBUTIONS, UNKNOWN, Distribution
-from aggregator.reads.join_reduction import reductions
-from aggregator.reads.plan import Plan, Read
+from aggregator.reads.plan import JoinInput, Plan, Read
 from aggregator.statement import barriers, security, tree
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
@@ -49,13 +48,17 @@ class Planner:
         bound: Bound,
         wanted_class: str,
         distributions: Mapping[str, Distribution] = NO_DISTRIBUTIONS,
+        joins_on_leaves: bool = True,
+        accelerated: bool = False,
     ) -> Plan:
         """Builds a plan for a statement.
 
         ``wanted_class`` is the letter of a plan class, or "" to use the first class that can run
         the statement.
 
-        ``distributions``: how collections are distributed over leaves. Raises
+        ``distributions``: how collections are distributed over leaves. ``joins_on_leaves``: also
+        plan broadcast and colocated joins. ``accelerated``: leaves may have stored the partials of
+        the statement's aggregates. Raises
         AlderError(INVALID_ARGUMENT) if the wanted class can't run the statement.
         """
         if wanted_class and wanted_class not in CODES.values():
@@ -68,7 +71,7 @@ class Planner:
         if plan is None and wanted_class in {"", PlanClass.ROWS}:
             plan = self._scan(bound)
         if plan is None and wanted_class == "":
-            plan = self._gather_parts(bound, distributions)
+            plan = self._gather_parts(bound, distributions, joins_on_leaves, accelerated)
         if plan is None and wanted_class == PlanClass.GATHER:
             plan = self._gather_rows(bound)
         if plan is None:
@@ -110,6 +113,7 @@ class Planner:
             split.distribution.whole_key,
             finished.search,
             distinct_column=finished.distinct_column,
+            join=JoinInput(group_keys=split.column_keys),
         )
         direct = None
         if split.direct is not None and not split.distinct_keys:
@@ -143,9 +147,16 @@ class Planner:
             return None
         return scan.top(rest, reference.alias)
 
-    def _gather_parts(self, bound: Bound, distributions: Mapping[str, Distribution]) -> Plan:
+    def _gather_parts(
+        self,
+        bound: Bound,
+        distributions: Mapping[str, Distribution],
+        joins_on_leaves: bool,
+        accelerated: bool,
+    ) -> Plan:
         """Builds a `gather` plan, with the best plan class for each single-collection subquery."""
         made: dict[str, Read] = {}
+        aggregates: dict[str, join_inputs.Aggregate] = {}
 
         def part(node: tree.Node) -> tree.Node:
             found = self._inner_aggregate(node, bound.bindings, distributions)
@@ -154,6 +165,7 @@ class Planner:
             [read] = found.reads
             made[read.table] = read
             finishing = self._parser.parse(found.sql).node
+            aggregates[read.table] = node, finishing
             return barriers.marked(finishing) if barriers.is_marked(node) else finishing
 
         pushed = pushdown.pushed(part(bound.node), bound.bindings)
@@ -178,31 +190,33 @@ class Planner:
             for reference in bound.bindings.references
         ]
         plan = self._finished(bound, pushed.rest, reads)
-        whole = [read for read in reads if read.table not in made and not best.get(read.table)]
-        plan = self._with_reductions(plan, bound, pushed, whole)
-        return self._with_joins(plan, bound, pushed, distributions)
+        plan = join_inputs.with_reductions(plan, bound, accelerated)
+        joins = []
+        if joins_on_leaves:
+            known = {
+                name: replace(one, field_of=bound.bindings.field_of)
+                for name, one in distributions.items()
+            }
+            joins = broadcast_join.joins(bound, pushed, plan.reductions, known)
+        if plan.reductions or joins:
+            plan = join_inputs.described(plan, bound, pushed, best, aggregates, self._parser)
+        return self._with_joins(plan, bound, pushed, joins)
 
     def _with_joins(
         self,
         plan: Plan,
         bound: Bound,
         pushed: pushdown.Pushed,
-        distributions: Mapping[str, Distribution],
+        joins: Sequence[broadcast_join.Joined],
     ) -> Plan:
         """Adds the alternative plans in which leaves join tables."""
-        known = {
-            name: replace(one, field_of=bound.bindings.field_of)
-            for name, one in distributions.items()
-        }
         broadcasts: list[tuple[str, Plan]] = []
         colocated: list[tuple[str, Plan]] = []
-        for one in broadcast_join.joins(bound, pushed, plan.reductions, known):
+        for one in joins:
             other = self._joined(bound, pushed, plan, one)
             if other is not None:
                 found = colocated if one.colocated else broadcasts
                 found.append((one.big.table, other))
-        if broadcasts and not plan.reductions:
-            plan = replace(plan, reads=self._counting(plan, bound, pushed))
         return replace(plan, broadcasts=tuple(broadcasts), colocated=tuple(colocated))
 
     def _joined(
@@ -243,43 +257,6 @@ class Planner:
         )
         names, left = plan.user_names, plan.reductions
         return Plan(PlanClass.PARTIALS, tuple(reads.values()), finished.sql, names, reductions=left)
-
-    def _with_reductions(
-        self, plan: Plan, bound: Bound, pushed: pushdown.Pushed, whole: Sequence[Read]
-    ) -> Plan:
-        """Adds the possible semi-join reductions to a plan.
-
-        Also adds fragments that count rows, so that the semi-joins can be chosen at run time. Only
-        the table requests in ``whole`` can take part in a semi-join. These requests return every
-        row that meets their conditions.
-        """
-        columns = {read.table: {name for name, _ in read.columns} for read in whole}
-        found = tuple(
-            one
-            for one in reductions(pushed.rest, bound.bindings)
-            if one.target in columns and one.source_column in columns.get(one.source, ())
-        )
-        if not found:
-            return plan
-        return replace(plan, reads=self._counting(plan, bound, pushed), reductions=found)
-
-    def _counting(self, plan: Plan, bound: Bound, pushed: pushdown.Pushed) -> tuple[Read, ...]:
-        """Adds a row count fragment to each of the plan's table requests that has no aggregate."""
-        references = {one.table: one for one in bound.bindings.references}
-        return tuple(
-            read
-            if read.read_class is PlanClass.PARTIALS
-            else replace(
-                read,
-                count=fragments.count(
-                    self._parser,
-                    bound.bindings,
-                    references[read.table],
-                    pushed.conditions[references[read.table].alias],
-                ),
-            )
-            for read in plan.reads
-        )
 
     def _inner_aggregate(
         self, node: tree.Node, bindings: Bindings, distributions: Mapping[str, Distribution]

@@ -19,14 +19,29 @@ COUNT_COLUMN: Final = "n"
 
 
 @dataclass(frozen=True, slots=True)
+class JoinInput:
+    """What the order of a join's stages depends on, besides the sizes of collections.
+
+    ``is_filtered``: leaves apply conditions. ``limit``: the LIMIT of the table's subquery.
+    ``group_keys``: for partials, each stored column that is a key, with the key's name.
+    ``kept_groups_sql``: a SELECT of the keys that remain after the HAVING and LIMIT, if it has any.
+    """
+
+    is_filtered: bool = False
+    limit: int | None = None
+    group_keys: tuple[tuple[str, str], ...] = ()
+    kept_groups_sql: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Read:
     """The request to the leaves for one reference to a collection.
 
     ``table``: the name of the gathered table. ``columns``: its column names and SQL types, where ""
     keeps the received type. ``whole_key``: all rows with equal values in this column are on one
     leaf. ``search``: how to find the top-N groups across leaves. ``distinct_column``: only the
-    number of distinct values of this column is needed. ``count``: a fragment that counts the rows,
-    to choose a join strategy. ``inputs``: gathered tables to broadcast with the fragment.
+    number of distinct values of this column is needed. ``count``: a fragment that estimates the
+    rows, to choose a join strategy. ``inputs``: gathered tables to broadcast with the fragment.
     ``joined``: a colocated table that each leaf joins from its own shards.
     """
 
@@ -41,6 +56,7 @@ class Read:
     inputs: tuple[str, ...] = ()
     joined: str = ""
     distinct_column: str = ""
+    join: JoinInput = JoinInput()
 
     @property
     def name(self) -> str:

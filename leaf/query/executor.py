@@ -37,6 +37,7 @@ from leaf.query.engine_scan import (
     engine_result,
     joined_rows,
 )
+from leaf.query.estimate import estimated
 from leaf.query.first_rows import keep_first_rows
 from leaf.query.index_filter import conditions
 from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, JoinedCollection
@@ -114,6 +115,8 @@ class _Job:
 def _result(job: _Job) -> FragmentResult:
     """Takes the first way that can answer. Only DuckDB can read tables beside ``rows``."""
     shards, fragment, inputs = job.shards, job.fragment, job.inputs
+    if fragment.HasField("estimate"):
+        return estimated(shards, fragment)
     context, mode = job.context, job.mode
     unfinished = mode.unfinished and not inputs
     rows_total = sum(shard.rows_total for shard in shards)

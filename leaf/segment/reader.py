@@ -210,6 +210,11 @@ class Segment:
         """True if the column has few distinct values compared with its number of rows."""
         return self.has_index(column, Index.TERMS)
 
+    def terms_count(self, name: str) -> int:
+        """The number of distinct values of a column that has a term index. Raises CORRUPT."""
+        blocks = IndexBlocks(self.blocks, name, self._meta.columns[name], self.rows)
+        return len(term_offsets(blocks)) - 1
+
     def dictionary_codes(self, name: str) -> tuple[pa.Array, NDArray[np.integer]] | None:
         """Reads a column's dictionary, and the dictionary code of each row.
 

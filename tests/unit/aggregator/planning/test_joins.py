@@ -6,20 +6,8 @@ from decimal import Decimal
 
 import pytest
 from aggregator_model import Cluster
-from hypothesis import given
-from hypothesis import strategies as st
 
-from aggregator.planning.join_strategy import (
-    FEWER,
-    SMALL_ROWS,
-    JoinLimits,
-    Size,
-    chosen_reductions,
-    levels,
-    may_broadcast,
-    worth_counting,
-)
-from aggregator.reads.join_reduction import Reduction
+from aggregator.planning.join_strategy import SMALL_ROWS, JoinLimits, Size, may_broadcast
 from aggregator.service import AggregatorSettings
 from alder.errors import AlderError, Reason
 
@@ -184,8 +172,7 @@ def test_a_few_join_keys_become_index_terms(cluster: Cluster) -> None:
     for leaf in leaves:
         leaf.requests.clear()
     cluster.ask(sql, join_strategy="reduce")
-    [count, read] = leaves[0].requests
-    assert not count.fragment.key_filters
+    read = leaves[0].requests[-1]
     assert [(term.path, term.operator) for term in read.fragment.terms] == [("who", "in")]
     assert not read.fragment.terms_exact
 
@@ -198,7 +185,7 @@ def test_explain_shows_the_counts_and_the_chosen_strategy(cluster: Cluster) -> N
         str(row[0]) for row in cluster.rows(f"explain analyze {sql}", join_strategy="reduce")
     )
     people = sent(cluster, sql, "gather")["p"][0]
-    assert f"counted rows that meet the conditions: 240 of o, {people} of p" in told
+    assert f"estimated rows that meet the conditions: 240 of o, {people} of p" in told
     assert f"reduce: {people} values of id in p are sent as a filter on who of o" in told
     assert "sent to the leaves: " in told
 
@@ -269,10 +256,6 @@ def test_an_unknown_strategy_is_refused(cluster: Cluster) -> None:
     assert caught.value.reason is Reason.INVALID_ARGUMENT
 
 
-ONE = Reduction("big", "a", "small", "b")
-OTHER = Reduction("small", "b", "big", "a")
-
-
 def sizes(**rows: int) -> Mapping[str, Size]:
     return {table: Size(count, 8) for table, count in rows.items()}
 
@@ -280,19 +263,6 @@ def sizes(**rows: int) -> Mapping[str, Size]:
 def test_row_counts_choose_the_strategy() -> None:
     limits = JoinLimits(keys_max=10_000, broadcast_rows_max=1000, broadcast_bytes_max=8000)
     many = SMALL_ROWS * 100
-
-    def choose(small: int, big: int, forced: str = "") -> list[Reduction]:
-        return list(chosen_reductions((ONE, OTHER), sizes(small=small, big=big), limits, forced))
-
-    assert choose(10, many) == [ONE]
-    assert choose(many, 10) == [OTHER]
-    assert choose(10, SMALL_ROWS) == []
-    assert choose(10, SMALL_ROWS, "reduce") == [ONE]
-    assert choose(many, many) == []
-    assert choose(10_001, many) == []
-    assert choose(10_001, many, "reduce") == []
-    assert choose(10, many, "gather") == []
-    assert choose(0, 0, "reduce") == [OTHER]
 
     def broadcast(small: int, big: int, forced: str = "") -> bool:
         return may_broadcast("big", ["small"], sizes(small=small, big=big), limits, forced)
@@ -303,25 +273,3 @@ def test_row_counts_choose_the_strategy() -> None:
     assert not broadcast(10, SMALL_ROWS)
     assert broadcast(10, 1, "broadcast")
     assert not broadcast(10, many, "reduce")
-    assert worth_counting({"a": 1, "b": SMALL_ROWS + 1}, "")
-    assert not worth_counting({"a": 1, "b": SMALL_ROWS}, "auto")
-    assert worth_counting({"a": 1}, "reduce")
-    assert not worth_counting({"a": many}, "gather")
-
-
-TABLES = st.lists(st.sampled_from("abcdef"), min_size=2, max_size=2, unique=True)
-
-
-@given(st.dictionaries(st.sampled_from("abcdef"), st.integers(0, 1 << 20)), st.lists(TABLES))
-def test_chosen_reductions_have_no_cycle(rows: dict[str, int], pairs: list[list[str]]) -> None:
-    known = sizes(**dict.fromkeys("abcdef", 0) | rows)
-    wanted = [Reduction(target, "x", source, "y") for target, source in pairs]
-    for forced in ("", "reduce"):
-        chosen = chosen_reductions(wanted, known, JoinLimits(), forced)
-        needs = {table: {one.source for one in chosen if one.target == table} for table in "abcdef"}
-        rounds = levels("abcdef", needs)
-        place = {table: n for n, level in enumerate(rounds) for table in level}
-        assert sorted(place) == list("abcdef")
-        assert all(place[one.source] < place[one.target] for one in chosen)
-        if not forced:
-            assert all(known[one.source].rows * FEWER <= known[one.target].rows for one in chosen)

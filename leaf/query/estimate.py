@@ -1,0 +1,83 @@
+"""Estimates how many rows meet a fragment's conditions, from indexes and zone maps alone.
+
+Aggregators order the stages of a join by these estimates (Estimate in ``leaf.proto``). Conditions
+on different paths are taken to be independent, and the live tail to be like the segments.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+import pyarrow as pa
+
+from alder.catalog.field_types import column_name
+from alder.v1 import leaf_pb2
+from leaf.format.dictionary import TERMS_MAX
+from leaf.query.index_filter import Condition, IndexScope, filter_by_indexes
+from leaf.query.model import FragmentResult
+from leaf.query.shard_read import ShardAtCut
+from leaf.segment.reader import Segment
+
+
+def estimated(shards: Sequence[ShardAtCut], fragment: leaf_pb2.Fragment) -> FragmentResult:
+    """The result of a fragment that asks for an estimate. Raises AlderError(CORRUPT)."""
+    rows, decided = 0.0, fragment.terms_exact
+    for shard in shards:
+        by_path: dict[str, list[Condition]] = defaultdict(list)
+        for condition in shard.filter.wanted:
+            by_path[condition.path].append(condition)
+        decided = decided and len(shard.filter.wanted) == len(fragment.terms)
+        own = float(shard.rows_total)
+        for conditions in by_path.values() if own else ():
+            share = _share(shard.view.segments, conditions, shard.filter.scope)
+            own *= 1 if share is None else share
+            decided = decided and share is not None
+        rows += own
+    result = {"n": [round(rows)], "decided": [decided]}
+    segments = [segment for shard in shards for segment in shard.view.segments]
+    for binding in fragment.columns:
+        if binding.name in fragment.estimate.columns:
+            names = [column_name(tag, binding.path) for tag in binding.types]
+            result[binding.name] = [max((_distinct(segments, one) for one in names), default=0)]
+    return FragmentResult(pa.table(result), tuple(shard.scan() for shard in shards))
+
+
+def _share(
+    segments: Sequence[Segment], conditions: Sequence[Condition], scope: IndexScope
+) -> float | None:
+    """The share of rows that may meet the conditions on one path; None if no index can tell."""
+    rows = sum(segment.rows for segment in segments)
+    counts: dict[str, int] = {}
+    is_known = False
+    for condition in conditions:
+        # One condition at a time, because an intersection would read the rows of each.
+        found = [filter_by_indexes(segment, [condition], scope) for segment in segments]
+        count, kind = sum(one.count for one in found), condition.operator[0]
+        is_known = is_known or count < rows or any(one.exact for one in found)
+        counts[kind] = min(count, counts.get(kind, rows))
+    if not is_known:
+        return None
+    if "<" in counts and ">" in counts:
+        # Each value meets one bound of a range, and those inside it meet both.
+        path = conditions[0].path
+        names = [column_name(tag, path) for tag in scope.fields.get(path, ())]
+        nulls = rows - sum(_values(one, name) for one in segments for name in names) if names else 0
+        counts["<"] = min(counts["<"], max(counts["<"] + counts[">"] - rows + nulls, 0))
+    return min(counts.values()) / rows
+
+
+def _values(segment: Segment, name: str) -> int:
+    return segment.rows - segment.bounds(name).nulls if segment.has(name) else 0
+
+
+def _distinct(segments: Sequence[Segment], name: str) -> int:
+    """The distinct values of a column in the segment with the most values, at a low estimate."""
+    segment = max(segments, key=lambda one: _values(one, name), default=None)
+    if segment is None or not segment.has(name) or not name.startswith(("int:", "string:")):
+        return 0
+    if segment.has_repeated_values(name):
+        return segment.terms_count(name)
+    # Values that repeat would have an index of terms, unless the collection's settings forbid it.
+    bounds, found = segment.bounds(name), min(_values(segment, name) // 2, TERMS_MAX)
+    if isinstance(bounds.low, int) and isinstance(bounds.high, int):
+        return min(found, bounds.high - bounds.low + 1)
+    return found
