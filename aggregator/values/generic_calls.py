@@ -22,6 +22,9 @@ from alder.sql import text_times
 Rule = Callable[[Context, Call], Value]
 _RULES: Final[dict[str, tuple[Rule, int]]] = {}
 _PLACEHOLDER: Final = re.compile(r"%%|\{\{|%[-+ #0-9.]*l*(\w)|\{[^{}]*?(\w?)\}")
+_BETWEEN: Final = (
+    "CASE WHEN a3 IS NULL AND a1 <> a2 THEN strftime(a2, '%Y-%m-%dT%H:%M:%S.%fZ') ELSE a0 END"
+)
 _KEY_COUNTS: Final = frozenset({"count", "approx_count_distinct", "entropy", "hash"})
 
 
@@ -139,7 +142,24 @@ def _quantile(context: Context, call: Call) -> Value:
         node = _unless_only_strings(call, node, call.build([lengths, *call.arguments[1:]]))
     if any(one.kind is Kind.LIST for one in call.arguments[1:]):
         return context.mapped(Value(node, types.list_of(key.type)), unpack)
-    return unpack(Value(node, key.type if key.kind is Kind.TEXT else replace(key.type, sql="")))
+    found = unpack(Value(node, key.type if key.kind is Kind.TEXT else replace(key.type, sql="")))
+    if call.name == "median" and value.kind is Kind.TEXT:
+        return _median_time(context, call, found)
+    return found
+
+
+def _median_time(context: Context, call: Call, lower: Value) -> Value:
+    """If all strings are times, their median lies between the middle two. It is still a string."""
+    value = call.arguments[0]
+    if not text_times.has_times(context.spellings(value.type.origins)):
+        return lower
+    time = coercions.to(context, value, types.TIMESTAMP)
+    no_time = Value(
+        filled("CASE WHEN a0 IS NULL THEN strlen(a1) END", time.node, value.node), types.BIGINT
+    )
+    middle, others = (call.build([one]) for one in (time, no_time))
+    node = filled(_BETWEEN, lower.node, coercions.time(context, lower), middle, others)
+    return Value(node, lower.type.with_origins(types.UNKNOWN_ORIGIN))
 
 
 def _strings_if_no_numbers(context: Context, values: Sequence[Value]) -> Sequence[Value]:

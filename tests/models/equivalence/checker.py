@@ -124,7 +124,10 @@ class Checker:
         plan, rows = self._outcome(sql, store)
         problem = _problem(expected, rows, query.is_ordered)
         differs = problem and isinstance(rows, list) and isinstance(expected, list)
-        if differs and self._depends_on_row_order(plain, data_set, expected, query.is_ordered):
+        if differs and (
+            self._depends_on_row_order(plain, data_set, expected, query.is_ordered)
+            or self._has_ties(plain, generator.tie_breakers, data_set, query.is_ordered)
+        ):
             return False
         variant = f"{wrapper}, {data_set}, leaves: {leaves}"
         variant += "" if knows_spellings else ", no spellings"
@@ -170,6 +173,19 @@ class Checker:
         except duckdb.Error:
             return True
         return any(_problem(expected, rows, is_ordered) for rows in others)
+
+    def _has_ties(self, sql, tie_breakers, data_set, is_ordered):
+        """True if ties decide the result. Behind a join, other orders of rows don't show them."""
+        one = other = sql
+        for call, (first, last) in tie_breakers.items():
+            one, other = one.replace(call, first), other.replace(call, last)
+        if data_set == ODD:
+            results = [self._outcome(text, self._store(ODD, 1))[1] for text in (one, other)]
+        else:
+            results = [self._typed.rows(text) for text in (one, other)]
+        return all(isinstance(rows, list) for rows in results) and not same_rows(
+            *results, is_ordered
+        )
 
     @cached_property
     def _reordered(self):

@@ -85,6 +85,8 @@ class Expressions:
     def __init__(self, rng):
         self.rng = rng
         self.used = set()
+        self.tie_breakers = {}
+        """For each call that may pick any of several rows, two calls that pick opposite ones."""
         self._names = 0
 
     def chance(self, share):
@@ -187,6 +189,11 @@ class Expressions:
                 arguments[0] = f"{self.note('DISTINCT')} {arguments[0]}"
         if self.chance(0.15):
             after = f" {self.note('FILTER')} (WHERE {self.condition(scope, 1)})"
+        if BY_ANOTHER.fullmatch(name) and not inside:
+            self.tie_breakers[call(name, arguments)] = [
+                call(name, arguments, f" ORDER BY [{arguments[0]}] {one}")
+                for one in ("ASC", "DESC")
+            ]
         return Value(call(name, arguments, inside) + after, function.result)
 
     def window(self, scope):

@@ -83,6 +83,10 @@ RESULTS = {
     ],
     "SELECT least(stops[1].due, stops[2].due), greatest(stops[2].wait, stops[1].unknown) "
     "FROM {} t WHERE id = 1": [("2026-05-04T10:30:00+02:00", 70)],
+    "SELECT median(back), median(back) FILTER (id = 2), list_median([min(back), max(line)]) "
+    "FROM {} t": [
+        ("2026-05-04T08:45:00.000000Z", "Mon, 4 May 2026 09:00:00 GMT", "2026-05-04T08:30:00Z")
+    ],
     "SELECT count(DISTINCT line COLLATE NOCASE) FROM {} t": [(1,)],
     "SELECT (driver->'name')::VARCHAR, driver->>'name' FROM {} t WHERE id = 1": [('"ida"', "ida")],
     "WITH RECURSIVE r(n) AS (SELECT seats FROM {} t WHERE id = 1 UNION ALL SELECT n + 0.5 FROM r "
