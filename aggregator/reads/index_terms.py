@@ -8,7 +8,10 @@ the result, because indexes only narrow the candidate rows (invariant I3).
 import re
 from collections.abc import Callable, Iterable, Mapping
 from math import isfinite
+from string import punctuation
 from typing import Final
+
+import orjson
 
 from aggregator.statement import memberships, tree
 from aggregator.statement.names import Field
@@ -33,6 +36,12 @@ _ELEMENTS: Final[Mapping[str, str]] = {
 }
 """The term operator for each SQL function that tests whether a list contains elements."""
 _PREFIX: Final = frozenset({"starts_with", "prefix", "^@"})
+_SUBSTRING: Final = frozenset({"contains", "ends_with", "suffix", *_PREFIX})
+_LIKE: Final = frozenset({"~~", "~~*"})
+_LIKE_ESCAPE: Final = frozenset({"like_escape", "ilike_escape"})
+_ESCAPES: Final = frozenset(punctuation) - {"%", "_"}
+"""The escape characters that are understood. Letters are not, since ILIKE changes their case."""
+_LOWER: Final = frozenset({"lower", "lcase"})
 _PRESENCE: Final[Mapping[str, str]] = {
     "OPERATOR_IS_NULL": "null",
     "OPERATOR_IS_NOT_NULL": "not null",
@@ -50,7 +59,11 @@ def terms(
     conditions: Iterable[tree.Node], field_of: Callable[[str], Field | None]
 ) -> list[leaf_pb2.Term]:
     """Extracts the index terms from conditions that are combined by AND."""
-    return [term for condition in conditions for term in _of_condition(condition, field_of)]
+    return [
+        term
+        for condition in conditions
+        for term in _of_condition(condition, field_of) or _of_substrings(condition, field_of)
+    ]
 
 
 def exact(condition: tree.Node, field_of: Callable[[str], Field | None]) -> list[leaf_pb2.Term]:
@@ -74,7 +87,7 @@ def _of_condition(node: tree.Node, field_of: Callable[[str], Field | None]) -> l
         pairs = [(node["input"], ">=", [node["lower"]]), (node["input"], "<=", [node["upper"]])]
     elif kind in _PRESENCE:
         pairs = [(node["children"][0], _PRESENCE[kind], [])]
-    elif kind == "FUNCTION" and len(tree.arguments(node)) == 2:
+    elif len(_positional(node)) == 2:
         pairs = _of_function(node, field_of)
     else:
         return []
@@ -105,6 +118,45 @@ def _of_function(
     if operator == "has any":
         return [(column, operator, elements)] if elements else []
     return [(column, "has", [element]) for element in elements]
+
+
+def _of_substrings(node: tree.Node, field_of: Callable[[str], Field | None]) -> list[leaf_pb2.Term]:
+    """Returns a term with the substrings that every match of a pattern contains, ignoring case."""
+    arguments = _positional(node)
+    literals = [tree.literal(argument) for argument in arguments[1:]]
+    texts = [literal[1] for literal in literals if literal and literal[0] == "STRING"]
+    if not texts or len(texts) < len(literals):
+        return []
+    column = arguments[0]
+    if str(column.get("function_name")).lower() in _LOWER and len(tree.arguments(column)) == 1:
+        (column,) = tree.arguments(column)
+    entry = field_of(column["column_names"][-1]) if column.get("type") == "COLUMN_REF" else None
+    if entry is None or entry.overflow or entry.sql_type != "VARCHAR":
+        return []
+    substrings = _substrings(str(node["function_name"]).lower(), texts)
+    values = [orjson.dumps(one).decode() for one in substrings if one]
+    term = leaf_pb2.Term(path=entry.path, operator="contains", values_json=values)
+    return [term] if values else []
+
+
+def _substrings(function: str, texts: list[str]) -> list[str]:
+    """The substrings that a string must contain for a function of it and ``texts`` to be true."""
+    match texts:
+        case [text] if function in _SUBSTRING:
+            return [text]
+        case [pattern] if function in _LIKE:
+            return re.split("[%_]", pattern)
+        case [pattern, escape] if function in _LIKE_ESCAPE and escape in _ESCAPES:
+            mark = re.escape(escape)
+            runs = re.findall(f"(?:{mark}[%_{mark}]|[^%_{mark}])+", pattern)
+            return [re.sub(f"{mark}(.)", r"\1", run) for run in runs]
+    return []
+
+
+def _positional(node: tree.Node) -> list[tree.Node]:
+    """The arguments of a function call; none if some are named, as those may be in any order."""
+    plain = node.get("type") == "FUNCTION" and not any(one["name"] for one in node["arguments"])
+    return tree.arguments(node) if plain else []
 
 
 def _is_list(column: tree.Node, field_of: Callable[[str], Field | None]) -> bool:

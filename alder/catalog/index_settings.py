@@ -8,7 +8,10 @@ A setting is written ``PATH=KIND``, with one of these kinds:
 - ``hashes`` builds a hash index, for equality conditions on strings.
 - ``sorted`` stores numbers and times in order, even if they are already nearly in order.
 - ``text`` adds a full-text index, which `match` uses, to the default index.
+- ``ngram`` adds an index of substrings, which LIKE and ILIKE use, to the default index.
 - ``geo`` adds a grid index to the default index, for ``[longitude, latitude]`` points.
+
+A path may have several of the kinds that add an index, or else one setting.
 """
 
 from collections.abc import Iterable
@@ -20,13 +23,16 @@ from alder.common_errors import invalid, over_limit
 
 AUTO: Final = "auto"
 NONE: Final = "none"
-ACCESS_KINDS: Final = ("births", "elements", "geo", "hashes", "sorted", "terms", "text", "zones")
+ACCESS_KINDS: Final = (
+    "births", "elements", "geo", "hashes", "ngram", "sorted", "terms", "text", "zones",
+)  # fmt: skip
 """The kinds of index that a query can disable.
 
 ``elements`` covers all indexes of lists, ``births`` finds rows by ``_id``, and ``zones`` are zone
 maps, which also find rows without a value.
 """
-KINDS: Final = (AUTO, NONE, "terms", "hashes", "sorted", "text", "geo")
+_ADDITIONAL: Final = ("text", "ngram", "geo")
+KINDS: Final = (AUTO, NONE, "terms", "hashes", "sorted", *_ADDITIONAL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,15 +57,18 @@ class IndexSetting:
 
 
 def wanted_kind(settings: Iterable[IndexSetting], path: str) -> str:
-    """Returns the kind of index that is configured for a path; ``auto`` by default."""
-    return next((setting.kind for setting in settings if setting.path == path), AUTO)
+    """Returns the kind of index that is configured for a path; ``auto`` by default.
+
+    Several kinds are joined by commas.
+    """
+    return ",".join(setting.kind for setting in settings if setting.path == path) or AUTO
 
 
 def check_index_settings(
     settings: Iterable[IndexSetting], settings_max: int, characters_max: int
 ) -> None:
     """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the index settings are invalid."""
-    known: set[str] = set()
+    known: dict[str, list[str]] = {}
     for setting in settings:
         if setting.kind not in KINDS:
             raise invalid(
@@ -77,8 +86,12 @@ def check_index_settings(
             paths.split(setting.path)
         except ValueError as error:
             raise invalid(f"invalid index path: {error}") from error
-        if setting.path in known:
-            raise invalid(f"{setting.path} has two index settings; keep only one")
-        known.add(setting.path)
-    if len(known) > settings_max:
+        others = known.setdefault(setting.path, [])
+        if setting.kind in others or (others and not {setting.kind, *others} <= set(_ADDITIONAL)):
+            raise invalid(
+                f"{setting.path} has two index settings; keep only one, or combine different "
+                f"kinds of {', '.join(_ADDITIONAL)}"
+            )
+        others.append(setting.kind)
+    if sum(map(len, known.values())) > settings_max:
         raise over_limit(f"a collection may have at most {settings_max} index settings")

@@ -27,7 +27,8 @@ TEXT_TOP: Final = 6
 TEXT_PAGE: Final = 7
 TERM_PAGE: Final = 8
 TERM_BITS: Final = 9
-_PARTS: Final = range(TERM_BITS + 1)
+NGRAM_PAGE: Final = 10
+_PARTS: Final = range(NGRAM_PAGE + 1)
 
 TEMPLATES: Final = "_template"
 """The name of the column that holds each row's template (see ``document_templates``)."""
@@ -41,6 +42,7 @@ class Index(StrEnum):
     SORTED = "sorted"
     TEXT = "text"
     GEO = "geo"
+    NGRAM = "ngram"
 
 
 @dataclass(frozen=True, slots=True)

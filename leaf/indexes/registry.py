@@ -2,7 +2,7 @@
 
 Each column type has a list of index kinds in order of preference. The first kind that suits the
 column's values is built. The settings of a collection can choose another kind for a path. A
-``text`` or ``geo`` index is built in addition to the column's default index.
+``text``, ``ngram`` or ``geo`` index is built in addition to the column's default index.
 """
 
 from collections.abc import Mapping
@@ -23,12 +23,15 @@ from leaf.indexes.base import (
 from leaf.indexes.elements import ElementIndex
 from leaf.indexes.geo import Geo
 from leaf.indexes.hashes import Hashes
+from leaf.indexes.ngrams import Ngrams
 from leaf.indexes.sorted_values import Sorted
 from leaf.indexes.terms import Terms
 from leaf.indexes.text import Text, is_outdated
 
 _HASHES: Final = Hashes()
-_ADDITIONAL: Final[Mapping[str, PartwiseKind]] = {kind.index: kind for kind in (Text(), Geo())}
+_ADDITIONAL: Final[Mapping[str, PartwiseKind]] = {
+    kind.index: kind for kind in (Text(), Ngrams(), Geo())
+}
 """Kinds that are built in addition to the default one."""
 _ALL: Final[tuple[IndexKind, ...]] = (Terms(), _HASHES, Sorted(), *_ADDITIONAL.values())
 KINDS: Final[Mapping[Index, IndexKind]] = {kind.index: kind for kind in _ALL}
@@ -46,20 +49,13 @@ Indexed = tuple[tuple[IndexMeta, ...], tuple[Block, ...]]
 
 
 def indexed(column: Column, wanted: str = AUTO) -> Indexed:
-    """Builds all indexes of a column. ``wanted`` is the index kind from the collection settings."""
-    beside = _ADDITIONAL.get(wanted)
-    if beside is not None:
-        metas, blocks = indexed(column)
-        built = beside.build(column, NO_OPTIONS)
-        return (
-            (metas, blocks) if built is None else ((*metas, built.meta), (*blocks, *built.blocks))
-        )
-    options = NO_OPTIONS if wanted == AUTO else {ALWAYS: ""}
-    for index in _candidates(column.tag, wanted):
-        built = KINDS[index].build(column, options)
-        if built is not None:
-            return (built.meta,), built.blocks
-    return (), ()
+    """Builds all indexes of a column. ``wanted`` is the result of `index_settings.wanted_kind`."""
+    main, additional = _parsed(wanted)
+    options = NO_OPTIONS if main == AUTO else {ALWAYS: ""}
+    tried = (KINDS[index].build(column, options) for index in _candidates(column.tag, main))
+    made = [next(filter(None, tried), None), *(one.build(column, NO_OPTIONS) for one in additional)]
+    built = [one for one in made if one is not None]
+    return tuple(one.meta for one in built), tuple(block for one in built for block in one.blocks)
 
 
 def has_index(tag: str) -> bool:
@@ -72,16 +68,18 @@ def needs_rebuild(meta: SegmentMeta) -> bool:
     return any(is_outdated(index) for one in meta.columns.values() for index in one.indexes)
 
 
-def partwise(tag: str, wanted: str = AUTO) -> PartwiseKind | None:
-    """Chooses an index kind that can be built one range of rows at a time, for a large column.
+def partwise(tag: str, wanted: str = AUTO) -> list[PartwiseKind]:
+    """Chooses the indexes of a large column, which must be built one range of rows at a time."""
+    main, additional = _parsed(wanted)
+    hashed = main in {AUTO, Index.HASHES, Index.TERMS} and (tag != "int" or main != AUTO)
+    kinds: list[PartwiseKind] = [_HASHES, *additional] if hashed else additional
+    return [kind for kind in kinds if tag in kind.tags]
 
-    Returns None if no such kind fits both the column type ``tag`` and the setting ``wanted``.
-    """
-    beside = _ADDITIONAL.get(wanted)
-    if beside is not None and tag in beside.tags:
-        return beside
-    can = tag in _HASHES.tags and (tag != "int" or wanted != AUTO)
-    return _HASHES if can and wanted in {AUTO, Index.HASHES, Index.TERMS, *_ADDITIONAL} else None
+
+def _parsed(wanted: str) -> tuple[str, list[PartwiseKind]]:
+    """Splits a path's settings into that of the main index, and the additional kinds."""
+    additional = [_ADDITIONAL[kind] for kind in wanted.split(",") if kind in _ADDITIONAL]
+    return (AUTO if additional else wanted), additional
 
 
 def _candidates(tag: str, wanted: str) -> tuple[Index, ...]:

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final
 
 import numpy as np
@@ -25,16 +25,19 @@ from alder.common_errors import invalid
 from alder.sql import geo_points, text_search
 from alder.v1 import leaf_pb2
 from leaf.format.pages import PAGE_ROWS
-from leaf.indexes import zones
+from leaf.indexes import ngrams, zones
 from leaf.indexes.base import Candidates
 from leaf.indexes.row_sets import RowSet, all_rows, no_rows, union
+from leaf.indexes.search_values import SearchValues
 from leaf.rows.row_ids import Streams, is_id, parse_ids
 from leaf.segment.reader import Segment
 
 Scalar = str | int | float | bool
 EXACT_INT_MAX: Final = 1 << 53
 """Beyond it an integer compared as DOUBLE may equal its neighbours."""
-_SEVERAL: Final = frozenset({"in", "has any", text_search.OPERATOR, geo_points.OPERATOR})
+_SEVERAL: Final = frozenset(
+    {"in", "has any", text_search.OPERATOR, geo_points.OPERATOR, ngrams.OPERATOR}
+)
 _WITHOUT_VALUE: Final = frozenset({"null", "not null"})
 _ELEMENTS: Final = frozenset({"has", "has any"})
 _EQUALITY: Final = frozenset({"=", "in", "<>"})
@@ -215,11 +218,11 @@ def stored_equality(condition: Condition, scope: IndexScope) -> tuple[str, pa.Ar
 def _match_condition(
     segment: Segment, condition: Condition, scope: IndexScope
 ) -> _ConditionMatch | None:
-    path = condition.path
+    path, given = condition.path, SearchValues.of(condition.values)
     if path == "_time":
         if condition.operator in _WITHOUT_VALUE:
             return None
-        micros = _micros(condition.values)
+        micros = given.converted("_time", partial(_micros, given))
         if micros is None:
             return None
         return _match_any_column(
@@ -236,9 +239,9 @@ def _match_condition(
         return None
     if condition.operator in _WITHOUT_VALUE:
         return _match_null(segment, condition, columns, scope)
-    found = []
+    found, mixed = [], len(columns) > 1
     for name, tag in columns.items():
-        values = _stored_values(condition, tag, len(columns) > 1)
+        values = given.converted((tag, mixed), partial(_stored_values, condition, tag, mixed))
         if values is None:
             return None
         if values and segment.has(name):
@@ -298,18 +301,18 @@ def _match_column(
     scope: IndexScope,
 ) -> Candidates | None:
     """The rows of one column that can meet a comparison; None where nothing can tell."""
-    by_zones = zones.KIND not in scope.excluded_indexes
     *indexes, zone_map = segment.indexes(name)
-    in_zones = None
-    if by_zones and operator not in {"=", "in"}:
-        in_zones = zone_map.find(operator, values)
-        if in_zones is not None and in_zones.count <= PAGE_ROWS:
+    in_zones = None if zones.KIND in scope.excluded_indexes else zone_map.find(operator, values)
+    if in_zones is not None:
+        # An index finds the few rows of an equality faster than a scan of even one page.
+        enough = operator not in {"=", "in"} and (in_zones.exact or in_zones.count <= PAGE_ROWS)
+        if enough or not in_zones.count:
             return in_zones
     for index in indexes:
         found = None if index.kind in scope.excluded_indexes else index.find(operator, values)
         if found is not None:
             return found
-    return zone_map.find(operator, values) if by_zones and in_zones is None else in_zones
+    return in_zones
 
 
 def _stored_values(

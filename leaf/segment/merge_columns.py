@@ -77,7 +77,7 @@ class MergedPages:
     """A range of pages of the merged column, and the index data and spellings of these rows."""
 
     pages: Pages
-    part: Part | None
+    index_parts: tuple[Part, ...]
     spellings: Spellings
 
 
@@ -146,7 +146,7 @@ def merge_pages(
     order: Order,
     page_rows: int,
     first_row: int,
-    kind: PartwiseKind | None,
+    kinds: Sequence[PartwiseKind],
     what: str,
 ) -> MergedPages:
     """Builds the pages for one row range of a merged column, without dictionary encoding.
@@ -157,8 +157,8 @@ def merge_pages(
     """
     values = _values(name, parts, order, what)
     pages = plain_pages(number, tag_of(name), values, page_rows, first_row)
-    part = None if kind is None else kind.part(values, first_row)
-    return MergedPages(pages, part, spellings_of(values) if tag_of(name) == "string" else NONE)
+    spellings = spellings_of(values) if tag_of(name) == "string" else NONE
+    return MergedPages(pages, tuple(kind.part(values, first_row) for kind in kinds), spellings)
 
 
 def _values(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:

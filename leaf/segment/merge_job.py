@@ -164,9 +164,9 @@ class _Merge:
         page_rows = min(meta.page_rows for meta in found)
         zone_rows = found[0].zone_rows
         tag = tag_of(name, bool(self._cluster_by))
-        kind = partwise(tag, index_of(name, self._indexes))
+        kinds = partwise(tag, index_of(name, self._indexes))
         zones: list[Zone] = []
-        parts_of_index = []
+        index_parts = []
         spelled = spellings.NONE
         while (first := len(zones)) * zone_rows < len(order):
             parts, end = self._run(name, order, first, zone_rows)
@@ -178,20 +178,19 @@ class _Merge:
                 order.part(first * zone_rows, end * zone_rows),
                 page_rows,
                 first * zone_rows,
-                kind,
+                kinds,
                 self._what,
             )
             zones.extend(merged.pages[0])
             self._writer.put(merged.pages[1])
             spelled = spellings.merged(spelled, merged.spellings)
-            if merged.part is not None:
-                parts_of_index.append(merged.part)
+            index_parts.append(merged.index_parts)
         if all(zone.empty for zone in zones):
             return None
         indexes: tuple[IndexMeta, ...] = ()
-        if kind is not None:
-            built = self._compute(kind.joined, number, parts_of_index)
-            indexes = (built.meta,)
+        for kind, own in zip(kinds, zip(*index_parts, strict=True), strict=True):
+            built = self._compute(kind.joined, number, own)
+            indexes += (built.meta,)
             self._writer.put(built.blocks)
         noted = tuple(sorted(spelled)) if tag == "string" else None
         return ColumnMeta(number, page_rows, zone_rows, False, indexes, tuple(zones), noted)

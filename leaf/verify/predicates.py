@@ -1,9 +1,9 @@
 """Builds test predicates from a column's values, for CHECK INDEX and `alder verify`.
 
 There is a predicate for every kind of condition that an index supports: comparisons, prefixes, list
-elements, null checks, word searches, and geographic bounding boxes. A seed decides which values are
-used. The values are spread evenly over the rows. They include the minimum and maximum of some
-pages, because index bugs are most common at boundaries.
+elements, null checks, word and substring searches, and geographic bounding boxes. A seed decides
+which values are used. The values are spread evenly over the rows. They include the minimum and
+maximum of some pages, because index bugs are most common at boundaries.
 """
 
 import re
@@ -32,6 +32,7 @@ from alder.sql.geo_points import (
 )
 from alder.v1 import leaf_pb2
 from leaf.format.segment_meta import Index
+from leaf.indexes import ngrams
 from leaf.rows.row_ids import Streams
 
 PREDICATE_COLUMN: Final = "c0"
@@ -110,6 +111,8 @@ def sample_predicates(
             made += _prefixes(binding, texts)
         if Index.TEXT in indexes:
             made += _searches(binding, texts)
+        if Index.NGRAM in indexes:
+            made += _substrings(binding, texts)
     elif binding.sql_type in _LISTS:
         elements: list[Scalar] = []
         for name, values in columns.items():
@@ -195,6 +198,19 @@ def _searches(binding: leaf_pb2.ColumnBinding, texts: Sequence[str]) -> list[Pre
             exact=False,
         )
         for row, prefix in wanted
+    ]
+
+
+def _substrings(binding: leaf_pb2.ColumnBinding, texts: Sequence[str]) -> list[Predicate]:
+    """Builds searches for the second half of each of ``texts``, in upper case."""
+    return [
+        Predicate(
+            _term(binding, ngrams.OPERATOR, [half]),
+            f"contains(lower({binding.name}), lower({_literal(half, binding.sql_type)}))",
+            _shortened(f"{ngrams.OPERATOR} {half!r}"),
+            exact=False,
+        )
+        for half in dict.fromkeys(text[len(text) // 2 :].upper() for text in texts)
     ]
 
 

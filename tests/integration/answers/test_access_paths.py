@@ -32,6 +32,7 @@ INDEXES = (
     "size=sorted",
     "score=sorted",
     "select=text",
+    "select=ngram",
     "tags=terms",
     "numbers=hashes",
     "spot=geo",
@@ -110,6 +111,8 @@ def _narrowing() -> list[str]:
         "{user.address.city} IS NULL AND {size} = 1",
         "{select} IS NOT NULL",
         "{select} = ''",
+        "{select} ILIKE '%QUOTE%slash%'",
+        "contains({select}, 'nowhere')",
         "list_contains({tags}, 'ü')",
         "list_has_any({tags}, ['b', 'c'])",
         "list_has_all({numbers}, [1, 2, 3])",
@@ -159,3 +162,14 @@ def test_every_access_path_returns_the_reference_rows(
     assert {kind for kind in ALL if asked.alone[kind] < 2} == set()
     assert {engine for engine in ENGINES if asked.engines[engine] < 20} == set()
     assert asked.partials_hits > 20
+
+
+def test_each_pattern_of_a_parameter_is_looked_up_in_the_ngram_index(
+    connection: Connection, documents: list[str]
+) -> None:
+    texts = [json.loads(document).get("select") or "" for document in documents]
+    connection.execute("RESET ALL")
+    for part in ("quote", "nowhere", "slash"):
+        cursor = connection.execute('SELECT id FROM paths WHERE "select" LIKE ?', [f"%{part}%"])
+        assert len(cursor.fetchall()) == sum(part in text for text in texts)
+        assert "ngram index(select)" in cursor.trailer.collections[0].access_paths

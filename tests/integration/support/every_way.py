@@ -20,6 +20,7 @@ KIND_OF_PATH = {
     "sorted values": "sorted",
     "postings": "terms",
     "text index": "text",
+    "ngram index": "ngram",
     "zone map": "zones",
     "absence": "zones",
     "geo cells": "geo",

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from aggregator.reads.index_terms import terms
+from aggregator.reads.index_terms import exact, terms
 from aggregator.statement.names import Field
 from aggregator.statement.syntax import Parser
 
@@ -40,13 +40,32 @@ def parser() -> Iterator[Parser]:
         ("s LIKE 'ab%'", [("s", "prefix", ['"ab"'])]),
         ("starts_with(s, 'a%_')", [("s", "prefix", ['"a%_"'])]),
         ("s ^@ 'ab'", [("s", "prefix", ['"ab"'])]),
-        ("s LIKE 'a_b%'", []),
-        ("s LIKE '%b'", []),
+        ("starts_with(search_string := s, string := 'ab')", []),
+        ("s LIKE 'a_b%'", [("s", "contains", ['"a"', '"b"'])]),
+        ("s LIKE '%b'", [("s", "contains", ['"b"'])]),
+        ("s ILIKE 'Ab%'", [("s", "contains", ['"Ab"'])]),
+        (r"s LIKE '%a\_b'", [("s", "contains", [r'"a\\"', '"b"'])]),
+        ("s LIKE '%a!_b!!%c!d' ESCAPE '!'", [("s", "contains", ['"a_b!"', '"c"', '"d"'])]),
+        ("s ILIKE '%ab%' ESCAPE 'A'", []),
+        ("s LIKE '%ab%' ESCAPE s", []),
+        ("lower(s) LIKE '%ab%'", [("s", "contains", ['"ab"'])]),
+        ("upper(s) LIKE '%AB%'", []),
+        ("s LIKE '%ab%' COLLATE noaccent", []),
+        ("ends_with(s, 'a%')", [("s", "contains", ['"a%"'])]),
+        ("contains('ab', s)", []),
+        ("contains(search_string := s, string := 'ab')", []),
+        ("s LIKE '%_%'", []),
+        ("s LIKE NULL", []),
+        ("n LIKE '%12%'", []),
+        ("o LIKE '%ab%'", []),
+        ("s NOT ILIKE '%ab%'", []),
+        ("NOT contains(s, 'ab')", []),
+        ("s LIKE '%ab%' OR n = 1", []),
         ("s NOT LIKE 'ab%'", []),
-        ("s LIKE 'ab%c'", []),
+        ("s LIKE 'ab%c'", [("s", "contains", ['"ab"', '"c"'])]),
         ("list_contains(l, 'x')", [("l", "has", ['"x"'])]),
         ("'x' IN l", [("l", "has", ['"x"'])]),
-        ("contains(s, 'x')", []),
+        ("contains(s, 'x')", [("s", "contains", ['"x"'])]),
         ("array_has(i, 3)", [("i", "has", ["3"])]),
         ("list_contains(i, '3')", []),
         ("list_contains(l, NULL)", []),
@@ -75,3 +94,4 @@ def test_terms_of_conditions(
     node = parser.parse(f"SELECT 1 FROM rows WHERE {condition}").node["where_clause"]
     found = [(t.path, t.operator, list(t.values_json)) for t in terms([node], FIELDS.get)]
     assert found == expected
+    assert "contains" not in {term.operator for term in exact(node, FIELDS.get)}
