@@ -6,9 +6,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from asked_shard import AskedShard, asked_shard
+from asked_shard import AskedShard, asked_shard, calls_of
 from kernels_model import documents
 from shard_model import merge_now
+
+from leaf.query import index_filter
 
 SEGMENTS = 5
 EQUALITIES = {
@@ -78,3 +80,24 @@ def test_zone_maps_of_all_conditions_come_before_any_index(ordered: AskedShard) 
 def test_no_query_builds_anything_for_later_ones(ordered: AskedShard) -> None:
     found = [count_and_reads(ordered, "word = 'w3'") for _ in range(20)]
     assert found == [(71, 2 * SEGMENTS)] + [(71, 0)] * 19
+
+
+def test_an_equality_reads_only_the_index_of_segments_whose_bounds_allow_it(
+    ordered: AskedShard,
+) -> None:
+    assert count_and_reads(ordered, "few = 23") == (10, 2)
+    assert count_and_reads(ordered, "few in (3, 45, 99)") == (20, 4)
+    assert count_and_reads(ordered, "word = 'x'") == (0, 0)
+
+
+def test_a_range_reads_nothing_of_segments_that_lie_within_it(ordered: AskedShard) -> None:
+    assert count_and_reads(ordered, "n >= 100 and n < 400") == (300, 0)
+    assert count_and_reads(ordered, "n > 150") == (349, 1)
+
+
+def test_values_are_converted_once_for_all_segments(
+    ordered: AskedShard, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    converted = calls_of(monkeypatch, index_filter, "_stored_values")
+    assert count_and_reads(ordered, "few in (1, 11, 21, 31, 41) and word = 'w0'")[0] == 7
+    assert len(converted) == 2

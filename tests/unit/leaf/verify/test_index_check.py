@@ -11,7 +11,6 @@ from typing import Any
 import numpy as np
 import pytest
 from leaf_model import QUICK, Document, ask, bound, push, rows_bytes, with_leaf
-from numpy.typing import NDArray
 from shard_model import opened, put, seal_now
 from waiting import WAIT_S_MAX, until
 
@@ -348,13 +347,12 @@ def test_predicates_alone_find_a_row_that_is_left_out(
     """The result of narrowing is compared with a scan, not only the stored index entries."""
     from leaf.indexes import terms
 
-    right = terms._rows
+    right = terms._TermIndex._rows
 
-    def wrong(slices: Sequence[NDArray[np.uint32]], one: bool) -> RowSet:
-        rows = right(slices, one)
-        return of_numbers(rows.rows()[:-1].astype(np.uint32))
+    def wrong(*arguments: object) -> RowSet:
+        return of_numbers(right(*arguments).rows()[:-1].astype(np.uint32))
 
-    monkeypatch.setattr(terms, "_rows", wrong)
+    monkeypatch.setattr(terms._TermIndex, "_rows", wrong)
     found = checked(shard, tools)
     assert found["postings"].verdict == DIFFERENT
     assert " leaves out log/0/" in found["postings"].detail
