@@ -76,7 +76,8 @@ class ZoneMap:
             least, greatest = wanted.truncated.item(0), wanted.truncated.item(-1)
             if greatest < bounds.outer[0] or least > bounds.outer[1]:
                 return _NOTHING
-            if bounds.inner[0] < least < bounds.inner[1]:
+            low, high = bounds.inner
+            if low < high and low <= least <= high:
                 return self._all_with_values
         return self._chosen(*self.matches(operator, wanted))
 

@@ -45,6 +45,9 @@ class ShardFilter:
         self.wanted: Final = [replace(one, values=SearchValues.of(one.values)) for one in wanted]
         self.scope: Final = scope
         self._cancellation = cancellation
+        # The index filter starts with the first equality, and asks its zone map by itself.
+        ordered = sorted(self.wanted, key=lambda one: one.operator not in {"=", "in"})
+        self._later = [] if zones.KIND in scope.excluded_indexes else ordered[1:]
         self._zones_only = replace(scope, excluded_indexes=_STORED_INDEXES)
         self._equalities: dict[Condition, tuple[str, pa.Array] | None] = {}
         self._found: dict[Segment, CandidateRows] = {}
@@ -76,11 +79,10 @@ class ShardFilter:
 
     def _pruned(self, segment: Segment) -> CandidateRows | None:
         """The empty result if any zone map rules the segment out, so that no index is read."""
-        if len(self.wanted) > 1 and zones.KIND not in self.scope.excluded_indexes:
-            for condition in self.wanted:
-                found = filter_by_indexes(segment, [condition], self._zones_only)
-                if not found.count:
-                    return found
+        for condition in self._later:
+            found = filter_by_indexes(segment, [condition], self._zones_only)
+            if not found.count:
+                return found
         return None
 
     def _rows_of_chunk(self, chunk: MemtableChunk, condition: Condition) -> Rows | None:
