@@ -151,9 +151,10 @@ class JoinOrder:
             if table in sources:
                 del waiting[table]
                 cost += self._costs.stage_rows + source.rows * self._costs.source_row
-        # The rows that keys leave are scattered, so more pages are read than their share.
         for table in self._waiting:
-            cost += self._estimates[table].scanned * sqrt(prod(shares[table].values()))
+            # Rows are scattered, so a share of them lies in a larger share of the pages.
+            estimate = self._estimates[table]
+            cost += sqrt(estimate.stored * estimate.scanned * prod(shares[table].values()))
         return cost, sources
 
     def _expected(self, table: str, shares: _Shares) -> Source:

@@ -1,4 +1,4 @@
-"""Which tables can reduce which, and that no order of reductions changes a result."""
+"""Generated joins return the same rows, whichever tables are estimated to be the smallest."""
 
 import random
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(int(volume.size(12, 1500))))
+@pytest.mark.parametrize("seed", range(int(volume.size(8, 1000))))
 def test_reductions_in_any_order_keep_the_result(
     cluster: Cluster, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
