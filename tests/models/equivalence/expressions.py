@@ -221,7 +221,11 @@ class Expressions:
                 start = rng.choice((width, width, "UNBOUNDED"))
                 frame = f"{self.note('RANGE')} BETWEEN {start} PRECEDING AND CURRENT ROW"
                 over = f"{key}{rng.choice(('', ' DESC'))} {frame}"
-        called = call(function.name, self._arguments(scope, function, 0))
+        arguments = self._arguments(scope, function, 0)
+        if function.name in {"lag", "lead"} and function.parameters[2:] in {(FLOAT,), (MIXED,)}:
+            # DuckDB rounds the default if the value is an integer there, as it is not in Alder.
+            arguments[0] = f"coalesce({arguments[0]}, NULL::DOUBLE)"
+        called = call(function.name, arguments)
         return Value(f"{called} OVER ({partition}ORDER BY {over})", function.result)
 
     def _leaf(self, scope, kind):

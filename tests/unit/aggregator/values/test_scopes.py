@@ -87,6 +87,7 @@ RESULTS = {
     "FROM {} t": [
         ("2026-05-04T08:45:00.000000Z", "Mon, 4 May 2026 09:00:00 GMT", "2026-05-04T08:30:00Z")
     ],
+    "SELECT lag(seats, 1, fare) OVER (ORDER BY id) + 0 FROM {} t WHERE id = 1": [(0.3,)],
     "SELECT count(DISTINCT line COLLATE NOCASE) FROM {} t": [(1,)],
     "SELECT (driver->'name')::VARCHAR, driver->>'name' FROM {} t WHERE id = 1": [('"ida"', "ida")],
     "WITH RECURSIVE r(n) AS (SELECT seats FROM {} t WHERE id = 1 UNION ALL SELECT n + 0.5 FROM r "
