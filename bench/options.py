@@ -15,6 +15,7 @@ ROWS: Final = (
     *(f"A{number}" for number in range(1, 8)),
     *(f"T{number}" for number in range(1, 6)),
     *(f"L{number}" for number in (*range(1, 7), 9, 10)),
+    *(f"S{number}" for number in range(1, 6)),
 )
 
 
@@ -63,6 +64,16 @@ class Options:
     live_s: float = _size(60.0, "seconds per rate in L1; also sets the duration of L3, L4 and L9")
     collections: int = _size(1_000, "collections in L9")
     clients_s: float = _size(60.0, "seconds of queries in A4; also scales A5, A7 and L6")
+    web_rows: int = _size(4_000_000, "page views in S1")
+    order_events: int = _size(5_000_000, "events in S2 and S5")
+    log_lines: int = _size(5_000_000, "log lines in S3")
+    scan_tpch_scale: float = _size(1.0, "scale factor of S4: 6 million line items at 1")
+    data_seed: int = _size(1, "seed of the tables of S1, S2, S3 and S5")
+    literal_seed: int = _size(1, "seed of the literals in the statements of S1, S2, S3 and S5")
+    statements: str = _size("", "statements to run in S1 to S4, such as top_pages,rereads")
+    each_statement: bool = _size(False, "print the times of each statement of S1 to S4, by ratio")
+    restart_each: bool = _size(False, "restart before each statement of S1 to S4, not only once")
+    serve_arguments: str = _size("", "more arguments for `alder serve` in the S rows")
 
 
 SHORT: Final = Options(
@@ -88,6 +99,10 @@ SHORT: Final = Options(
     live_s=3.0,
     collections=40,
     clients_s=3.0,
+    web_rows=20_000,
+    order_events=50_000,
+    log_lines=50_000,
+    scan_tpch_scale=0.01,
 )
 """Sizes for a smoke test that takes a few minutes. Its figures are meaningless."""
 
@@ -128,18 +143,27 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
         metavar="CHECKOUT",
         help="another checkout, with its own .venv, to compare with in the L rows except L5, L9",
     )
-    parser.add_argument("--scratch", type=Path, help="keep generated files in this directory")
+    parser.add_argument(
+        "--scratch",
+        type=Path,
+        help="keep generated files, and the loaded tables of the S rows, in this directory",
+    )
     for size in fields(Options):
+        flag, meaning = f"--{size.name.replace('_', '-')}", size.metadata["help"]
+        if size.default is False:
+            parser.add_argument(flag, action="store_true", help=meaning)
+            continue
         parser.add_argument(
-            f"--{size.name.replace('_', '-')}",
+            flag,
             type=type(size.default),
-            metavar="N" if isinstance(size.default, int | float) else "PATHS",
-            help=f"{size.metadata['help']} ({size.default or 'none'})",
+            metavar="N" if isinstance(size.default, int | float) else "TEXT",
+            help=f"{meaning} ({size.default or 'none'})",
         )
     parser.add_argument(
         "--results",
         type=Path,
-        help="directory for the results (bench/results; not saved with --short or --beside)",
+        help="directory for the results (bench/results; not saved with --short, --beside or "
+        "--statements)",
     )
     given = parser.parse_args(arguments)
     chosen = tuple(name.strip().upper() for name in given.only.split(","))
@@ -152,5 +176,6 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
     changes = {name: value for name, value in sizes.items() if value is not None}
     options = replace(SHORT if given.short else Options(), **changes)
     rows = tuple(name for name in ROWS if name in chosen)
-    results = given.results or (None if given.short or given.beside else RESULTS)
+    partial = given.short or given.beside or given.statements
+    results = given.results or (None if partial else RESULTS)
     return Arguments(options, rows, peers, given.beside, given.scratch, results)

@@ -54,8 +54,8 @@ class Line:
 class Row:
     """The results of one benchmark.
 
-    The name gives the area: B for the leaf, A for the aggregator, T for the tailer and L for live
-    load.
+    The name gives the area: B for the leaf, A for the aggregator, T for the tailer, L for live
+    load and S for scans of large tables.
     """
 
     name: str

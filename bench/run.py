@@ -32,6 +32,7 @@ from bench.rows import (
     parquet,
     protocol,
     rebuild,
+    scans,
     search,
     ssb,
     tpch,
@@ -71,6 +72,11 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "L6": clients.shared_memory,
     "L9": collections.collections,
     "L10": restart.restart,
+    "S1": scans.web,
+    "S2": scans.orders,
+    "S3": scans.logs,
+    "S4": scans.tpch,
+    "S5": scans.equalities,
 }
 """The rows in run order. Rows that modify the shared collections follow those that only read."""
 

@@ -157,14 +157,16 @@ class Alder:
         self._server.stop()
 
 
-def await_rows(connection: Connection, collection: str, rows: int) -> None:
-    """Waits until the collection has exactly ``rows`` visible rows."""
+def await_rows(
+    connection: Connection, collection: str, rows: int, step_s: float = VISIBLE_STEP_S
+) -> None:
+    """Waits until the collection has exactly ``rows`` visible rows, asking every ``step_s``."""
     deadline = time.monotonic() + CATCH_UP_S_MAX
     sql = f"SELECT count(*) FROM {quote(collection)}"
     while time.monotonic() < deadline:
         if connection.execute(sql).fetchall() == [(rows,)]:
             return
-        time.sleep(VISIBLE_STEP_S)
+        time.sleep(step_s)
     raise RuntimeError(f"{collection} did not reach {rows} rows in {CATCH_UP_S_MAX} s")
 
 

@@ -1,0 +1,292 @@
+"""S1 to S5: ad-hoc statements over large tables, on their first run after a start and hot.
+
+The tables stay loaded below ``--scratch``, in a folder for each data set, size and seed.
+"""
+
+import json
+import math
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from datetime import date
+from decimal import Decimal
+from typing import Final
+
+from rich.table import Table
+
+from bench import figures
+from bench.generators import logs as logs_data
+from bench.generators import orders as orders_data
+from bench.generators import tpch as tpch_data
+from bench.generators import web as web_data
+from bench.harness import tables
+from bench.harness.memory import Peak
+from bench.harness.tables import Run, Tables
+from bench.peers.base import MissingError, Rows
+from bench.queries import logs as logs_queries
+from bench.queries import orders as orders_queries
+from bench.queries import tpch as tpch_queries
+from bench.queries import web as web_queries
+from bench.report import Row, Verdict, at_most
+from bench.world import World
+
+SHIFT_MS: Final = 10.0
+"""Added to each time before it is compared, so that the fastest statements don't dominate."""
+HOT_RUNS: Final = 2
+WORST_MAX: Final = 8.0
+RARE_MAX: Final = 0.2
+EQUALITIES: Final = 100
+EQUALITY_MS_MAX: Final = 200.0
+LOG_INDEXES: Final = ("message=ngram", "message=text")
+FIRST: Final = "first run"
+HOT: Final = "hot"
+
+
+@dataclass(slots=True)
+class Measured:
+    """Milliseconds by phase, system and statement. Failed and wrong statements are left out."""
+
+    ms: dict[str, dict[str, dict[str, float]]] = field(default_factory=lambda: {FIRST: {}, HOT: {}})
+    rss_bytes_max: int = 0
+
+    def ratios(self, phase: str, peer: str) -> dict[str, float]:
+        """Alder's shifted time over the peer's, for the statements that both have answered."""
+        ours, theirs = (self.ms[phase].get(system, {}) for system in ("alder", peer))
+        both = (name for name in ours if name in theirs)
+        return {name: (ours[name] + SHIFT_MS) / (theirs[name] + SHIFT_MS) for name in both}
+
+    def of(self, phase: str, name: str) -> dict[str, float]:
+        """The times of one statement by system."""
+        return {system: ms[name] for system, ms in self.ms[phase].items() if name in ms}
+
+
+def web(world: World) -> Row:
+    """S1: one wide table of page views."""
+    rows, seed = world.options.web_rows, world.options.data_seed
+    folder = world.files / f"web-{rows}-seed{seed}"
+    files = web_data.write(folder / "parquet", rows, seed)
+    row = Row("S1", f"web analytics, {rows:,} rows of 105 columns")
+    statements = web_queries.statements(rows, world.options.literal_seed)
+    limits = {(HOT, "duckdb"): 1.0, (HOT, "chdb"): 1.6, (FIRST, "duckdb"): 2.5}
+    _compare(world, row, Tables(folder, files, {}, {"views": "seen"}), statements, limits)
+    return row
+
+
+def orders(world: World) -> Row:
+    """S2: five tables of a shop, with joins."""
+    events = world.options.order_events
+    row = Row("S2", f"orders, five tables, {events:,} events")
+    statements = orders_queries.statements(events, world.options.literal_seed)
+    _compare(world, row, _orders(world), statements, {(HOT, "duckdb"): 1.8, (FIRST, "duckdb"): 3.0})
+    return row
+
+
+def logs(world: World) -> Row:
+    """S3: searching log lines, whose messages have indexes in Alder and are scanned by peers."""
+    lines, seed = world.options.log_lines, world.options.data_seed
+    folder = world.files / f"logs-{lines}-seed{seed}"
+    files = logs_data.write(folder / "parquet", lines, seed)
+    row = Row("S3", f"logs, {lines:,} lines")
+    statements = logs_queries.statements(lines, world.options.literal_seed, seed)
+    loaded = Tables(folder, files, {"logs": LOG_INDEXES}, {"logs": "logged"})
+    measured = _compare(world, row, loaded, statements, {})
+    for name in logs_queries.RARE:
+        for phase in (FIRST, HOT):
+            peers = measured.of(phase, name)
+            if (ours := peers.pop("alder", None)) is not None:
+                verdict = at_most(f"<= {RARE_MAX:g} x chdb", ours, peers.get("chdb"), RARE_MAX)
+                row.compare(f"rare substring ({name}), {phase}", "ms", ours, peers, [verdict])
+    row.notes.append(f"Alder: --index {' --index '.join(LOG_INDEXES)}; the peers scan")
+    return row
+
+
+def tpch(world: World) -> Row:
+    """S4: TPC-H on one shard, beside DuckDB."""
+    scale = world.options.scan_tpch_scale
+    folder = world.files / f"tpch-scale{scale:g}"
+    folder.mkdir(exist_ok=True)
+    loaded = Tables(folder, tpch_data.write(folder / "parquet", scale), {}, {})
+    row = Row("S4", f"TPC-H, scale factor {scale:g}, one shard")
+    _compare(world, row, loaded, tpch_queries.queries(scale), {(HOT, "duckdb"): 2.0}, chdb=False)
+    return row
+
+
+def equalities(world: World) -> Row:
+    """S5: the first statements after a start, each of which selects the events of one order."""
+    events = world.options.order_events
+    row = Row("S5", f"the first {EQUALITIES} selective equalities over {events:,} events")
+    measured = Measured()
+    statements = orders_queries.equalities(events, world.options.literal_seed, EQUALITIES)
+    with _started(world, _orders(world), measured, chdb=True) as systems:
+        for name, sql in statements.items():
+            measure(row, measured, systems, name, sql, hot_runs=0)
+    for what, share in (("median", 0.5), ("slowest", 1.0)):
+        found = measured.ms[FIRST].items()
+        peers = {system: figures.percentile(list(ms.values()), share) for system, ms in found}
+        ours = peers.pop("alder", math.inf)
+        verdict = at_most(f"<= {EQUALITY_MS_MAX:g} ms", ours, EQUALITY_MS_MAX, 1.0)
+        row.compare(what, "ms", ours, peers, [verdict] if share == 1.0 else [])
+    row.compare("server's peak memory", "MB", measured.rss_bytes_max / 1e6)
+    return row
+
+
+def measure(
+    row: Row, measured: Measured, systems: Mapping[str, Run], name: str, sql: str, hot_runs: int
+) -> None:
+    """Runs a statement on each system, and checks every result against the first system's."""
+    expected: Rows | None = None
+    for system, run in systems.items():
+        try:
+            runs = [figures.timed_s(lambda run=run: run(sql)) for _ in range(1 + hot_runs)]
+        except Exception as error:  # noqa: BLE001 - each system has its own errors
+            row.errors.append(f"{system}: {name} failed: {error!s:.300}")
+            if expected is None:
+                return
+            continue
+        if expected is None:
+            expected = runs[0][1]
+        if wrong := [result for _, result in runs if not same(result, expected)]:
+            row.differ(system, name, wrong[0], expected)
+            continue
+        first_ms, *hot_ms = (taken_s * 1e3 for taken_s, _ in runs)
+        measured.ms[FIRST].setdefault(system, {})[name] = first_ms
+        if hot_ms:
+            measured.ms[HOT].setdefault(system, {})[name] = min(hot_ms)
+
+
+def summarize(
+    row: Row, measured: Measured, count: int, limits: Mapping[tuple[str, str], float]
+) -> None:
+    """Adds the means and the worst statements. ``limits`` has the targets by phase and peer."""
+    answered = len(measured.ms[FIRST].get("alder", {}))
+    verdict = Verdict(f"all {count}", answered / count, answered == count)
+    row.compare("statements answered correctly", "", answered, verdicts=[verdict])
+    if not answered:
+        return
+    for phase, times in measured.ms.items():
+        means = {
+            system: figures.geometric_mean([one + SHIFT_MS for one in ms.values()])
+            for system, ms in times.items()
+        }
+        ours = means.pop("alder")
+        peers = dict.fromkeys([*means, *(peer for when, peer in limits if when == phase)])
+        verdicts = [
+            _verdict(list(measured.ratios(phase, peer).values()), peer, limits.get((phase, peer)))
+            for peer in peers
+        ]
+        row.compare(
+            f"{phase}: geometric mean of time + {SHIFT_MS:g} ms", "ms", ours, means, verdicts
+        )
+        name, ratio = max(measured.ratios(phase, "duckdb").items(), key=lambda pair: pair[1])
+        worst = measured.of(phase, name)
+        verdict = _verdict([ratio], "duckdb", WORST_MAX if phase == HOT else None)
+        row.compare(
+            f"{phase}: worst statement ({name})", "ms", worst.pop("alder"), worst, [verdict]
+        )
+    row.compare("server's peak memory", "MB", measured.rss_bytes_max / 1e6)
+
+
+def same(got: object, expected: object) -> bool:
+    """Compares results with DuckDB's, in any system's form of numbers, times and structs."""
+    if isinstance(expected, dict):
+        members = json.loads(got) if isinstance(got, str) else got
+        return isinstance(members, dict) and same(sorted(members.items()), sorted(expected.items()))
+    if isinstance(expected, list | tuple):
+        sized = isinstance(got, list | tuple) and len(got) == len(expected)
+        return sized and all(map(same, got, expected))
+    if isinstance(expected, float | Decimal) and isinstance(got, int | float | Decimal):
+        return math.isclose(got, expected, rel_tol=1e-9, abs_tol=1e-9)
+    if isinstance(expected, date) and isinstance(got, str):
+        return type(expected).fromisoformat(got) == expected
+    return got == expected
+
+
+def _orders(world: World) -> Tables:
+    events, seed = world.options.order_events, world.options.data_seed
+    folder = world.files / f"orders-{events}-seed{seed}"
+    sort_keys = {
+        "customers": "customer_id",
+        "products": "product_id",
+        "orders": "order_id",
+        "items": "order_id",
+        "events": "happened",
+    }
+    return Tables(folder, orders_data.write(folder / "parquet", events, seed), {}, sort_keys)
+
+
+def _compare(
+    world: World,
+    row: Row,
+    loaded: Tables,
+    statements: Mapping[str, str],
+    limits: Mapping[tuple[str, str], float],
+    chdb: bool = True,
+) -> Measured:
+    options, measured = world.options, Measured()
+    wanted = options.statements.split(",") if options.statements else list(statements)
+    names = [name for name in statements if name in wanted]
+    if not names:
+        raise ValueError(f"--statements names none of these: {', '.join(statements)}")
+    for group in [[name] for name in names] if options.restart_each else [names]:
+        with _started(world, loaded, measured, chdb) as systems:
+            for name in group:
+                measure(row, measured, systems, name, statements[name], HOT_RUNS)
+    summarize(row, measured, len(names), limits)
+    if options.each_statement:
+        world.console.print(_table(measured))
+    row.notes.append(
+        f"all systems are started anew before {'each' if options.restart_each else 'the first'} "
+        f"statement, with their files in the operating system's cache; hot is the best of the "
+        f"next {HOT_RUNS} runs; Alder: partials off; peers: in process, on their own tables"
+    )
+    return measured
+
+
+@contextmanager
+def _started(
+    world: World, loaded: Tables, measured: Measured, chdb: bool
+) -> Iterator[dict[str, Run]]:
+    """Starts the systems, DuckDB first, and records the peak memory of Alder's server."""
+    world.release_all()
+    arguments = shlex.split(world.options.serve_arguments)
+    with ExitStack() as stack:
+        systems = {"duckdb": stack.enter_context(tables.duck(loaded))}
+        if chdb and "chdb" not in world.missing:
+            try:
+                systems["chdb"] = stack.enter_context(tables.clickhouse(loaded))
+            except MissingError as error:
+                world.missing["chdb"] = str(error)
+        server = stack.enter_context(
+            tables.alder(loaded, lambda folder: world.new_alder(folder, *arguments))
+        )
+        systems["alder"] = lambda sql: server.plain.execute(sql).fetchall()
+        for run in systems.values():
+            run("SELECT 1")
+        with Peak(server.pid) as peak:
+            yield systems
+        measured.rss_bytes_max = max(measured.rss_bytes_max, peak.rss_bytes)
+
+
+def _verdict(ratios: Sequence[float], peer: str, limit: float | None) -> Verdict | None:
+    if not ratios:
+        return None
+    mean = figures.geometric_mean(ratios)
+    if limit is None:
+        return Verdict(f"x {peer}", mean, None)
+    return Verdict(f"<= {limit:g} x {peer}", mean, mean <= limit)
+
+
+def _table(measured: Measured) -> Table:
+    """The milliseconds of each statement, sorted by its hot ratio to DuckDB."""
+    columns = {}
+    for phase, times in measured.ms.items():
+        columns |= {f"{phase}\n{system}": ms for system, ms in times.items()}
+        columns[f"{phase}\nx duckdb"] = measured.ratios(phase, "duckdb")
+    table = Table("statement")
+    for title in columns:
+        table.add_column(title, justify="right")
+    ratios = measured.ratios(HOT, "duckdb")
+    for name in sorted(ratios, key=ratios.get, reverse=True):
+        table.add_row(name, *(f"{c[name]:,.1f}" if name in c else "" for c in columns.values()))
+    return table
