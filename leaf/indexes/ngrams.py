@@ -198,7 +198,8 @@ def _resized(part: Part, block_rows: int) -> Filters:
     filters, (rows, size_bytes) = part[0].astype(np.uint8, copy=False), part[1].tolist()
     own_rows = _block_rows(rows, size_bytes)
     if own_rows >= block_rows:
-        return filters[np.arange(0, rows, block_rows) // own_rows]
+        repeated: Filters = filters[np.arange(0, rows, block_rows) // own_rows]
+        return repeated
     firsts = np.arange(0, len(filters), block_rows // own_rows)
     combined: Filters = np.bitwise_or.reduceat(filters, firsts)
     return combined
