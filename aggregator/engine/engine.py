@@ -291,6 +291,8 @@ _KINDS: Final[Mapping[str, type[duckdb.Error]]] = {
 _KIND = re.compile(r"^([A-Z][A-Za-z ]*) Error: ")
 _NO_COLUMN = re.compile(r"Referenced (column|table) |does not have a column named")
 _SETTING = re.compile(r",? or SET [^.]*\.| ?Use \"SET [^\"]*\"[^.]*\.?")
+_RAISED = re.compile(r"Could not convert string 'Alder: (.*)' to BOOL.*")
+"""Finds a message that a plan raises through a cast (:mod:`aggregator.values.calls`)."""
 _OURS = re.compile(r'"?__t_*\d+"?\.')
 
 
@@ -332,6 +334,7 @@ def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError
 
 def in_user_names(sentence: str, user_names: Mapping[str, str]) -> str:
     """Replaces the plan's internal column names in a DuckDB message by the user's field paths."""
+    sentence = _RAISED.sub(r"\1", sentence)
     text = _OURS.sub("", _SETTING.sub("", _KIND.sub("", sentence)).strip())
     for name in sorted(user_names, key=len, reverse=True):
         text = re.sub(rf'"?{re.escape(name)}\b"?', user_names[name].replace("\\", "\\\\"), text)

@@ -191,5 +191,7 @@ def _number_or_time(
 
 def unless_null(result: tree.Node, evidence: tree.Node, message: str) -> tree.Node:
     """The result. The query fails with ``message`` where it is NULL and ``evidence`` is not."""
-    template = "coalesce(a0, CASE WHEN a1 IS NOT NULL THEN error(a2) END)"
-    return filled(template, result, evidence, tree.constant("STRING", message))
+    # A cast fails instead of error(), which is volatile and so not allowed in a window's keys.
+    fails = "CAST(CASE WHEN a1 IS NOT NULL THEN a2 END AS BOOLEAN)"
+    template = f"coalesce(a0, CASE WHEN {fails} THEN NULL END)"
+    return filled(template, result, evidence, tree.constant("STRING", f"Alder: {message}"))

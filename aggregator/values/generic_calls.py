@@ -318,6 +318,17 @@ def _at_time_zone(context: Context, call: Call) -> Value:
     return by_signature(context, call.having(zone, value))
 
 
+@_rule("time_bucket", 3)
+def _buckets(context: Context, call: Call) -> Value:
+    """The third argument is a zone's name, or the origin if its field is known to have times."""
+    width, value, third = call.arguments[:3]
+    if coercions.is_flexible(third):
+        spellings = context.spellings(third.type.origins)
+        if text_times.has_times(spellings) and spellings != text_times.ANY:
+            call = call.having(width, value, coercions.to(context, third, types.TIMESTAMP))
+    return by_signature(context, call)
+
+
 @_rule("list_value array_value")
 def _makes_list(context: Context, call: Call) -> Value:
     nodes, common = nested.unified(context, call.arguments)

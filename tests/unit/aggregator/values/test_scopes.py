@@ -88,6 +88,11 @@ RESULTS = {
         ("2026-05-04T08:45:00.000000Z", "Mon, 4 May 2026 09:00:00 GMT", "2026-05-04T08:30:00Z")
     ],
     "SELECT lag(seats, 1, fare) OVER (ORDER BY id) + 0 FROM {} t WHERE id = 1": [(0.3,)],
+    "SELECT rank() OVER (ORDER BY median(s.wait)), median(s.wait) + median(s.wait) "
+    "FROM {} t, unnest(stops) u(s) GROUP BY id ORDER BY id": [(1, 78.5), (2, 200)],
+    "SELECT time_bucket(INTERVAL 1 DAY, stops[1].due, back) FROM {} t WHERE id = 1": [
+        (datetime(2026, 5, 4, 8, 30),)
+    ],
     "SELECT count(DISTINCT line COLLATE NOCASE) FROM {} t": [(1,)],
     "SELECT (driver->'name')::VARCHAR, driver->>'name' FROM {} t WHERE id = 1": [('"ida"', "ida")],
     "WITH RECURSIVE r(n) AS (SELECT seats FROM {} t WHERE id = 1 UNION ALL SELECT n + 0.5 FROM r "
@@ -143,6 +148,7 @@ def test_a_result_that_could_be_wrong_is_refused_with_the_remedy(cluster, sql):
     with pytest.raises(AlderError) as caught:
         cluster.rows(sql)
     assert REFUSED[sql] in caught.value.message
+    assert "Could not convert" not in caught.value.message
 
 
 @pytest.mark.parametrize("sql", SAME_PLAN)
