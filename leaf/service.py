@@ -248,6 +248,7 @@ class Leaf:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._fragments.close()
         await self._copier.close()
         if self._store:
             self._store.close()
@@ -260,7 +261,7 @@ class Leaf:
         for pool in (self._apply_threads, self._query_threads, self._maintenance_threads):
             pool.shutdown()
         self._copy_threads.shutdown()
-        self._tools.engine.close()
+        self._tools.close()
 
     async def apply(
         self, request: PushFields, timeout_s: float | None = None

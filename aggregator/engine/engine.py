@@ -12,8 +12,8 @@ import re
 import shutil
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +30,7 @@ from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.fragment_answer import FixedRows
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
+from alder.runtime.row_streams import RowStream, StreamSource, engine_error
 from alder.sql.size_bounds import TOO_LARGE
 
 BATCH_ROWS: Final = 1 << 16
@@ -58,19 +59,24 @@ class EngineSettings:
     threads: int = 2
 
 
+class StreamError(AlderError):
+    """A leaf could not read the rows that it had handed over as a stream."""
+
+
 @dataclass(frozen=True, slots=True)
 class Pending:
     """A fragment that the aggregator must still run itself, together with its input rows.
 
     A leaf in the same process may return the input rows instead of running the fragment. ``sql`` is
     the text of the fragment. ``projection`` is the select list that turns the input rows into the
-    table `rows`, which the fragment reads.
+    table `rows`, which the fragment reads. If there is a ``stream``, it has the rows.
     """
 
     rows: pa.Table
     projection: str
     sql: str
     fixed: tuple[FixedRows, ...] = ()
+    stream: RowStream | None = None
 
     def query(self, source: str) -> str:
         """Returns the fragment's SELECT, reading its rows from the FROM clause ``source``."""
@@ -94,10 +100,31 @@ class Input:
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """One query's access to DuckDB: a cursor, and the rows cached in the cursor's database."""
+    """One query's access to DuckDB: a cursor, and the rows cached in the cursor's database.
+
+    ``sources`` are the streams that the running statement reads.
+    """
 
     cursor: duckdb.DuckDBPyConnection
     copies: Copies
+    sources: list[StreamSource] = field(default_factory=list)
+
+    def interrupt(self) -> None:
+        """Interrupts the running statement. Any thread may call it."""
+        self.cursor.interrupt()
+        for source in self.sources:
+            source.interrupt()
+
+    def close_sources(self) -> None:
+        """Ends the reading of all streams. Raises StreamError if one of them has failed."""
+        try:
+            with ExitStack() as closing:
+                while self.sources:
+                    closing.push(self.sources.pop())
+        except AlderError as error:
+            if error.reason is Reason.DEADLINE:
+                raise
+            raise StreamError(error.reason, error.message) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +154,7 @@ class Engine:
     def session(self) -> Iterator[Session]:
         """Reserves a database for one query, and yields a session on it.
 
-        Another thread may call interrupt() on the session's cursor.
+        Another thread may interrupt the session.
         """
         with self._lock:
             database = self._idle.pop() if self._idle else self._connect()
@@ -190,6 +217,8 @@ def run(
                 raise translated(error, user_names) from error
         except duckdb.Error as error:
             raise translated(error, user_names) from error
+        finally:
+            session.close_sources()
 
 
 def _result(
@@ -216,7 +245,7 @@ def _result(
         )
     except (pa.ArrowException, OSError) as error:
         # While rows are fetched, DuckDB's errors arrive as Arrow errors.
-        raise _as_engine_error(error) from error
+        raise engine_error(error) from error
     fields = [
         table.schema.field(index).with_name(name).with_metadata({SQL_TYPE_KEY: sql_type.encode()})
         for index, (name, sql_type) in enumerate(zip(names, map(result_type, types), strict=True))
@@ -248,6 +277,10 @@ def selected(columns: Sequence[tuple[str, str]], source: str) -> str:
 
 def _source(session: Session, pending: Pending, name: str) -> str:
     """Builds the FROM clause for a fragment's rows, using cached copies where they exist."""
+    if pending.stream is not None:
+        session.sources.append(StreamSource(pending.stream))
+        session.cursor.register(name, session.sources[-1])
+        return quote(name)
     rows, copied = pending.rows, list[str]()
     rest = [rows.slice(sum(fixed.rows for fixed in pending.fixed))]
     for fixed in pending.fixed:
@@ -279,28 +312,12 @@ _REASONS: Final[Sequence[tuple[type[duckdb.Error], Reason]]] = (
     (duckdb.PermissionException, Reason.FORBIDDEN),
     (duckdb.InternalException, Reason.INTERNAL),
 )
-_KINDS: Final[Mapping[str, type[duckdb.Error]]] = {
-    "Out of Memory": duckdb.OutOfMemoryException,
-    "INTERRUPT": duckdb.InterruptException,
-    "Conversion": duckdb.ConversionException,
-    "Out of Range": duckdb.OutOfRangeException,
-    "Not implemented": duckdb.NotImplementedException,
-    "Permission": duckdb.PermissionException,
-    "INTERNAL": duckdb.InternalException,
-}
-_KIND = re.compile(r"^([A-Z][A-Za-z ]*) Error: ")
+_KIND = re.compile(r"^[A-Z][A-Za-z ]* Error: ")
 _NO_COLUMN = re.compile(r"Referenced (column|table) |does not have a column named")
 _SETTING = re.compile(r",? or SET [^.]*\.| ?Use \"SET [^\"]*\"[^.]*\.?")
 _RAISED = re.compile(r"Could not convert string 'Alder: (.*)' to BOOL.*")
 """Finds a message that a plan raises through a cast (:mod:`aggregator.values.calls`)."""
 _OURS = re.compile(r'"?__t_*\d+"?\.')
-
-
-def _as_engine_error(error: Exception) -> duckdb.Error:
-    """Rebuilds the DuckDB error whose text is contained in an Arrow error."""
-    match = _KIND.match(str(error))
-    kind = _KINDS.get(match[1], duckdb.InvalidInputException) if match else duckdb.IOException
-    return kind(str(error))
 
 
 def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError:

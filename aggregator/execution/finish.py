@@ -4,15 +4,16 @@ import asyncio
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Final
 
-import duckdb
 import pyarrow as pa
 
-from aggregator.engine.engine import Engine, Input, run
+from aggregator.engine.engine import Engine, Input, Session, run
 from aggregator.gather.answers import Gathered
 from aggregator.reads.direct_finish import finished
 from aggregator.reads.plan import Plan, Read
+from aggregator.reads.pushdown import ROWS
 from alder.contract.plan_classes import PlanClass
 from alder.runtime.lanes import Workers, stopped
 from alder.v1 import leaf_pb2
@@ -28,29 +29,43 @@ class _Interruptible:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._cursor: duckdb.DuckDBPyConnection | None = None
+        self._session: Session | None = None
 
     @contextmanager
-    def on(self, cursor: duckdb.DuckDBPyConnection) -> Iterator[None]:
-        """Marks the cursor as interruptible while its statement runs."""
+    def on(self, session: Session) -> Iterator[None]:
+        """Marks the session as interruptible while its statement runs."""
         with self._lock:
-            self._cursor = cursor
+            self._session = session
         try:
             yield
         finally:
             with self._lock:
-                self._cursor = None
+                self._session = None
 
     def interrupt(self) -> None:
         """Interrupts the statement, if one runs."""
         with self._lock:
-            if self._cursor is not None:
-                self._cursor.interrupt()
+            if self._session is not None:
+                self._session.interrupt()
 
 
-async def finish(engine: Engine, workers: Workers, plan: Plan, inputs: Sequence[Input]) -> pa.Table:
+async def finish(
+    engine: Engine, workers: Workers, plan: Plan, answers: Sequence[Gathered]
+) -> pa.Table:
     """Runs the last step of a plan over the tables gathered for it; see :func:`combine`."""
-    return await combine(engine, workers, plan.sql, inputs, plan.user_names)
+    if plan.whole_sql and answers[0].finished is None and len(answers[0].pending) == 1:
+        # One leaf has handed over all rows, so there is no need to aggregate them in two steps.
+        rows = replace(answers[0].pending[0], sql=f"SELECT * FROM {ROWS}")
+        sql, inputs = plan.whole_sql, [Input(ROWS, (), None, (rows,))]
+    else:
+        sql, inputs = (
+            plan.sql,
+            [
+                Input(read.table, read.columns, answer.finished, answer.pending)
+                for read, answer in zip(plan.reads, answers, strict=True)
+            ],
+        )
+    return await combine(engine, workers, sql, inputs, plan.user_names)
 
 
 async def combine(
@@ -69,7 +84,7 @@ async def combine(
     runs = _Interruptible()
 
     def finished_rows() -> pa.Table:
-        with engine.session() as session, runs.on(session.cursor):
+        with engine.session() as session, runs.on(session):
             return run(engine, session, sql, inputs, user_names, only_columns)
 
     async def attempt() -> pa.Table:

@@ -7,7 +7,7 @@ from functools import partial
 
 import pyarrow as pa
 
-from aggregator.engine.engine import Engine, Input, in_user_names
+from aggregator.engine.engine import Engine, StreamError, in_user_names
 from aggregator.execution.as_of import positions_of
 from aggregator.execution.finish import combine, finish, finished_directly
 from aggregator.execution.model import (
@@ -68,16 +68,27 @@ class PlanRunner:
 
     async def run(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan. Raises AlderError."""
-        with self._pool.holding(run.progress):
-            return await self._run(run, prepared)
+        plan = prepared.plan
+        unfinished = plan.plan_class is not PlanClass.ROWS or plan.direct is None
+        try:
+            return await self._attempt(run, prepared, unfinished)
+        except StreamError:
+            # If the leaf runs its fragments itself, it can repair a shard or name another replica.
+            return await self._attempt(run, prepared, unfinished=False)
 
-    async def _run(self, run: Run, prepared: Prepared) -> Answered:
+    async def _attempt(self, run: Run, prepared: Prepared, unfinished: bool) -> Answered:
+        """Runs a plan. ``unfinished``: leaves may hand over rows instead of running fragments."""
+        budget = Budget(self._settings.gathered_bytes_max, run.progress, self._pool)
+        with self._pool.holding(run.progress), budget.streams:
+            return await self._run(run, prepared, budget, unfinished)
+
+    async def _run(
+        self, run: Run, prepared: Prepared, budget: Budget, unfinished: bool
+    ) -> Answered:
         plan = prepared.plan
         begin = time.monotonic()
         run.progress.stage = Stage.GATHERING
-        budget = Budget(self._settings.gathered_bytes_max, run.progress, self._pool)
         try:
-            unfinished = plan.plan_class is not PlanClass.ROWS or plan.direct is None
             gathered = await gathered_in_stages(
                 plan,
                 lambda read, colocated, to_finish: self._read(
@@ -127,11 +138,7 @@ class PlanRunner:
         direct = not run.request.no_direct_lookup
         result = finished_directly(plan, answers) if direct else None
         if result is None:
-            inputs = [
-                Input(read.table, read.columns, answer.finished, answer.pending)
-                for read, answer in zip(plan.reads, answers, strict=True)
-            ]
-            result = await finish(self._engine, self._finishing, plan, inputs)
+            result = await finish(self._engine, self._finishing, plan, answers)
         if plan.constant and result.nbytes <= SMALL_BYTES:
             self._constants.put(plan.sql, result)
             if not run.request.parameters:

@@ -9,7 +9,7 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input
-from aggregator.execution.finish import finish
+from aggregator.execution.finish import combine
 from aggregator.planning.plan_cache import PlanCache
 from aggregator.reads.plan import Plan, State
 from alder.catalog.model import Collection, Shard
@@ -38,7 +38,7 @@ async def warm_up(plans: PlanCache, engine: Engine, finishing: Workers) -> tuple
         )
         for read in plan.reads
     ]
-    await finish(engine, finishing, plan, nothing)
+    await combine(engine, finishing, plan.sql, nothing, plan.user_names)
     return aggregate, plan
 
 

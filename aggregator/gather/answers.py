@@ -95,7 +95,7 @@ def gathered(answers: Sequence[Answer], sql: str) -> Gathered:
         tuple(scan for answer, _ in answers for scan in answer.trailer.shards),
         tuple(figures for _, figures in answers),
         pending=tuple(
-            Pending(one.rows, one.projection, sql, one.fixed)
+            Pending(one.rows, one.projection, sql, one.fixed, one.stream)
             for one, _ in answers
             if one.projection
         ),

@@ -8,7 +8,8 @@ import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Container, Hashable, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -52,12 +53,14 @@ _SEVERITY: Final = {
 class Budget:
     """How many more bytes a query may gather. ``progress`` counts the bytes gathered so far.
 
-    ``pool`` limits the bytes of all running queries together.
+    ``pool`` limits the bytes of all running queries together. ``streams`` releases the streams that
+    leaves have handed over, and must be closed when the query ends.
     """
 
     left_bytes: int
     progress: Progress
     pool: GatherPool | None = None
+    streams: ExitStack = field(default_factory=ExitStack)
 
     def take(self, size_bytes: int) -> None:
         """Subtracts bytes from the budget.
@@ -254,6 +257,8 @@ class Scatter:
             async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
                 client = self._directory.leaf(leaf_of(leaf))
                 answer = await client.answer(own, take, timeout_s, unfinished)
+            if answer.release is not None:
+                budget.streams.callback(answer.release)
             if not answer.trailer.knows_spellings and _assumes_spellings(request):
                 raise AlderError(
                     Reason.UNAVAILABLE if hedge else Reason.SCHEMA_CHANGED,

@@ -104,6 +104,8 @@ class Planner:
         fragment.partial_aggregate = split.partial
         if split.aggregation is not None:
             fragment.aggregation.CopyFrom(split.aggregation)
+        else:
+            fragments.describe_conditions(fragment, split.conditions, self._parser, bound.bindings)
         read = Read(
             reference.collection,
             split.table,
@@ -118,7 +120,8 @@ class Planner:
         direct = None
         if split.direct is not None and not split.distinct_keys:
             direct = split.direct, finished.types
-        return Plan(PlanClass.PARTIALS, (read,), finished.sql, bound.bindings.user_names(), direct)
+        names, whole = bound.bindings.user_names(), split.direct_sql
+        return Plan(PlanClass.PARTIALS, (read,), finished.sql, names, direct, whole_sql=whole)
 
     def _scan(self, bound: Bound) -> Plan | None:
         reference = pushdown.lone_reference(bound.node, bound.bindings)
@@ -242,6 +245,7 @@ class Planner:
         fragment = fragments.fragment(
             bound.bindings, one.big, self._parser.to_sql(leaf), conditions
         )
+        fragments.describe_conditions(fragment, conditions, self._parser, bound.bindings)
         fragment.partial_aggregate = True
         reads = {read.table: read for read in plan.reads}
         colocated = "" if one.colocated is None else one.colocated.table

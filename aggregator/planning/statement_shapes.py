@@ -143,7 +143,7 @@ class Template:
 
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
-        self._sql = _Text(plan.sql)
+        self._sql, self._whole_sql = _Text(plan.sql), _Text(plan.whole_sql)
         self._reads = [
             (read, _Fragment(read.fragment), None if read.count is None else _Fragment(read.count))
             for read in plan.reads
@@ -170,6 +170,7 @@ class Template:
             self._plan,
             reads=reads,
             sql=self._sql.filled(quoted),
+            whole_sql=self._whole_sql.filled(quoted),
             broadcasts=tuple((table, other.filled(values)) for table, other in self._broadcasts),
             colocated=tuple((table, other.filled(values)) for table, other in self._colocated),
         )
@@ -223,7 +224,7 @@ class _Fragment:
         self._terms = _Terms(fragment.terms)
         self._conditions = [
             (_Text(condition.value.sql), _Terms(condition.terms))
-            for condition in fragment.aggregation.conditions
+            for condition in _conditions_of(fragment)
         ]
 
     def filled(self, quoted: Sequence[str], in_json: Sequence[str]) -> leaf_pb2.Fragment:
@@ -232,11 +233,15 @@ class _Fragment:
         fragment.sql = self._sql.filled(quoted)
         self._terms.fill(fragment.terms, in_json)
         if self._conditions:
-            made = zip(fragment.aggregation.conditions, self._conditions, strict=True)
+            made = zip(_conditions_of(fragment), self._conditions, strict=True)
             for condition, (sql, terms) in made:
                 condition.value.sql = sql.filled(quoted)
                 terms.fill(condition.terms, in_json)
         return fragment
+
+
+def _conditions_of(fragment: leaf_pb2.Fragment) -> list[leaf_pb2.RowCondition]:
+    return [*fragment.aggregation.conditions, *fragment.conditions]
 
 
 def _without_texts(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
@@ -244,7 +249,7 @@ def _without_texts(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
     bare = leaf_pb2.Fragment()
     bare.CopyFrom(fragment)
     bare.ClearField("sql")
-    conditions = bare.aggregation.conditions if bare.HasField("aggregation") else []
+    conditions = _conditions_of(bare)
     for terms in (bare.terms, *(condition.terms for condition in conditions)):
         for term in terms:
             term.ClearField("values_json")

@@ -11,7 +11,7 @@ from aggregator.binding import geo_functions, text_functions
 from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import selected
 from aggregator.reads.index_terms import exact, terms
-from aggregator.reads.leaf_aggregation import described
+from aggregator.reads.leaf_aggregation import described, described_conditions
 from aggregator.reads.plan import COUNT_COLUMN, Read
 from aggregator.statement import barriers, tree
 from aggregator.statement.names import Field
@@ -55,6 +55,7 @@ def rows(
     )
     sql, read = parser.to_sql(query), tree.last_names(query)
     made = fragment(bindings, reference, sql, conditions, read)
+    describe_conditions(made, conditions, parser, bindings)
     selection = selected(names, modifiers)
     if selection is not None:
         made.selection.CopyFrom(selection)
@@ -111,6 +112,14 @@ def fragment(
         ],
         terms_exact=all(exact(one, bindings.field_of) for one in conditions),
     )
+
+
+def describe_conditions(
+    made: leaf_pb2.Fragment, conditions: Sequence[tree.Node], parser: Parser, bindings: Bindings
+) -> None:
+    """Lists a fragment's conditions one by one, so that leaves can check them while they scan."""
+    made.conditions.extend(described_conditions(conditions, parser, bindings.field_of))
+    made.conditions_complete = len(made.conditions) == len(conditions)
 
 
 def _assumed(bindings: Bindings, reference: Reference, entry: Field) -> leaf_pb2.Spellings | None:

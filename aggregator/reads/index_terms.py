@@ -194,12 +194,14 @@ def _json_value(node: tree.Node, sql_type: str) -> str | None:
 
     Returns None if the literal can't be compared exactly with values of the type ``sql_type``.
     """
-    found = _time(node) if sql_type == "TIMESTAMP" else tree.literal(node)
+    found = _time(node) if sql_type in {"TIMESTAMP", "DATE"} else tree.literal(node)
     if found is None:
         return None
     match sql_type, *found:
         case "VARCHAR" | "TIMESTAMP", "STRING", str(text):
             return f'"{text.translate(_STRING_ESCAPES)}"' if text.isprintable() else None
+        case "DATE", "STRING", str(text):
+            return f'"{text}"' if _DATE.match(text) else None
         case "BIGINT" | "INTEGER", "INTEGER", str(text):
             return text if -(1 << 63) <= int(text) < 1 << 63 else None
         case "DOUBLE", "INTEGER", str(text):

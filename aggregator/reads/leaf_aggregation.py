@@ -5,7 +5,8 @@ reads one column, leaves can evaluate the expression over the distinct values of
 of over its rows. If any part can't be described, there is no description, and leaves run the SQL.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 from aggregator.reads.index_terms import exact
@@ -41,6 +42,15 @@ def described(
         )
     except _NotSimple:
         return None
+
+
+def described_conditions(
+    conditions: Sequence[tree.Node], parser: Parser, field_of: Callable[[str], Field | None]
+) -> Iterator[leaf_pb2.RowCondition]:
+    """Describes each condition that is simple enough."""
+    for node in conditions:
+        with suppress(_NotSimple):
+            yield _condition(node, parser, field_of)
 
 
 def _call(

@@ -77,6 +77,7 @@ class Plan:
     keyed by the table whose leaves run the join. In a colocated plan those leaves also read a
     second collection locally. ``assumed``: the paths on whose spellings the plan depends.
     ``instants``: under a time zone, the positions of the result columns that get this zone.
+    ``whole_sql``: for an aggregate over one collection, the whole statement over the table `rows`.
     """
 
     plan_class: PlanClass
@@ -90,6 +91,7 @@ class Plan:
     colocated: tuple[tuple[str, "Plan"], ...] = ()
     assumed: frozenset[StringPath] = frozenset()
     instants: tuple[int, ...] = ()
+    whole_sql: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,12 +8,16 @@ running the fragment's SQL. The aggregator then runs that SQL as a part of the w
 import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import pyarrow as pa
 
 from alder.common_errors import unavailable
 from alder.contract.arrow_ipc import SMALL_BYTES, join_chunks
 from alder.v1 import leaf_pb2
+
+if TYPE_CHECKING:
+    from alder.runtime.row_streams import RowStream
 
 Take = Callable[[int], None]
 """A callback that reserves bytes of memory. Raises AlderError(LIMIT) if the budget is exceeded."""
@@ -46,6 +50,8 @@ class FragmentAnswer:
       named `rows`, and ``projection`` is the select list that builds this table from the input.
     - ``fixed``: the ranges of rows that the caller may cache. They start at the first row of the
       table and have no gaps.
+    - ``stream``: if set, it has the fragment's input, and ``rows`` is empty. The leaf keeps its
+      shards open until the caller calls ``release``, which also completes the trailer's statistics.
     """
 
     rows: pa.Table
@@ -53,6 +59,8 @@ class FragmentAnswer:
     size_bytes: int
     projection: str = ""
     fixed: tuple[FixedRows, ...] = ()
+    stream: "RowStream | None" = None
+    release: Callable[[], None] | None = None
 
 
 async def joined(stream: AsyncIterator[leaf_pb2.FragmentResponse], take: Take) -> FragmentAnswer:

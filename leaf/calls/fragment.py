@@ -12,8 +12,8 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass, field
+from contextlib import ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
 
@@ -27,6 +27,7 @@ from alder.runtime.logs.queries import QUERY_ID, level_of
 from alder.runtime.traces import server_span
 from alder.v1 import leaf_pb2
 from leaf.calls.activity import Activity
+from leaf.calls.input_builds import InputBuilds
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
 from leaf.engine.duckdb_pool import Cancellation, Engine
@@ -38,6 +39,7 @@ from leaf.node.served import ServedShard, ServedShards
 from leaf.node.threads import in_turn
 from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, JoinedCollection
+from leaf.query.scan_threads import ScanThreads
 from leaf.settings import LeafSettings
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.spellings import StoredSpellings
@@ -74,6 +76,13 @@ class FragmentCalls:
     activity: Activity
     settings: LeafSettings
     _spellings: StoredSpellings = field(default_factory=StoredSpellings, init=False)
+
+    def __post_init__(self) -> None:
+        self._builds = InputBuilds(self.shards)
+
+    async def close(self) -> None:
+        """Ends the work that fragments have started in the background."""
+        await self._builds.close()
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None
@@ -124,9 +133,13 @@ class FragmentCalls:
 
         The callback ``take`` is called with the size of the result in bytes.
         """
-        answer = await self.run(request, timeout_s, unfinished, fragment_answer)
-        take(answer.size_bytes)
-        return answer
+        with ExitStack() as held:
+            answer = await self.run(request, timeout_s, unfinished, fragment_answer, held)
+            take(answer.size_bytes)
+            if answer.release is None:
+                return answer
+            held.callback(answer.release)
+            return replace(answer, release=held.pop_all().close)
 
     async def run(
         self,
@@ -134,12 +147,14 @@ class FragmentCalls:
         timeout_s: float | None,
         unfinished: bool,
         respond: Callable[[FragmentResult, float], T],
+        held: ExitStack | None = None,
     ) -> T:
         """Runs a fragment, and converts the result to a response with the callback ``respond``.
 
         The callback runs on the fragment's thread. Its second argument is the request's arrival
         time in seconds. If the flag ``unfinished`` is set, the leaf may return the fragment's input
         rows instead of its result; the caller must then run the fragment over those rows itself.
+        The shards stay open until ``held`` is closed, or without it until the call returns.
 
         Raises AlderError: NOT_OWNER, UNAVAILABLE, DEADLINE, and the errors of :func:`run_fragment`.
         """
@@ -148,11 +163,12 @@ class FragmentCalls:
             server_span("alder.fragment", request.traceparent, request.query_id) as span,
             nullcontext() if QUERY_ID.get() == request.query_id else _logged(request),
             LATENCIES.timing(Timed.FRAGMENT_TOTAL),
+            ExitStack() as own,
         ):
             if span is not None:
                 span.set_attribute("db.collection.name", request.collection)
                 span.set_attribute("alder.shards", list(request.shards))
-            return await self._run_when_ready(request, timeout_s, unfinished, respond)
+            return await self._run_when_ready(request, timeout_s, unfinished, respond, held or own)
 
     async def _run_when_ready(
         self,
@@ -160,6 +176,7 @@ class FragmentCalls:
         timeout_s: float | None,
         unfinished: bool,
         respond: Callable[[FragmentResult, float], T],
+        held: ExitStack,
     ) -> T:
         self.readiness.check_open()
         started_s = time.monotonic()
@@ -169,16 +186,16 @@ class FragmentCalls:
         if request.HasField("joined"):
             parts.append(await self._wait_for_collection(request.joined, None, timeout_s))
         keys = list(dict.fromkeys(key for part in parts for key in part.keys))
-        with self.shards.using(keys) as shards:
-            if len(shards) < len(keys):
-                raise self.readiness.refusal(request.collection, keys)
-            check_complete(shards)
-            try:
-                return await self._run(
-                    request, parts, shards, except_at, timeout_s, unfinished, respond, started_s
-                )
-            except AlderError as error:
-                raise self.on_error(error, keys) from error
+        shards = held.enter_context(self.shards.using(keys))
+        if len(shards) < len(keys):
+            raise self.readiness.refusal(request.collection, keys)
+        check_complete(shards)
+        try:
+            return await self._run(
+                request, parts, shards, except_at, timeout_s, unfinished, respond, started_s
+            )
+        except AlderError as error:
+            raise self.on_error(error, keys) from error
 
     async def _wait_for_collection(
         self,
@@ -227,9 +244,10 @@ class FragmentCalls:
             not request.no_direct_lookup,
             frozenset(request.no_index_kinds),
             unfinished,
+            hurried=True,
         )
 
-        def answer(cancellation: Cancellation) -> T:
+        def answer(cancellation: Cancellation) -> tuple[T, FragmentResult]:
             requested = RequestedGroups.from_proto(request.groups)
             with self.activity.working_on(shards):
                 self._spellings.check(views.values(), fragment.columns)
@@ -248,10 +266,13 @@ class FragmentCalls:
                     except_at,
                     joined,
                 )
-                return respond(result, started_s)
+                return respond(result, started_s), result
 
         self.activity.note(request)
-        return await in_turn(self.workers, answer, timeout_s)
+        response, result = await in_turn(self.workers, answer, timeout_s)
+        if result.build is not None:
+            self._builds.add((*shards, fragment.sql), list(shards.items()), result.build)
+        return response
 
 
 @contextmanager
@@ -277,8 +298,9 @@ def _logged(request: leaf_pb2.FragmentRequest) -> Iterator[None]:
 
 def fragment_tools(settings: LeafSettings) -> FragmentTools:
     """Creates the DuckDB pool and the caches for fragments. The caller must close the pool."""
-    engine, partials = Engine(settings.query_memory_bytes), PartialCache(settings.partials_bytes)
+    engine = Engine(settings.query_memory_bytes, settings.scan_threads)
+    partials, threads = PartialCache(settings.partials_bytes), ScanThreads(settings.scan_threads)
     kernels = Kernels(engine, partials, settings.codes_bytes, settings.dictionary_bytes)
     return FragmentTools(
-        engine, kernels, partials, settings.scan_bytes_max, settings.input_bytes_max
+        engine, kernels, partials, settings.scan_bytes_max, settings.input_bytes_max, threads
     )

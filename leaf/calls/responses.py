@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import reduce
 
 from alder.catalog.positions import PositionVector
@@ -36,7 +37,16 @@ def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb
 def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
     """Wraps a fragment's result for a caller in this process, without copying the table."""
     trailer, table = _trailer(result, started_s), result.table
-    return FragmentAnswer(table, trailer, table.nbytes, result.projection, result.fixed)
+    answer = FragmentAnswer(table, trailer, table.nbytes, result.projection, result.fixed)
+    final_scans = result.final_scans
+    if result.stream is None or final_scans is None:
+        return answer
+
+    def complete_trailer() -> None:
+        for scan, final in zip(trailer.shards, final_scans(), strict=True):
+            scan.CopyFrom(final)
+
+    return replace(answer, stream=result.stream, release=complete_trailer)
 
 
 def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrailer:

@@ -7,9 +7,11 @@ reused. A connection is closed after an error that may have broken it.
 """
 
 import threading
+import uuid
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final, Protocol, cast
 
 import duckdb
@@ -20,6 +22,7 @@ from alder.common_errors import forbidden, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
+from alder.runtime.row_streams import RowStream, StreamSource, bounded_table, engine_error
 from alder.sql.size_bounds import TOO_LARGE
 from leaf.engine.projection import TABLE
 
@@ -28,6 +31,7 @@ ROWS: Final = "rows"
 _RELATIONS_MAX: Final = 64
 _KEPT_SQL_MAX: Final = 1 << 13
 """The maximum length of a cached statement. Longer ones hold value lists and rarely repeat."""
+_BATCH_ROWS: Final = 1 << 16
 _NOTHING: Final = pa.table({"nothing": pa.array([], pa.bool_())})
 
 
@@ -36,7 +40,7 @@ class Cancellation:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._running: duckdb.DuckDBPyConnection | None = None
+        self._running: list[duckdb.DuckDBPyConnection] = []
         self._cancelled = False
 
     def cancel(self) -> None:
@@ -47,8 +51,12 @@ class Cancellation:
         """
         with self._lock:
             self._cancelled = True
-            if self._running is not None:
-                self._running.interrupt()
+            for connection in self._running:
+                connection.interrupt()
+
+    def resume(self) -> None:
+        """Allows work again after :meth:`cancel`, for a scan that is started a second time."""
+        self._cancelled = False
 
     def check(self) -> None:
         """Raises AlderError(DEADLINE) if the query has been cancelled."""
@@ -60,12 +68,12 @@ class Cancellation:
         """Registers a connection during a statement, so that :meth:`cancel` can interrupt it."""
         self.check()
         with self._lock:
-            self._running = connection
+            self._running.append(connection)
         try:
             yield
         finally:
             with self._lock:
-                self._running = None
+                self._running.remove(connection)
 
 
 class _CurrentTable:
@@ -91,7 +99,7 @@ class EngineInput:
     """
 
     name: str
-    physical: pa.Table
+    physical: pa.Table | RowStream
     select_list: str
 
     @property
@@ -104,6 +112,8 @@ class _Relation(Protocol):
     """The type annotation for a DuckDB relation, because the ``duckdb`` package provides none."""
 
     def to_arrow_table(self) -> pa.Table: ...
+
+    def to_arrow_reader(self, batch_size: int) -> pa.RecordBatchReader: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,18 +144,23 @@ class _Connection:
 class Engine:
     """A pool of DuckDB connections. Thread-safe; calls block."""
 
-    def __init__(self, memory_bytes: int) -> None:
+    def __init__(self, memory_bytes: int, threads: int = 1, directory: Path | None = None) -> None:
+        """A query over a stream uses ``threads`` threads, and spills to ``directory``, if given."""
         self._memory_bytes = memory_bytes
+        self._threads = threads
+        self._directory = directory
         self._lock = threading.Lock()
-        self._idle: list[_Connection] = []
+        self._idle: dict[bool, list[_Connection]] = {False: [], True: []}
+        """The connections for tables (False) and for streams (True)."""
 
     def run(
         self,
-        physical: pa.Table,
+        physical: pa.Table | RowStream,
         projection_sql: str,
         sql: str,
         cancellation: Cancellation,
         inputs: Sequence[EngineInput] = (),
+        result_bytes_max: int = 1 << 62,
     ) -> pa.Table:
         """Runs a fragment's ``sql`` in DuckDB, and returns the result.
 
@@ -154,19 +169,29 @@ class Engine:
         that the fragment reads.
 
         Raises AlderError: WRONG_TYPE if a value can't be converted, LIMIT if the query needs too
-        much memory, DEADLINE if it is cancelled, INVALID_ARGUMENT if the statement can't be run.
+        much memory, DEADLINE if it is cancelled, INVALID_ARGUMENT if the statement can't be run,
+        and the errors of streams.
         """
+        streams = not isinstance(physical, pa.Table)
         with self._lock:
-            connection = self._idle.pop() if self._idle else self._connect()
+            connection = self._idle[streams].pop() if self._idle[streams] else None
+        connection = connection or self._connect(streams)
+        tables = {entry.registered_as: entry.physical for entry in inputs}
         healthy = False
         try:
-            connection.rows.table = physical
-            for entry in inputs:
-                connection.duckdb.register(entry.registered_as, entry.physical)
-            with cancellation.running(connection.duckdb):
-                result = _result(connection, projection_sql, sql, inputs)
-            for entry in inputs:
-                connection.duckdb.unregister(entry.registered_as)
+            with ExitStack() as sources, cancellation.running(connection.duckdb):
+                if streams:
+                    tables[TABLE] = physical
+                else:
+                    connection.rows.table = physical
+                for name, rows in tables.items():
+                    if not isinstance(rows, pa.Table):
+                        rows = sources.enter_context(StreamSource(rows))
+                    connection.duckdb.register(name, rows)
+                bytes_max = result_bytes_max if streams else None
+                result = _result(connection, projection_sql, sql, inputs, bytes_max)
+            for name in tables:
+                connection.duckdb.unregister(name)
             healthy = True
         except duckdb.Error as error:
             raise query_error(error) from error
@@ -178,7 +203,7 @@ class Engine:
             connection.rows.table = _NOTHING
             if healthy:
                 with self._lock:
-                    self._idle.append(connection)
+                    self._idle[streams].append(connection)
             else:
                 connection.duckdb.close()
         return result
@@ -186,14 +211,19 @@ class Engine:
     def close(self) -> None:
         """Closes the idle connections."""
         with self._lock:
-            for connection in self._idle:
-                connection.duckdb.close()
-            self._idle.clear()
+            for idle in self._idle.values():
+                while idle:
+                    idle.pop().duckdb.close()
 
-    def _connect(self) -> _Connection:
-        connection = duckdb_engine.connect(memory_bytes=self._memory_bytes)
+    def _connect(self, streams: bool) -> _Connection:
         rows = _CurrentTable()
-        connection.register(TABLE, rows)
+        if streams:
+            spill = "" if self._directory is None else str(self._directory / uuid.uuid4().hex)
+            settings = {"temp_directory": spill}
+            connection = duckdb_engine.connect(self._threads, self._memory_bytes, settings)
+        else:
+            connection = duckdb_engine.connect(memory_bytes=self._memory_bytes)
+            connection.register(TABLE, rows)
         return _Connection(connection, rows, LruCache(_RELATIONS_MAX))
 
 
@@ -202,11 +232,13 @@ def _result(
     projection_sql: str,
     sql: str,
     inputs: Sequence[EngineInput],
+    bytes_max: int | None,
 ) -> pa.Table:
     """Defines the table ``rows`` and the input tables, runs ``sql``, and returns its result.
 
     The tables are defined as CTEs if ``sql`` starts with SELECT. Otherwise they are temporary
-    views, which cost more.
+    views, which cost more. ``bytes_max`` limits the result of a query over a stream; it is None for
+    a query over a table.
     """
     tables = {
         entry.name: f"SELECT {entry.select_list} FROM {quote(entry.registered_as)}"
@@ -220,11 +252,18 @@ def _result(
     else:
         for name, query in tables.items():
             connection.duckdb.execute(f"CREATE OR REPLACE TEMP VIEW {quote(name)} AS {query}")
-    kept = plain and not inputs and len(sql) <= _KEPT_SQL_MAX
+    kept = plain and not inputs and bytes_max is None and len(sql) <= _KEPT_SQL_MAX
     relation = connection.relation(sql) if kept else connection.duckdb.sql(sql)
     if relation is None:
         raise invalid("the SQL of a fragment must be a SELECT statement")
-    result: pa.Table = relation.to_arrow_table()
+    if bytes_max is None:
+        result: pa.Table = relation.to_arrow_table()
+    else:
+        try:
+            reader = relation.to_arrow_reader(_BATCH_ROWS)
+            result = bounded_table(reader.schema, reader, bytes_max)
+        except (pa.ArrowException, OSError) as error:
+            raise engine_error(error) from error
     if not plain:
         for name in reversed(tables):
             connection.duckdb.execute(f"DROP VIEW {quote(name)}")

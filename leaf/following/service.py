@@ -75,9 +75,10 @@ class FollowingLeaves:
         self._closing.cancel()
         self._following.cancel()
         await asyncio.wait([self._following])
+        await self.calls.close()
         for threads in (self._workers.threads, self._loading):
             await asyncio.to_thread(threads.shutdown)
-        self._tools.engine.close()
+        self._tools.close()
 
     def leaf(self, writer_leaf: LeafClient) -> LeafClient:
         """Returns a leaf client that serves queries in this process where possible.

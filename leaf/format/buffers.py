@@ -1,6 +1,7 @@
 """Converts Arrow arrays to numpy arrays and back without copying their data."""
 
 from collections.abc import Sequence
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -55,7 +56,7 @@ def string_array(
     )
 
 
-def offsets_buffer(lengths: NDArray[np.int64], total: int) -> pa.Buffer:
+def offsets_buffer(lengths: NDArray[np.integer], total: int) -> pa.Buffer:
     """Turns lengths into offsets. Raises ValueError if the sum of the lengths is not ``total``."""
     offsets = np.zeros(len(lengths) + 1, dtype=np.int64)
     np.cumsum(lengths, out=offsets[1:])
@@ -69,6 +70,16 @@ def single_array(column: pa.ChunkedArray) -> pa.Array:
     if column.num_chunks == 1:
         return column.chunk(0)
     return pa.concat_arrays(column.chunks) if column.num_chunks else pa.array([], column.type)
+
+
+def numbers_of(values: pa.Array) -> NDArray[Any]:
+    """A view of an array of integers, times or floats. The entries for nulls are undefined."""
+    kind = values.type
+    letter = "f" if pa.types.is_floating(kind) else "i"
+    data = values.buffers()[1] or b""
+    return np.frombuffer(
+        data, f"<{letter}{kind.byte_width}", len(values), values.offset * kind.byte_width
+    )
 
 
 def validity(values: pa.Array) -> NDArray[np.bool_]:

@@ -8,8 +8,10 @@ decompressing a small page.
 
 import struct
 import threading
+from collections.abc import Sequence
 from typing import Final
 
+import pyarrow as pa
 import zstandard
 from zlib_ng.zlib_ng import crc32
 
@@ -37,6 +39,7 @@ class _Contexts(threading.local):
 
 
 _CONTEXTS: Final = _Contexts()
+_ZSTD: Final = pa.Codec("zstd")
 
 
 def framed(payload: bytes, *, typed: bool = False) -> bytes:
@@ -72,6 +75,31 @@ def unframed(data: bytes, what: str) -> bytes:
         return _CONTEXTS.decompressor.decompress(body)
     except zstandard.ZstdError as error:
         raise corrupt(f"{what} can't be decompressed: {error}") from error
+
+
+def all_unframed(blocks: Sequence[bytes], what: str) -> list[memoryview]:
+    """Like :func:`unframed` for each block, but one call decompresses them all."""
+    bodies, sizes = [memoryview(data)[_HEADER.size :] for data in blocks], []
+    try:
+        for data, body in zip(blocks, bodies, strict=True):
+            check_frame(data, what)
+            sizes.append(payload_bytes(data))
+            if sizes[-1] != len(body) and sizes[-1] != zstandard.frame_content_size(body):
+                raise corrupt(f"{what} can't be decompressed: its size does not match its header")
+        compressed = [at for at, body in enumerate(bodies) if len(body) != sizes[at]]
+        if not compressed:
+            return bodies
+        # Concatenated zstd frames decompress to their concatenated contents.
+        frames = b"".join([bodies[at] for at in compressed])
+        total = sum(sizes[at] for at in compressed)
+        payloads = memoryview(_ZSTD.decompress(frames, total)).cast("B")
+    except (zstandard.ZstdError, pa.ArrowException, OSError) as error:
+        raise corrupt(f"{what} can't be decompressed: {error}") from error
+    begin = 0
+    for at in compressed:
+        bodies[at] = payloads[begin : begin + sizes[at]]
+        begin += sizes[at]
+    return bodies
 
 
 def check_frame(data: bytes, what: str) -> None:

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 ARRAY_VALUES_MIN: Final = 24
 """If at least this many values are read from a page, numpy is faster than a Python loop."""
-_HEADER: Final = struct.Struct(">?qqB")
+HEADER: Final = struct.Struct(">?qqB")
 Integers = NDArray[np.int64]
 
 
@@ -30,46 +30,23 @@ def encode_integers(values: Integers) -> bytes:
         step_low, step_high = int(steps.min()), int(steps.max())
         step_width = _width(step_high - step_low)
         if step_width < width:
-            head = _HEADER.pack(True, step_low, int(values[0]), step_width)
+            head = HEADER.pack(True, step_low, int(values[0]), step_width)
             return head + _planes((steps - step_low).view(np.uint64), step_width)
-    return _HEADER.pack(False, low, 0, width) + _planes(unsigned - _wrapped(low), width)
+    return HEADER.pack(False, low, 0, width) + _planes(unsigned - _wrapped(low), width)
 
 
 def decode_integers(body: memoryview, count: int) -> Integers:
     """Decodes ``count`` serialized integers. Raises ValueError if the data is malformed."""
     values = np.empty(count, dtype=np.int64)
-    fill_integers(body, values)
-    return values
-
-
-def fill_integers(body: memoryview, values: Integers) -> None:
-    """Decodes integers into an existing array of the right length. Raises ValueError."""
-    stepped, base, first, width = _header(body, len(values))
+    stepped, base, first, width = integer_header(body, len(values))
     wrapped = values.view(np.uint64)
     rest = wrapped[1:] if stepped else wrapped
-    rest[:] = _stored(body[_HEADER.size :], len(rest), width)
+    rest[:] = _stored(body[HEADER.size :], len(rest), width)
     rest += _wrapped(base)
     if stepped:
         wrapped[0] = _wrapped(first)
         np.cumsum(wrapped, out=wrapped)
-
-
-def fill_numbers(body: memoryview, numbers: NDArray[np.integer], end: int) -> None:
-    """Decodes integers into an existing array whose type may be narrower than int64.
-
-    Raises ValueError if any integer is outside the range ``[0, end)``.
-    """
-    stepped, base, _, width = _header(body, len(numbers))
-    values: NDArray[np.integer]
-    if stepped:
-        values, base = decode_integers(body, len(numbers)), 0
-    else:
-        values = _stored(body[_HEADER.size :], len(numbers), width)
-    if base + int(values.min()) < 0 or base + int(values.max()) >= end:
-        raise ValueError("a stored number is out of range")
-    numbers[:] = values
-    if base:
-        numbers += base
+    return values
 
 
 class IntegerLookup:
@@ -80,8 +57,10 @@ class IntegerLookup:
 
         Raises ValueError if the data is malformed.
         """
-        self._stepped, self._base, self._first, width = _header(memoryview(body)[begin:], count)
-        begin += _HEADER.size
+        self._stepped, self._base, self._first, width = integer_header(
+            memoryview(body)[begin:], count
+        )
+        begin += HEADER.size
         self._wraps = not -(1 << 63) <= self._base <= (1 << 63) - (1 << 8 * width)
         stored = count - 1 if self._stepped else count
         planes, plane_width = (1, width) if width in {1, 2} else (width, 1)
@@ -132,12 +111,17 @@ class IntegerLookup:
             yield value
 
 
-def _header(body: memoryview, count: int) -> tuple[bool, int, int, int]:
-    if len(body) < _HEADER.size:
+def integer_header(body: memoryview, count: int) -> tuple[bool, int, int, int]:
+    """Parses the header of ``count`` integers. Raises ValueError if the data is malformed.
+
+    Returns whether they are stored as deltas, the number to add to each, the first integer (only
+    for deltas), and the bytes per integer.
+    """
+    if len(body) < HEADER.size:
         raise ValueError("the integer header is truncated")
-    stepped, base, first, width = _HEADER.unpack_from(body)
+    stepped, base, first, width = HEADER.unpack_from(body)
     stored = count - 1 if stepped else count
-    if stored < 0 or width > 8 or len(body) != _HEADER.size + stored * width:
+    if stored < 0 or width > 8 or len(body) != HEADER.size + stored * width:
         raise ValueError("the integer data has the wrong length")
     return stepped, base, first, width
 

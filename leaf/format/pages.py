@@ -21,16 +21,15 @@ from alder.errors import AlderError
 from leaf.format.buffers import list_offsets, offsets_buffer, string_array, validity
 from leaf.format.frame import framed, unframed
 from leaf.format.integers import (
-    Integers,
     decode_integers,
     encode_integers,
-    fill_integers,
-    fill_numbers,
     from_planes,
 )
 from leaf.format.strings import decode_parts, encode_strings, placed
 
 PAGE_ROWS: Final = 8192
+PAGE_BYTES_TARGET: Final = 24 << 10
+"""Pages of long values have fewer rows, so that they are no larger than this on average."""
 VALUES_MAX: Final = 1 << 24
 """The limit on list elements per page, so that a damaged page can't exhaust memory."""
 HEADER: Final = struct.Struct(">BI")
@@ -73,64 +72,6 @@ def decode_page(data: bytes, kind: pa.DataType, what: str) -> pa.Array:
         return decode_values(payload, kind, PAGE_ROWS)
 
 
-def fill_codes(data: bytes, what: str, terms_count: int, codes: NDArray[np.integer]) -> None:
-    """Decodes a page of dictionary codes into the existing array ``codes``, one entry per row.
-
-    Each entry becomes the row's code plus 1, or 0 for a null. The array's type must be able to hold
-    the dictionary size ``terms_count``.
-
-    Raises AlderError: CORRUPT if the page is damaged or a code is not in the dictionary,
-    UNSUPPORTED for an unknown format version.
-    """
-    payload = memoryview(unframed(data, what))
-    with decoding(what):
-        present, count, body = _of_rows(payload, len(codes))
-        if present is None:
-            fill_numbers(body, codes, terms_count)
-            codes += 1
-            return
-        codes[:] = 0
-        if count:
-            found = np.empty(count, dtype=codes.dtype)
-            fill_numbers(body, found, terms_count)
-            found += 1
-            codes[present] = found
-
-
-def fill_page_integers(data: bytes, what: str, values: Integers, valid: NDArray[np.bool_]) -> None:
-    """Decodes a page of integers into the existing arrays ``values`` and ``valid``.
-
-    Both arrays have one entry per row. For a null row, ``valid`` is set to False and ``values`` to
-    0. The integers are not range-checked, so use this only for column types in which every integer
-    is a valid value. Raises AlderError: CORRUPT or UNSUPPORTED.
-    """
-    payload = memoryview(unframed(data, what))
-    with decoding(what):
-        present, count, body = _of_rows(payload, len(values))
-        if present is None:
-            valid[:] = True
-            fill_integers(body, values)
-            return
-        valid[:] = present
-        values[:] = 0
-        if count:
-            values[present] = decode_integers(body, count)
-
-
-def _of_rows(
-    payload: memoryview, rows_count: int
-) -> tuple[NDArray[np.bool_] | None, int, memoryview]:
-    """Parses a page's header and checks that the page has ``rows_count`` rows.
-
-    Returns the mask of non-null rows (None if there are no nulls), the number of non-null values,
-    and the encoded values.
-    """
-    rows, present, body = _presence(payload, PAGE_ROWS)
-    if rows != rows_count:
-        raise ValueError(f"unexpected number of rows in the page: {rows}")
-    return present, rows if present is None else int(np.count_nonzero(present)), body
-
-
 @contextmanager
 def decoding(what: str) -> Iterator[None]:
     """Converts decoding errors to AlderError(CORRUPT); ``what`` names the block in the message."""
@@ -157,14 +98,14 @@ def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.A
 
     Malformed data raises ValueError, IndexError, struct.error or ArrowException.
     """
-    rows, present, body = _presence(payload, rows_max)
+    rows, present, body = presence_of(payload, rows_max)
     if present is None:
         return _decode_present(body, kind, rows, None)
     count = int(np.count_nonzero(present))
     return _decode_present(body, kind, count, present) if count else pa.nulls(rows, kind)
 
 
-def _presence(
+def presence_of(
     payload: memoryview, rows_max: int
 ) -> tuple[int, NDArray[np.bool_] | None, memoryview]:
     """Splits a page into its row count, its mask of non-null rows, and its encoded values.

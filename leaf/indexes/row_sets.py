@@ -6,9 +6,10 @@
 
 A small set is a short list, so it needs little memory even in a large segment. To intersect two
 lists, each number of the shorter list is looked up in the longer list by vectorized binary search.
-(Galloping search would need a Python loop.)
+Unions, and intersections of long lists, go through Roaring bitmaps, which need no sort.
 """
 
+from array import array
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import reduce
@@ -16,11 +17,13 @@ from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
+from pyroaring import BitMap
 
 Numbers = NDArray[np.uint32]
 Bounds = NDArray[np.int64]
 Bits = NDArray[np.uint8]
 _NONE: Final = np.empty(0, dtype=np.uint32)
+_LONG_MIN: Final = 1 << 14
 _BOUNDS: Final = np.empty(0, dtype=np.int64)
 
 
@@ -50,7 +53,7 @@ class RowSet:
         if self.numbers is not None:
             return self.numbers.astype(np.int64)
         if self.bits is not None:
-            return np.flatnonzero(np.unpackbits(self.bits, bitorder="little"))
+            return np.flatnonzero(np.unpackbits(self.bits, bitorder="little").view(np.bool_))
         lengths = self.ends - self.begins
         firsts = np.cumsum(lengths) - lengths
         found: NDArray[np.int64] = np.arange(int(lengths.sum()))
@@ -77,6 +80,12 @@ class RowSet:
 
     def intersected(self, other: "RowSet") -> "RowSet":
         """The intersection of the two sets."""
+        if (
+            self.numbers is not None
+            and other.numbers is not None
+            and self.count >= _LONG_MIN <= other.count
+        ):
+            return _of_roaring(_roaring(self.numbers) & _roaring(other.numbers))
         if self.numbers is not None and (
             other.numbers is None or len(self.numbers) <= len(other.numbers)
         ):
@@ -97,7 +106,7 @@ class RowSet:
             return self
         if not self.count:
             return other
-        return of_numbers(np.union1d(self.rows(), other.rows()).astype(np.uint32))
+        return _of_roaring(_roaring(self.rows()) | _roaring(other.rows()))
 
     @property
     def _ranged(self) -> bool:
@@ -107,6 +116,20 @@ class RowSet:
 def of_numbers(numbers: Numbers) -> RowSet:
     """Builds a set from ascending row numbers."""
     return RowSet(numbers, _BOUNDS, _BOUNDS)
+
+
+def of_unordered(numbers: Numbers) -> RowSet:
+    """Builds a set from row numbers in any order, which may repeat."""
+    return _of_roaring(_roaring(numbers))
+
+
+def _roaring(numbers: NDArray[np.integer]) -> BitMap:
+    # From any other sequence, pyroaring would read the numbers one by one in Python.
+    return BitMap(array("I", numbers.astype(np.uint32, copy=False).tobytes()), optimize=False)
+
+
+def _of_roaring(rows: BitMap) -> RowSet:
+    return of_numbers(np.frombuffer(rows.to_array(), np.uint32))
 
 
 def of_bits(bits: Bits) -> RowSet:

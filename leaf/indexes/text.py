@@ -33,7 +33,7 @@ from leaf.format.frame import framed, unframed
 from leaf.format.segment_meta import TEXT_PAGE, TEXT_TOP, Block, Index, IndexMeta, suffix
 from leaf.indexes.base import Built, Candidates, Column, ColumnBlocks, ColumnIndex, Part, Scalar
 from leaf.indexes.entries import Checked, Entries, compared
-from leaf.indexes.row_sets import RowSet, no_rows, of_numbers, union
+from leaf.indexes.row_sets import RowSet, no_rows, of_numbers, of_unordered, union
 
 PATH: Final = "text index"
 WORD_CHARACTERS_MAX: Final = 64
@@ -257,7 +257,7 @@ class _TextIndex:
         if not parts:
             return no_rows()
         found = np.concatenate(parts)
-        return of_numbers(found if end - begin == 1 else np.unique(found))
+        return of_numbers(found) if end - begin == 1 else of_unordered(found)
 
     def _top(self) -> _Top:
         return self._blocks.decoded(TEXT_TOP, 0, _decoded_top, lambda top: top.size_bytes)

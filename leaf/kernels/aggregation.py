@@ -20,7 +20,6 @@ from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Engine
-from leaf.kernels.column_codes import ColumnCodes
 from leaf.kernels.filters import MatchingRows
 from leaf.kernels.grouping import (
     CodePartial,
@@ -37,9 +36,7 @@ from leaf.kernels.grouping import (
 )
 from leaf.kernels.memoised import FragmentCache, GrownTail, MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
-from leaf.kernels.plan import KernelPlan
 from leaf.kernels.ranking import NO_RANKING, Ranking, ranking_of
-from leaf.kernels.row_values import ReadContext
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups, order_of, top_groups
 from leaf.segment.reader import Segment
@@ -102,21 +99,15 @@ class Aggregation:
     """One aggregation over some parts of shards. Not thread-safe: made for one query."""
 
     def __init__(
-        self,
-        plan: KernelPlan,
-        columns: ColumnCodes,
-        context: ReadContext,
-        engine: Engine,
-        requested: RequestedGroups = NONE_REQUESTED,
+        self, builder: PartialBuilder, engine: Engine, requested: RequestedGroups = NONE_REQUESTED
     ) -> None:
-        """Raises Unsupported where a key has no dictionary."""
-        self._plan = plan
+        self._plan = builder.plan
         self._requested = requested
         self._omitted: OmittedGroups | None = None
         self._sealed_groups: SealedGroups | None = None
         self._engine = engine
-        self._context = context
-        self._builder = PartialBuilder(plan, columns, context)
+        self._context = builder.context
+        self._builder = builder
         self._dictionaries = self._builder.dictionaries
 
     def run(self, tasks: Sequence[ScanTask], cache: FragmentCache | None) -> Aggregated:
@@ -218,10 +209,11 @@ class Aggregation:
 
     def _count_distinct_by_flags(self, tasks: Sequence[ScanTask]) -> pa.Table:
         """Counts distinct values with a flag per pair of group and value, if all flags fit."""
+        parts = [task.shard_part for task in tasks if not task.pruned]
         for number in range(len(self._dictionaries)):
             self._builder.codes(
                 number,
-                [(task.shard_part, MatchingRows(task.shard_part.data.rows)) for task in tasks],
+                [(one, MatchingRows(one.data.rows)) for one in parts],
             )
         sizes = self._builder.sizes()
         if combinations_of(sizes) > FLAGS_MAX:

@@ -8,7 +8,7 @@ column is read whole, once (:mod:`leaf.kernels.row_values`).
 import threading
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, cast
 from weakref import WeakKeyDictionary
 
 import numpy as np
@@ -32,6 +32,9 @@ _SHARE_OF_ROWS: Final = 4
 _ASKED_MAX: Final = 4096
 """Columns of parts that are remembered as asked for once; the next time all rows are numbered."""
 _FLAG_BYTES: Final = 32
+NUMBERS: Final = "numbers"
+FLAGS: Final = "flags"
+PRESENCE: Final = "presence"
 Rows = NDArray[np.intp]
 
 
@@ -67,6 +70,28 @@ class ColumnCodes:
     def dictionary(self, value: RowValue, kind: pa.DataType) -> GlobalDictionary:
         """The dictionary of a value whose Arrow type is known. Raises Unsupported."""
         return self._dictionaries.get(value.key, kind)
+
+    def has(
+        self, shard_part: ShardPart, value: RowValue, form: int | str, context: ReadContext
+    ) -> bool:
+        """True if a value of all rows is cached.
+
+        ``form`` is NUMBERS, FLAGS, PRESENCE, or the scope of the dictionary for its codes.
+        """
+        cache, scope = self._cache_of(shard_part)
+        return (*scope, value.key, form, context.keyed) in cache
+
+    def has_counts(
+        self,
+        shard_part: ShardPart,
+        value: RowValue,
+        dictionary: GlobalDictionary,
+        context: ReadContext,
+    ) -> bool:
+        """True if :meth:`counts` need not read any row."""
+        cache, scope = self._cache_of(shard_part)
+        key = (*scope, value.key, dictionary.scope, "counts", context.keyed)
+        return key in cache or _has_few_terms(shard_part, value)
 
     def codes(
         self,
@@ -129,7 +154,7 @@ class ColumnCodes:
         if shard_part.temporary:
             return values_of(self.values.column(shard_part, value, context))
         cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, "numbers", context.keyed)
+        key = (*scope, value.key, NUMBERS, context.keyed)
         return cache.get_or_load(
             key,
             lambda: values_of(self.values.column(shard_part, value, context)).narrowed(),
@@ -144,7 +169,7 @@ class ColumnCodes:
         Raises Unsupported, CORRUPT, DEADLINE.
         """
         cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, "flags", context.keyed)
+        key = (*scope, value.key, FLAGS, context.keyed)
 
         def load() -> NDArray[np.bool_]:
             return _true(self.values.column(shard_part, value, context))
@@ -156,7 +181,7 @@ class ColumnCodes:
     ) -> NDArray[np.bool_] | None:
         """True for the rows that have a value; None for all."""
         cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, "presence", context.keyed)
+        key = (*scope, value.key, PRESENCE, context.keyed)
 
         def load() -> tuple[NDArray[np.bool_] | None]:
             column = self.values.column(shard_part, value, context)
@@ -232,13 +257,12 @@ class ColumnCodes:
     def _counts_of_terms(
         self, shard_part: ShardPart, value: RowValue, dictionary: GlobalDictionary
     ) -> NDArray[np.intp] | None:
-        stored, segment = value.stored, shard_part.data
-        if value.sql or stored is None or not isinstance(segment, Segment):
+        if not _has_few_terms(shard_part, value):
             return None
-        result = segment.term_counts(stored) if segment.has(stored) else None
-        if result is None or len(result[0]) > TERMS_FEW or result[0].type != dictionary.kind:
+        segment = cast(Segment, shard_part.data)
+        terms, rows = segment.term_counts(str(value.stored))
+        if terms.type != dictionary.kind:
             return None
-        terms, rows = result
         codes = dictionary.codes_of(terms)
         self._dictionaries.trim()
         counts = np.zeros(int(codes.max(initial=0)) + 1, dtype=np.intp)
@@ -255,7 +279,11 @@ class ColumnCodes:
         context: ReadContext,
     ) -> _LocalCodes:
         """The numbered values of all rows of a part, or only of ``rows`` if that is cheaper."""
-        few = rows is not None and len(rows) * _SHARE_OF_ROWS <= shard_part.data.rows
+        few = (
+            rows is not None
+            and not context.builds
+            and len(rows) * _SHARE_OF_ROWS <= shard_part.data.rows
+        )
         if (
             rows is None
             or not few
@@ -306,6 +334,15 @@ class ColumnCodes:
         column = pa.concat_arrays([pa.nulls(1, terms.type), terms])
         results, of_term = numbered_values(self.values.evaluated(value, column, context))
         return results, of_term[numbers]
+
+
+def _has_few_terms(shard_part: ShardPart, value: RowValue) -> bool:
+    """True if the value is a column of a segment with a term index of few strings or integers."""
+    stored, segment = value.stored or "", shard_part.data
+    if value.sql or not stored.startswith(("string:", "int:")) or not isinstance(segment, Segment):
+        return False
+    indexed = segment.has(stored) and segment.has_repeated_values(stored)
+    return indexed and segment.terms_count(stored) <= TERMS_FEW
 
 
 def _numbered(

@@ -30,7 +30,7 @@ from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
 from leaf.format.segment_meta import Index
-from leaf.kernels.column_codes import ColumnCodes
+from leaf.kernels.column_codes import FLAGS, NUMBERS, ColumnCodes
 from leaf.kernels.global_dictionaries import has_codes
 from leaf.kernels.grouping import Codes, Unsupported
 from leaf.kernels.row_values import ReadContext, RowValue, ShardPart
@@ -203,6 +203,16 @@ def mask_of(
         raise Unsupported
     flags = columns.flags(shard_part, value, context)
     return flags if rows is None else flags[rows]
+
+
+def input_of(
+    shard_part: ShardPart, condition: RowCondition, columns: ColumnCodes
+) -> tuple[RowValue, int | str]:
+    """The cached input that :func:`mask_of` reads for a segment; see :meth:`ColumnCodes.has`."""
+    value = condition.value
+    if _is_decided_by_code(shard_part, condition):
+        return value.column, columns.dictionary(value.column, column_type(str(value.stored))).scope
+    return (value.column, NUMBERS) if _compares_numbers(condition) else (value, FLAGS)
 
 
 def _rows_or_mask(shard_part: ShardPart, rows: Rows | None, mask: Mask | None) -> MatchingRows:

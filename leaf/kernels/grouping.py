@@ -98,7 +98,7 @@ def grouped(
     if not keys:
         return CodePartial((), tuple(_reduced_whole(slot, rows, kept) for slot in slots), 1)
     combinations = combinations_of(sizes)
-    if combinations > max(_DENSE_MIN, _DENSE_PER_ROW * rows):
+    if not is_dense(sizes, rows):
         return _grouped_by_order(keys, sizes, slots, kept)
     combined = places_of(keys, sizes, rows, kept)
     counts = np.bincount(combined, minlength=combinations + 1)
@@ -111,6 +111,11 @@ def grouped(
         for slot in slots
     )
     return CodePartial(_separated(found - 1, keys, sizes), reduced, len(found))
+
+
+def is_dense(sizes: Sequence[int], rows: int) -> bool:
+    """True if so many rows are grouped in an array with a place for each combination of codes."""
+    return combinations_of(sizes) <= max(_DENSE_MIN, _DENSE_PER_ROW * rows)
 
 
 def combinations_of(sizes: Sequence[int]) -> int:

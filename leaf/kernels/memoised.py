@@ -79,12 +79,13 @@ class MemoisedPartials:
             self._cache.partials.put(tuple(keys), together, together.size_bytes, replace=False)
         return tuple(keys), together
 
-    def has_all_partials(self, tasks: Sequence[ScanTask]) -> bool:
-        """True if the partials of all sealed segments are cached."""
-        keys = self._keys(tasks)
-        if isinstance(self._cache.partials.get(tuple(keys)), CodePartial):
-            return True
-        return all(isinstance(one, CodePartial) for one in self._cache.partials.get_all(keys))
+    def lacking(self, tasks: Sequence[ScanTask]) -> list[ScanTask]:
+        """The tasks of those sealed segments whose partials are not cached."""
+        keys, partials = self._keys(tasks), self._cache.partials
+        if tuple(keys) in partials:
+            return []
+        sealed = [task for task in tasks if isinstance(task.shard_part.data, Segment)]
+        return [task for task, key in zip(sealed, keys, strict=True) if key not in partials]
 
     def of_tails(self, tasks: Sequence[ScanTask]) -> list[GrownTail]:
         """The partial of each live tail; a cached one is continued if possible."""

@@ -5,7 +5,7 @@ integers once more. Rows are grouped in batches across segments, so that a query
 needs memory for one batch and its groups only.
 """
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -13,8 +13,8 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.kernels.column_codes import ColumnCodes
-from leaf.kernels.filters import MatchingRows, mask_of, matching_rows
+from leaf.kernels.column_codes import NUMBERS, PRESENCE, ColumnCodes
+from leaf.kernels.filters import MatchingRows, input_of, mask_of, matching_rows
 from leaf.kernels.global_dictionaries import GlobalDictionary
 from leaf.kernels.grouping import (
     CodePartial,
@@ -24,16 +24,18 @@ from leaf.kernels.grouping import (
     Unsupported,
     both,
     grouped,
+    is_dense,
     merged,
 )
 from leaf.kernels.plan import Call, KernelPlan
-from leaf.kernels.row_values import ReadContext, ShardPart
+from leaf.kernels.row_values import ReadContext, RowValue, ShardPart
 from leaf.kernels.states import Values
 from leaf.kernels.tail_partials import ScanTask
 from leaf.segment.reader import Segment
 
 Rows = NDArray[np.intp]
 Chosen = tuple[ShardPart, MatchingRows]
+_SORTED_ROWS_MAX: Final = 1 << 18
 BATCH_ROWS: Final = 1 << 20
 """Rows that are grouped at once: bounds the memory of a query over many segments."""
 
@@ -41,11 +43,17 @@ BATCH_ROWS: Final = 1 << 20
 class PartialBuilder:
     """Builds the partials of one aggregation. Not thread-safe: made for one query."""
 
-    def __init__(self, plan: KernelPlan, columns: ColumnCodes, context: ReadContext) -> None:
-        """Raises Unsupported where a key has no dictionary."""
-        self._plan = plan
+    def __init__(
+        self, plan: KernelPlan, columns: ColumnCodes, context: ReadContext, cached: bool = True
+    ) -> None:
+        """``cached``: later queries will reuse the partials, so they may cost more.
+
+        Raises Unsupported where a key has no dictionary.
+        """
+        self.plan: Final = plan
+        self._cached = cached
         self._columns = columns
-        self._context = context
+        self.context: Final = context
         self.dictionaries = [self._dictionary(number) for number in range(len(plan.grouped_by))]
 
     def sizes(self) -> list[int]:
@@ -65,14 +73,16 @@ class PartialBuilder:
         chosen: list[Chosen] = []
         rows = 0
         for task in tasks:
-            self._context.cancellation.check()
+            self.context.cancellation.check()
+            if task.pruned:
+                continue
             self._leave_searches_to_their_index(task.shard_part)
             matches = matching_rows(
                 task.shard_part,
                 None if task.selected.rows is None else task.selected.rows.astype(np.intp),
-                self._plan.conditions,
+                self.plan.conditions,
                 self._columns,
-                self._context,
+                self.context,
             )
             task.rows_matched = matches.count
             whole = matches.rows is None and matches.mask is None
@@ -89,22 +99,44 @@ class PartialBuilder:
             partials.append(self._grouped(chosen, distinct))
         return partials
 
+    def missing_inputs(self, task: ScanTask) -> list[Hashable]:
+        """Names the inputs for a segment's partial that are not cached. Raises Unsupported."""
+        part, plan, columns, context = task.shard_part, self.plan, self._columns, self.context
+        self._leave_searches_to_their_index(part)
+        if task.pruned:
+            return []
+        counts = self._only_counts(part) and not plan.conditions and task.selected.rows is None
+        if counts and columns.has_counts(part, plan.grouped_by[0], self.dictionaries[0], context):
+            return []
+        inputs: list[tuple[RowValue, int | str]] = [
+            (value, dictionary.scope)
+            for value, dictionary in zip(plan.grouped_by, self.dictionaries, strict=True)
+        ]
+        inputs += [
+            (call.argument, PRESENCE if call.state.function == "count" else NUMBERS)
+            for call in plan.states
+            if call.argument is not None
+        ]
+        conditions = [*plan.conditions, *(call.only for call in plan.states if call.only)]
+        inputs += [input_of(part, condition, columns) for condition in conditions]
+        return [one.key for one, form in inputs if not columns.has(part, one, form, context)]
+
     def codes(self, number: int, chosen: Sequence[Chosen]) -> list[Codes]:
         """The codes of one key, for the rows that are looked at."""
         wanted = [(shard_part, one.rows) for shard_part, one in chosen]
-        value, dictionary = self._plan.grouped_by[number], self.dictionaries[number]
-        return self._columns.codes(wanted, value, dictionary, self._context)
+        value, dictionary = self.plan.grouped_by[number], self.dictionaries[number]
+        return self._columns.codes(wanted, value, dictionary, self.context)
 
     def merged(self, partials: Sequence[CodePartial]) -> CodePartial:
         """Partials of this aggregation as one."""
-        return merged(partials, self.sizes(), self._plan.reducers)
+        return merged(partials, self.sizes(), self.plan.reducers)
 
     def _dictionary(self, number: int) -> GlobalDictionary:
-        value = self._plan.grouped_by[number]
-        if number < len(self._plan.keys):
-            kind = self._plan.schema.field(number).type
+        value = self.plan.grouped_by[number]
+        if number < len(self.plan.keys):
+            kind = self.plan.schema.field(number).type
         else:
-            kind = self._columns.values.kind(value, self._context)
+            kind = self._columns.values.kind(value, self.context)
         return self._columns.dictionary(value, kind)
 
     def _leave_searches_to_their_index(self, shard_part: ShardPart) -> None:
@@ -112,44 +144,47 @@ class PartialBuilder:
         segment = shard_part.data
         if isinstance(segment, Segment) and any(
             segment.has(column) and segment.has_index(column, kind)
-            for column, kind in self._plan.searched
+            for column, kind in self.plan.searched
         ):
             raise Unsupported
 
+    def _only_counts(self, shard_part: ShardPart) -> bool:
+        """True if the partial of all rows follows from the number of rows with each code."""
+        counts = all(
+            one.state.function == "count_star" and not one.only for one in self.plan.states
+        )
+        return counts and len(self.plan.grouped_by) == 1 and not shard_part.temporary
+
     def _counted(self, shard_part: ShardPart) -> CodePartial | None:
         """The partial of all rows, made of their counts per code; None if these don't do."""
-        plan = self._plan
-        if (
-            shard_part.temporary
-            or len(plan.grouped_by) != 1
-            or any(call.state.function != "count_star" or call.only for call in plan.states)
-        ):
+        plan = self.plan
+        if not self._only_counts(shard_part):
             return None
         (value,), (dictionary,) = plan.grouped_by, self.dictionaries
-        counts = self._columns.counts(shard_part, value, dictionary, self._context)
+        counts = self._columns.counts(shard_part, value, dictionary, self.context)
         codes = np.flatnonzero(counts)
         slots = tuple(counts[codes].astype(np.int64) for _ in plan.states)
         return CodePartial((codes.astype(np.int32),), slots, len(codes))
 
     def _slots_of(self, shard_part: ShardPart, rows: Rows | None) -> list[Slot]:
-        return [slot for call in self._plan.states for slot in self._slots(call, shard_part, rows)]
+        return [slot for call in self.plan.states for slot in self._slots(call, shard_part, rows)]
 
     def _slots(self, call: Call, shard_part: ShardPart, rows: Rows | None) -> list[Slot]:
         argument, only = call.argument, None
         if call.only is not None:
-            only = mask_of(shard_part, rows, call.only, self._columns, self._context)
+            only = mask_of(shard_part, rows, call.only, self._columns, self.context)
         if argument is None:
             return call.state.slots(None, only)
         if call.state.function == "count":
-            valid = self._columns.presence(shard_part, argument, self._context)
+            valid = self._columns.presence(shard_part, argument, self.context)
             valid = valid if rows is None or valid is None else valid[rows]
             return call.state.slots(None, both(valid, only))
-        values = self._columns.numbers(shard_part, argument, self._context)
+        values = self._columns.numbers(shard_part, argument, self.context)
         values = values if rows is None else values.taken(rows)
         return call.state.slots(values, both(values.valid, only))
 
     def _grouped(self, chosen: Sequence[Chosen], distinct: DistinctFlags | None) -> CodePartial:
-        plan, counts = self._plan, [_considered(shard_part, one) for shard_part, one in chosen]
+        plan, counts = self.plan, [_considered(shard_part, one) for shard_part, one in chosen]
         keys: list[Codes] = [np.empty(0, dtype=np.int32) for _ in plan.grouped_by]
         slots = [slot for call in plan.states for slot in _no_slots(call)]
         kept = None
@@ -162,7 +197,15 @@ class PartialBuilder:
         if distinct is not None:
             distinct.add(keys, sum(counts), kept)
             keys, sizes = keys[:-1], sizes[:-1]
-        return grouped(keys, sizes, slots, sum(counts), kept)
+        rows = sum(counts)
+        # With several keys, many groups need a sort, at which DuckDB's hash table is faster.
+        sorts = len(keys) > 1 and rows > _SORTED_ROWS_MAX and not is_dense(sizes, rows)
+        if sorts and not self._cached:
+            raise Unsupported
+        partial = grouped(keys, sizes, slots, rows, kept)
+        if sorts and 2 * partial.groups > rows:
+            raise Unsupported
+        return partial
 
 
 def _considered(shard_part: ShardPart, matches: MatchingRows) -> int:

@@ -10,13 +10,16 @@ from alder.catalog.field_types import column_name
 from alder.sql import geo_points, text_search
 from alder.v1 import leaf_pb2
 from leaf.format.segment_meta import Index
+from leaf.indexes import ngrams
 from leaf.kernels.filters import RowCondition
 from leaf.kernels.grouping import Reducer, Unsupported
 from leaf.kernels.row_values import RowValue
 from leaf.kernels.states import State, state_of
 
+_AGGREGATES_MAX: Final = 8
 _SEARCHED: Final[Mapping[str, tuple[tuple[str, Index], ...]]] = {
     text_search.OPERATOR: (("string", Index.TEXT),),
+    ngrams.OPERATOR: (("string", Index.NGRAM),),
     geo_points.OPERATOR: (("list<float>", Index.GEO), ("list<int>", Index.GEO)),
 }
 """By operator of a term: the types of columns, and the kinds of index, that it is about."""
@@ -62,6 +65,11 @@ class KernelPlan:
     def reducers(self) -> list[Reducer]:
         """How the slots of all states reduce, in order."""
         return [reducer for call in self.states for reducer in call.state.reducers]
+
+
+def is_too_wide(aggregation: leaf_pb2.Aggregation) -> bool:
+    """True if DuckDB is faster, because the kernels pass over all rows once for each aggregate."""
+    return len(aggregation.aggregates) > _AGGREGATES_MAX
 
 
 def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema) -> KernelPlan:

@@ -56,6 +56,11 @@ class RowValue:
         self.stored: Final = _stored_column(bindings[0]) if len(bindings) == 1 else None
         """The one stored column that the only binding's column is; None if there is none."""
 
+    @property
+    def expression(self) -> str:
+        """The SQL of the value."""
+        return self.sql or quote(self.bindings[0].name)
+
     @cached_property
     def column(self) -> "RowValue":
         """The only column that it is computed from."""
@@ -64,11 +69,15 @@ class RowValue:
 
 @dataclass(frozen=True, slots=True)
 class ReadContext:
-    """What all reads of a query share: types by path, whether rows have keys, and the deadline."""
+    """What all reads of a query share: types by path, whether rows have keys, and the deadline.
+
+    ``builds``: the purpose is to fill the caches, so the values of all rows are read.
+    """
 
     fields: Mapping[str, Iterable[str]]
     keyed: bool
     cancellation: Cancellation
+    builds: bool = False
 
 
 class ValueReader:
@@ -116,10 +125,12 @@ class ValueReader:
         whole = selected.rows is None and isinstance(segment, Segment) and segment.has(name)
         plain = pa.types.is_int64(kind) or pa.types.is_timestamp(kind)
         if whole and plain and isinstance(segment, Segment):
-            return segment.integers(name)
+            return segment.uncached(name)
         return single_array(stored_column(selected, name))
 
-    def evaluated(self, value: RowValue, column: pa.Array, context: ReadContext) -> pa.Array:
+    def evaluated(
+        self, value: RowValue, column: pa.Array | pa.ChunkedArray, context: ReadContext
+    ) -> pa.Array:
         """The value's expression over values of its only column, which is a stored one."""
         (name,) = engine_names(1)
         sql = f"SELECT {name} AS {quote(value.bindings[0].name)} FROM {TABLE}"
@@ -128,8 +139,7 @@ class ValueReader:
     def _run(
         self, physical: pa.Table, projection_sql: str, value: RowValue, context: ReadContext
     ) -> pa.Array:
-        expression = value.sql or quote(value.bindings[0].name)
-        sql = f"SELECT {expression} AS {_RESULT} FROM rows"
+        sql = f"SELECT {value.expression} AS {_RESULT} FROM rows"
         try:
             result = self._engine.run(physical, projection_sql, sql, context.cancellation)
         except AlderError as error:

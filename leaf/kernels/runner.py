@@ -1,10 +1,12 @@
 """The entry to the kernels: gives the result of a fragment, or None for what DuckDB must run.
 
-Plans are cached. So is the fact that the kernels can't run a fragment, which costs time to find
-out.
+Plans are cached. So is the fact that the kernels can't run a fragment, or are slower at it than
+DuckDB, which costs time to find out.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 import pyarrow as pa
@@ -18,86 +20,144 @@ from leaf.kernels.column_codes import ColumnCodes
 from leaf.kernels.grouping import Unsupported
 from leaf.kernels.memoised import FragmentCache, MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
-from leaf.kernels.plan import KernelPlan, kernel_plan
+from leaf.kernels.plan import KernelPlan, is_too_wide, kernel_plan
 from leaf.kernels.row_values import ReadContext
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
+from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import PartialCache
 
 _PLANS_MAX: Final = 512
+_VALUES_MAX: Final = 4096
+_INPUT_BYTES: Final = 4
+"""The usual size of one row of a cached input."""
+_BUILDS_MAX: Final = 2
+"""An input that is missing again after so many builds does not fit into the cache."""
 
 
 class Kernels:
-    """Aggregates fragments on codes. Thread-safe; calls may block on the store and the engine."""
+    """What the kernels keep from one query to the next. Thread-safe."""
 
     def __init__(
         self, engine: Engine, partials: PartialCache, codes_bytes: int, dictionary_bytes: int
     ) -> None:
-        self._engine = engine
-        self._partials = partials
-        self._columns = ColumnCodes(engine, codes_bytes, dictionary_bytes)
-        self._plans: LruCache[bytes, KernelPlan | Unsupported] = LruCache(_PLANS_MAX)
+        self.engine: Final = engine
+        self.partials: Final = partials
+        self.codes_bytes: Final = codes_bytes
+        self.columns: Final = ColumnCodes(engine, codes_bytes, dictionary_bytes)
+        self.plans: LruCache[Hashable, KernelPlan | Unsupported] = LruCache(_PLANS_MAX)
+        self.misses: LruCache[Hashable, int] = LruCache(_VALUES_MAX)
+        """For each input, how many queries have missed it."""
+        self.builds: LruCache[Hashable, int] = LruCache(_VALUES_MAX)
+        """For each input and segment, how often it was built in the background."""
 
     def cache_usage(self) -> Mapping[str, CacheUsage]:
-        """What the kernels keep, by what it is."""
-        return self._columns.usage()
+        """The usage of the kernels' caches, by name."""
+        return self.columns.usage()
 
-    def aggregate(
-        self,
-        fragment: leaf_pb2.Fragment,
-        name: bytes,
-        projected: Projection,
-        tasks: Sequence[ScanTask],
-        context: ReadContext,
-        memoise: bool,
-        requested: RequestedGroups = NONE_REQUESTED,
-    ) -> Aggregated | None:
-        """The result of a fragment over parts of shards, or None. ``name`` is its fingerprint.
 
-        Each task notes how many rows matched and whether its partial was cached.
+@dataclass(frozen=True, slots=True)
+class MissingInputs:
+    """The inputs of an aggregation that are not cached, and the rows of the segments that lack any.
 
-        Raises AlderError: CORRUPT, DEADLINE.
-        """
-        if not fragment.HasField("aggregation") or projected.watched:
-            return None
+    ``largest`` identifies the largest of these segments.
+    """
+
+    inputs: frozenset[Hashable]
+    rows: int
+    largest: int
+
+
+@dataclass(frozen=True, slots=True)
+class KernelJob:
+    """One aggregation over some parts of shards. ``name`` is the fragment's fingerprint.
+
+    Calls may block on the store and the engine, and raise AlderError: CORRUPT, DEADLINE.
+    """
+
+    kernels: Kernels
+    fragment: leaf_pb2.Fragment
+    name: bytes
+    projected: Projection
+    tasks: Sequence[ScanTask]
+    context: ReadContext
+    memoise: bool
+
+    def run(self, requested: RequestedGroups = NONE_REQUESTED) -> Aggregated | None:
+        """The result, or None. Each task notes its matching rows and whether it was cached."""
+        kernels = self.kernels
         try:
-            plan = self._plan(fragment, name, projected, context)
-            cache = FragmentCache(self._partials, name, projected.needs.stored) if memoise else None
-            aggregation = Aggregation(plan, self._columns, context, self._engine, requested)
-            return aggregation.run(tasks, cache)
+            cache = self._cache() if self.memoise else None
+            builder = PartialBuilder(self._plan(), kernels.columns, self.context, self.memoise)
+            return Aggregation(builder, kernels.engine, requested).run(self.tasks, cache)
         except (Unsupported, pa.ArrowException):
-            self._plans.put(name, Unsupported())
+            self._refuse()
             return None
 
-    def has_all_partials(
-        self, name: bytes, tasks: Sequence[ScanTask], context: ReadContext
-    ) -> bool:
+    def has_all_partials(self) -> bool:
         """True if the partials of all sealed segments are cached."""
-        plan = self._plans.get(name)
-        if not isinstance(plan, KernelPlan):
-            return False
+        plan = self.kernels.plans.get((self.name, True))
+        with suppress(Unsupported):
+            if self.memoise and isinstance(plan, KernelPlan):
+                builder = PartialBuilder(plan, self.kernels.columns, self.context)
+                return not MemoisedPartials(builder, self._cache()).lacking(self.tasks)
+        return False
+
+    def missing(self) -> MissingInputs | None:
+        """What a run would have to build first; None if the kernels should not run this at all."""
         try:
-            builder = PartialBuilder(plan, self._columns, context)
-        except Unsupported:
-            return False
-        return MemoisedPartials(builder, FragmentCache(self._partials, name)).has_all_partials(
-            tasks
+            if is_too_wide(self.fragment.aggregation):
+                raise Unsupported
+            builder = PartialBuilder(self._plan(), self.kernels.columns, self.context)
+            tasks = [task for task in self.tasks if isinstance(task.shard_part.data, Segment)]
+            if self.memoise:
+                tasks = MemoisedPartials(builder, self._cache()).lacking(tasks)
+            found = [(task.shard_part.data, builder.missing_inputs(task)) for task in tasks]
+        except (Unsupported, pa.ArrowException):
+            self._refuse()
+            return None
+        segments = [one for one, inputs in found if inputs and isinstance(one, Segment)]
+        return MissingInputs(
+            frozenset(name for _, inputs in found for name in inputs),
+            sum(segment.rows for segment in segments),
+            max(segments, key=lambda one: one.rows).scope if segments else 0,
         )
 
-    def _plan(
-        self,
-        fragment: leaf_pb2.Fragment,
-        name: bytes,
-        projected: Projection,
-        context: ReadContext,
-    ) -> KernelPlan:
-        known = self._plans.get(name)
+    def is_worth_building(self, missing: MissingInputs) -> bool:
+        """Notes a miss. True if all inputs were missed before, and the cache can hold them."""
+        kernels = self.kernels
+        names = [(self.tasks[0].shard_part.replica, name) for name in missing.inputs]
+        misses = [kernels.misses.get(name) or 0 for name in names]
+        for name, count in zip(names, misses, strict=True):
+            kernels.misses.put(name, count + 1)
+        size_bytes = missing.rows * len(names) * _INPUT_BYTES
+        built = kernels.builds.get((self.name, missing.largest)) or 0
+        return all(misses) and 2 * size_bytes <= kernels.codes_bytes and built < _BUILDS_MAX
+
+    def build(self) -> None:
+        """Builds the missing inputs, and the partials if they are wanted, for later queries."""
+        missing = self.missing()
+        if missing is not None and missing.rows:
+            key = self.name, missing.largest
+            self.kernels.builds.put(key, 1 + (self.kernels.builds.get(key) or 0))
+            self.run()
+
+    def _cache(self) -> FragmentCache:
+        return FragmentCache(self.kernels.partials, self.name, self.projected.needs.stored)
+
+    def _refuse(self) -> None:
+        self.kernels.plans.put((self.name, self.memoise), Unsupported())
+
+    def _plan(self) -> KernelPlan:
+        plans, fragment, projected = self.kernels.plans, self.fragment, self.projected
+        known = plans.get((self.name, self.memoise))
         if isinstance(known, Unsupported):
             raise Unsupported
         if known is None:
             nothing = projected.needs.schema().empty_table()
             nothing = nothing.rename_columns(engine_names(nothing.num_columns))
-            result = self._engine.run(nothing, projected.sql, fragment.sql, context.cancellation)
+            cancellation = self.context.cancellation
+            result = self.kernels.engine.run(nothing, projected.sql, fragment.sql, cancellation)
             known = kernel_plan(fragment, result.schema)
-            self._plans.put(name, known)
+            plans.put((self.name, self.memoise), known)
         return known

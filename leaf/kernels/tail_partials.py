@@ -20,7 +20,7 @@ class ScanTask:
     """Rows of one part of a shard that a fragment reads, and how that went.
 
     ``cache_hit``: a cached partial stood in for the rows. ``cache_missed``: one was built and
-    cached.
+    cached. ``pruned``: indexes have shown that no row matches.
     """
 
     shard_part: ShardPart
@@ -28,6 +28,7 @@ class ScanTask:
     rows_matched: int = 0
     cache_hit: bool = False
     cache_missed: bool = False
+    pruned: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,7 +38,7 @@ def estimated(shards: Sequence[ShardAtCut], fragment: leaf_pb2.Fragment) -> Frag
         if binding.name in fragment.estimate.columns:
             names = [column_name(tag, binding.path) for tag in binding.types]
             result[binding.name] = [max((_distinct(segments, one) for one in names), default=0)]
-    return FragmentResult(pa.table(result), tuple(shard.scan() for shard in shards))
+    return FragmentResult(pa.table(result))
 
 
 def _share(

@@ -14,8 +14,9 @@ Partials of sealed segments are cached, so that a repeated query does not read t
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import reduce
+from functools import cached_property, partial, reduce
 from types import MappingProxyType
+from typing import cast
 
 import pyarrow as pa
 
@@ -27,21 +28,18 @@ from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.engine.input_tables import engine_inputs
 from leaf.engine.projection import Projection, projection
 from leaf.kernels.row_values import ReadContext
+from leaf.kernels.runner import KernelJob
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
-from leaf.query.engine_scan import (
-    PICKED_SHARE,
-    WHOLE_ROWS_MAX,
-    EngineScan,
-    check_overflow,
-    engine_result,
-    joined_rows,
-)
+from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
 from leaf.query.estimate import estimated
 from leaf.query.first_rows import keep_first_rows
+from leaf.query.handover import PICKED_SHARE, WHOLE_ROWS_MAX
 from leaf.query.index_filter import conditions
+from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import ROWS_MAX, LookupShard, accepts_any_rows, narrows, point_lookup
+from leaf.query.row_filter import RowFilter
 from leaf.query.shard_read import Filtering, ShardAtCut
 from leaf.segment.read_counts import counting_reads
 from leaf.segment.reader import Segment
@@ -77,13 +75,14 @@ def run_fragment(
     if except_at is not None:
         mode, stored = replace(mode, memoise=False, kernels=False, point_lookup=False), {}
     inputs = engine_inputs(fragment, tools.input_bytes_max)
-    joined_scans: tuple[leaf_pb2.ShardScan, ...] = ()
-    if joined is not None:
-        table, joined_scans = joined_rows(joined, tools, cancellation, mode.excluded_indexes)
-        inputs = (*inputs, table)
-        mode = replace(mode, memoise=False)
+    keys = [cast(pa.Table, entry.physical).column(0) for entry in inputs[len(fragment.inputs) :]]
     filtering = Filtering(conditions(fragment), keyed, mode.excluded_indexes, cancellation)
-    with counting_reads() as tally:
+    others: list[ShardAtCut] = []
+    with counting_reads() as counts:
+        if joined is not None:
+            table, others = joined_rows(joined, tools, cancellation, mode.excluded_indexes)
+            inputs = (*inputs, table)
+            mode = replace(mode, memoise=False)
         shards = [
             ShardAtCut(number, view, cut, except_at, filtering, stored.get(number))
             for number, view in sorted(views.items())
@@ -91,25 +90,33 @@ def run_fragment(
         schemas = [shard.view.schema for shard in shards]
         whole = schemas[0] if len(schemas) == 1 else reduce(Schema.merged, schemas, Schema())
         context = ReadContext(whole.fields, keyed, cancellation)
-        result = _result(_Job(shards, fragment, inputs, context, tools, mode, requested))
-    for shard, scan in zip(shards, result.scans, strict=True):
-        scopes = [segment.scope for segment in shard.view.segments]
-        scan.pages_read = sum(tally.read[scope] for scope in scopes)
-        scan.pages_cached = sum(tally.cached[scope] for scope in scopes)
-    return replace(result, joined=joined_scans)
+        result = _result(_Job(shards, fragment, inputs, keys, context, tools, mode, requested))
+    for shard in shards:
+        shard.note_reads(counts)
+    scans = partial(_scans, shards)
+    return replace(result, scans=scans(), joined=_scans(others), final_scans=scans)
 
 
-@dataclass(slots=True)
+def _scans(shards: Sequence[ShardAtCut]) -> tuple[leaf_pb2.ShardScan, ...]:
+    return tuple(shard.scan() for shard in shards)
+
+
+@dataclass
 class _Job:
     """What every way of running a fragment needs."""
 
     shards: Sequence[ShardAtCut]
     fragment: leaf_pb2.Fragment
     inputs: Sequence[EngineInput]
+    keys: Sequence[pa.ChunkedArray]
     context: ReadContext
     tools: FragmentTools
     mode: FragmentMode
     requested: RequestedGroups
+
+    @cached_property
+    def row_filter(self) -> RowFilter:
+        return RowFilter(self.fragment, self.keys, self.context, self.tools.engine)
 
 
 def _result(job: _Job) -> FragmentResult:
@@ -118,10 +125,10 @@ def _result(job: _Job) -> FragmentResult:
     if fragment.HasField("estimate"):
         return estimated(shards, fragment)
     context, mode = job.context, job.mode
-    unfinished = mode.unfinished and not inputs
+    unfinished = mode.unfinished and len(inputs) == len(job.keys)
     rows_total = sum(shard.rows_total for shard in shards)
     small = unfinished and rows_total <= WHOLE_ROWS_MAX and not accepts_any_rows(fragment)
-    ordered = not inputs and keep_first_rows(shards, fragment, context)
+    ordered = not inputs and keep_first_rows(shards, fragment, context, job.tools)
     picks = fragment.HasField("selection") and unfinished and not accepts_any_rows(fragment)
     few = ordered or (narrows(fragment) and not (picks and small))
     if mode.point_lookup and not inputs and few:
@@ -138,15 +145,22 @@ def _result(job: _Job) -> FragmentResult:
         rest = _without_top_groups(fragment)
         rest_mode = replace(mode, point_lookup=False, unfinished=False)
         other = _result(replace(job, fragment=rest, mode=rest_mode, requested=NONE_REQUESTED))
-        return _with_stored_partials(kept, shards, other)
-    if mode.kernels and not inputs:
-        aggregated = _by_kernels(job, name, plan)
+        # A group may be in several of these tables.
+        tables = [other.table, *(table.cast(other.table.schema) for table in kept)]
+        return FragmentResult(pa.concat_tables(tables))
+    build = None
+    if mode.kernels and not inputs and fragment.HasField("aggregation") and not plan.watched:
+        kernels = _kernel_job(job, name, plan)
+        choice = choose(shards, kernels) if mode.hurried else Choice.KERNELS
+        aggregated = _by_kernels(job, kernels) if choice is Choice.KERNELS else None
         if aggregated is not None:
             return aggregated
+        build = partial(_build_inputs, kernels) if choice is Choice.ENGINE_FOR_NOW else None
     memoise = mode.memoise and fragment.partial_aggregate and not plan.watched
+    name = name if memoise else b""
     tools, cancellation = job.tools, context.cancellation
-    scan = EngineScan(fragment, inputs, plan, tools, cancellation, name, memoise, unfinished, small)
-    return engine_result(shards, scan)
+    scan = EngineScan(fragment, inputs, plan, job.row_filter, tools, cancellation, name, unfinished)
+    return replace(engine_result(shards, scan), build=build)
 
 
 def _by_point_lookup(job: _Job, rows_max: int) -> FragmentResult | None:
@@ -155,19 +169,34 @@ def _by_point_lookup(job: _Job, rows_max: int) -> FragmentResult | None:
     table = point_lookup(job.fragment, asked, job.context, job.tools.engine)
     if table is None:
         return None
-    return FragmentResult(table, tuple(map(_direct_scan, job.shards, asked)))
+    for shard, read in zip(job.shards, asked, strict=True):
+        shard.engine = leaf_pb2.FRAGMENT_ENGINE_DIRECT
+        shard.rows_scanned, shard.rows_candidate = read.rows_read, read.rows_candidate
+        shard.segments_pruned = read.segments_pruned
+        shard.access_paths.update(read.paths)
+    return FragmentResult(table)
 
 
-def _by_kernels(job: _Job, name: bytes, plan: Projection) -> FragmentResult | None:
-    """The answer of an aggregation by the kernels; None for what they can't do."""
+def _kernel_job(job: _Job, name: bytes, plan: Projection) -> KernelJob:
     tasks = [task for shard in job.shards for task in shard.tasks]
-    found = job.tools.kernels.aggregate(
-        job.fragment, name, plan, tasks, job.context, job.mode.memoise, job.requested
-    )
+    kernels, memoise = job.tools.kernels, job.mode.memoise
+    return KernelJob(kernels, job.fragment, name, plan, tasks, job.context, memoise)
+
+
+def _build_inputs(kernels: KernelJob, cancellation: Cancellation) -> None:
+    context = replace(kernels.context, cancellation=cancellation, builds=True)
+    replace(kernels, context=context, tasks=[replace(task) for task in kernels.tasks]).build()
+
+
+def _by_kernels(job: _Job, kernels: KernelJob) -> FragmentResult | None:
+    """The result of an aggregation by the kernels; None for what they can't do."""
+    found = kernels.run(job.requested)
     if found is None:
         return None
-    scans = tuple(map(_kernel_scan, job.shards))
-    return FragmentResult(found.table, scans, found.omitted, sealed_groups=found.sealed_groups)
+    for shard in job.shards:
+        shard.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
+        shard.rows_scanned = shard.rows_candidate = sum(one.rows_matched for one in shard.tasks)
+    return FragmentResult(found.table, omitted=found.omitted, sealed_groups=found.sealed_groups)
 
 
 def _without_top_groups(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
@@ -190,8 +219,7 @@ def _take_stored_partials(job: _Job, name: bytes, plan: Projection) -> list[pa.T
         return []
     if not any(shard.stored is not None and name in shard.stored.kept for shard in shards):
         return []
-    tasks = [task for shard in shards for task in shard.tasks]
-    if mode.kernels and tools.kernels.has_all_partials(name, tasks, job.context):
+    if mode.kernels and _kernel_job(job, name, plan).has_all_partials():
         return []
     tables = []
     for shard in shards:
@@ -227,32 +255,3 @@ def _stored_partial(
     if table is not None:
         tools.partials.put(key, table, table.nbytes, replace=False)
     return table
-
-
-def _with_stored_partials(
-    kept: Sequence[pa.Table], shards: Sequence[ShardAtCut], rest: FragmentResult
-) -> FragmentResult:
-    """Stored partials and the result of the rest. A group may be in several of them."""
-    schema = rest.table.schema
-    tables = [rest.table, *(table.cast(schema) for table in kept)]
-    for shard, scan in zip(shards, rest.scans, strict=True):
-        if shard.kept:
-            scan.engine = leaf_pb2.FRAGMENT_ENGINE_STORED
-    return FragmentResult(pa.concat_tables(tables), rest.scans)
-
-
-def _direct_scan(shard: ShardAtCut, read: LookupShard) -> leaf_pb2.ShardScan:
-    scan = shard.scan()
-    scan.rows_scanned = read.rows_read
-    scan.rows_candidate = read.rows_candidate
-    scan.segments_pruned = read.segments_pruned
-    scan.access_paths.extend(read.paths)
-    scan.engine = leaf_pb2.FRAGMENT_ENGINE_DIRECT
-    return scan
-
-
-def _kernel_scan(shard: ShardAtCut) -> leaf_pb2.ShardScan:
-    scan = shard.scan()
-    scan.rows_scanned = scan.rows_candidate = sum(task.rows_matched for task in shard.tasks)
-    scan.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
-    return scan

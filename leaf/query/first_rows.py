@@ -1,34 +1,41 @@
-"""Finds the rows that can come first in an ORDER BY with a LIMIT, by the column that orders them.
+"""Top-N: finds the rows that can come first in an ORDER BY with a LIMIT, so only these are read.
 
-So only the columns of these few rows are read, and not those of a whole collection. Segments and
-chunks of the live tail are looked at in the order of their bounds, and so are the zones of a
-segment: once enough rows are known, most others can't hold a better one. Rows are only left out
-that surely come later, or that are as good as others where a single column decides. The fragment
-itself puts the rest in order.
+The search scans the first sort column and the columns of the conditions. Segments and chunks of the
+live tail are visited in the order of their bounds, and so are the zones of a segment. Once enough
+rows are known, the value of the last one is a threshold: zones and rows beyond it are skipped
+before any condition is evaluated. A row is left out only if it surely comes later, or if it ties
+with enough others and a single column decides. The fragment itself sorts the rest.
 """
 
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
 from math import inf
 from typing import Final
 
 import numpy as np
-import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
-from leaf.engine.projection import watched_columns
+from leaf.engine.projection import Projection, watched_columns
+from leaf.format.buffers import numbers_of, validity
 from leaf.format.zonemap import Zone
 from leaf.kernels.row_values import ReadContext, RowValue
 from leaf.kernels.tail_partials import ScanTask
+from leaf.query.batches import Batch
+from leaf.query.model import FragmentTools
+from leaf.query.row_filter import Comparison, RowFilter
+from leaf.query.scan import Scan, ScanPart
 from leaf.query.shard_read import ShardAtCut
 from leaf.segment.reader import Segment
-from leaf.snapshot.selection import Rows, SelectedRows, stored_column
+from leaf.snapshot.selection import ColumnNeeds, Rows, SelectedRows
 
 ROWS_MIN: Final = 1 << 15
 """Fewer rows are read whole in less time."""
 _TAGS: Final = frozenset({"int", "float", "timestamp", "date"})
-_BATCH_GROWTH: Final = 4
+_GROWTH: Final = 4
+_ZONES_MAX: Final = 256
 _NO_ROWS: Final[Rows] = np.empty(0, dtype=np.int64)
 _TIME: Final = "_time"
 Values = NDArray[np.int64] | NDArray[np.float64]
@@ -78,19 +85,27 @@ class _First:
 
 @dataclass(frozen=True, slots=True)
 class _Found:
-    """Rows of a part that have a value, and these values.
+    """Rows of a part that have a value, and these values. ``nulls`` are the rows without one.
 
     ``exact``: all of them meet the fragment's conditions.
     """
 
     task: ScanTask
-    selected: SelectedRows
+    rows: Rows
     values: Values
+    nulls: Rows
     exact: bool
 
 
+class _NotOrdered(Exception):
+    """The column has NaN, which only SQL can put in order."""
+
+
 def keep_first_rows(
-    shards: Sequence[ShardAtCut], fragment: leaf_pb2.Fragment, context: ReadContext
+    shards: Sequence[ShardAtCut],
+    fragment: leaf_pb2.Fragment,
+    context: ReadContext,
+    tools: FragmentTools,
 ) -> bool:
     """Takes the rows out of the shards' tasks that can't be in the result; False if it can't tell.
 
@@ -99,13 +114,15 @@ def keep_first_rows(
     column = _ordering_column(fragment)
     if column is None or sum(shard.rows_total for shard in shards) < ROWS_MIN:
         return False
-    known = all(len(shard.filter.wanted) == len(fragment.terms) for shard in shards)
-    if not fragment.terms_exact or not known or watched_columns(fragment.columns, context.fields):
+    row_filter = RowFilter(fragment, (), context, tools.engine)
+    decided = row_filter.complete or all(shard.decides(fragment) for shard in shards)
+    if not decided or watched_columns(fragment.columns, context.fields):
         return False
     selection = fragment.selection
     if fragment.terms and not _more_may_match(shards, selection.limit):
         return False
     first = _First(selection.limit, selection.orders[0].descending, len(selection.orders) == 1)
+    search = _Search(fragment, column, first, row_filter, context, tools)
     tasks = [
         (first.best_of(_bounds(task, column)), shard, task)
         for shard in shards
@@ -113,26 +130,98 @@ def keep_first_rows(
     ]
     tasks.sort(key=lambda one: one[0], reverse=first.descending)
     found: list[_Found] = []
-    for best, shard, task in tasks:
-        context.cancellation.check()
-        if not first.may_need(best):
-            break
-        matching, exact = shard.filter.matching(task.selected)
-        for selected in _best_zones_first(matching, column, first):
-            rows = _with_values(task, selected, exact, column)
-            if rows is None:
-                return False
-            if exact:
-                first.add(rows.values)
-            found.append(rows)
-    if first.last is None:
+    try:
+        for best, shard, task in tasks:
+            context.cancellation.check()
+            if not first.may_need(best):
+                break
+            found += search.of_task(shard, task)
+    except _NotOrdered:
         return False
     for _, _, task in tasks:
         task.selected = SelectedRows(task.selected.part, _NO_ROWS)
-    _select(found, first, first.last)
+    _select(found, first)
     for shard in shards:
-        shard.access_paths.append(f"order({column.partition(':')[2] or column})")
+        shard.access_paths[f"order({column.partition(':')[2] or column})"] = None
     return True
+
+
+@dataclass(slots=True)
+class _Search:
+    """Scans for the rows that are better than the threshold, which it improves as it goes.
+
+    ``zones`` is the number of zones to scan next. It grows for as long as more rows are needed.
+    """
+
+    fragment: leaf_pb2.Fragment
+    column: str
+    first: _First
+    row_filter: RowFilter
+    context: ReadContext
+    tools: FragmentTools
+    zones: int = 1
+
+    def of_task(self, shard: ShardAtCut, task: ScanTask) -> Iterator[_Found]:
+        """Yields the rows of a task that may be needed. Raises _NotOrdered."""
+        candidates, exact = shard.filter.matching(task.selected)
+        exact = exact and shard.decides(self.fragment)
+        plan = Projection("", ColumnNeeds((self.column, *self.row_filter.columns)), (), "")
+        for selected in self._best_zones_first(candidates):
+            parts = [ScanPart(shard, selected, exact)]
+            scan = Scan(parts, plan, None, self.tools, self.context.cancellation)
+            with closing(scan.each(partial(self._of_batch, task))) as results:
+                for _, rows in results:
+                    if rows is not None:
+                        if rows.exact:
+                            self.first.add(rows.values)
+                        yield rows
+
+    def _best_zones_first(self, selected: SelectedRows) -> Iterator[SelectedRows]:
+        """The rows in growing groups of zones, as long as any of them may be needed."""
+        part, rows, first = selected.part, selected.rows, self.first
+        few = selected.rows_count <= first.limit
+        if few or not isinstance(part, Segment) or not part.has(self.column):
+            yield selected
+            return
+        zones = part.zones(self.column)
+        bests = [first.best_of(zone) for zone in zones]
+        edges = np.cumsum([0, *(zone.rows for zone in zones)])
+        edges = edges if rows is None else rows.searchsorted(edges)
+        left = np.flatnonzero(np.diff(edges)).tolist()
+        left.sort(key=bests.__getitem__, reverse=first.descending)
+        while needed := sorted(at for at in left[: self.zones] if first.may_need(bests[at])):
+            left = left[self.zones :]
+            if len(needed) == len(zones):
+                yield selected
+            else:
+                yield selected.taken(
+                    np.concatenate([np.arange(*edges[at : at + 2]) for at in needed])
+                )
+            self.zones = min(self.zones * _GROWTH, _ZONES_MAX)
+
+    def _of_batch(self, task: ScanTask, part: ScanPart, batch: Batch) -> _Found | None:
+        first, last = self.first, self.first.last
+        operator = (">" if first.descending else "<") + ("" if first.alone else "=")
+        threshold = [] if last is None else [Comparison(self.column, operator, [last])]
+        left, exact = self.row_filter.matching(batch, threshold, part.exact)
+        if left is None:
+            return None
+        column, rows, nulls = left.compact(self.column), left.numbers(), _NO_ROWS
+        values = numbers_of(column)
+        if column.null_count:
+            valid = validity(column)
+            rows, values, nulls = rows[valid], values[valid], rows[~valid]
+        if values.dtype.kind == "i":
+            values = values.astype(np.int64, copy=False)
+        elif np.isnan(values).any():
+            raise _NotOrdered
+        if exact and len(values) > first.limit:
+            # Only the batch's own best rows are kept, so that memory does not grow with the scan.
+            place = len(values) - first.limit if first.descending else first.limit - 1
+            worst = np.partition(values, place)[place]
+            best = np.flatnonzero(values >= worst if first.descending else values <= worst)
+            rows, values, nulls = rows[best], values[best], _NO_ROWS
+        return _Found(task, rows, values, nulls, exact)
 
 
 def _more_may_match(shards: Sequence[ShardAtCut], limit: int) -> bool:
@@ -149,41 +238,29 @@ def _more_may_match(shards: Sequence[ShardAtCut], limit: int) -> bool:
     return False
 
 
-def _best_zones_first(selected: SelectedRows, column: str, first: _First) -> Iterator[SelectedRows]:
-    """The rows in growing batches of zones, as long as ``first`` may need any of them."""
-    part, rows = selected.part, selected.rows
-    if not selected.rows_count or not part.has(column):
-        return
-    if not isinstance(part, Segment) or selected.rows_count <= first.limit:
-        yield selected
-        return
-    zones = part.zones(column)
-    bests = [first.best_of(zone) for zone in zones]
-    edges = np.cumsum([0, *(zone.rows for zone in zones)])
-    edges = edges if rows is None else rows.searchsorted(edges)
-    left = np.flatnonzero(np.diff(edges)).tolist()
-    left.sort(key=bests.__getitem__, reverse=first.descending)
-    batch = 1
-    while needed := sorted(zone for zone in left[:batch] if first.may_need(bests[zone])):
-        yield selected.taken(np.concatenate([np.arange(*edges[at : at + 2]) for at in needed]))
-        left, batch = left[batch:], batch * _BATCH_GROWTH
-
-
-def _select(found: Sequence[_Found], first: _First, last: float) -> None:
+def _select(found: Sequence[_Found], first: _First) -> None:
     """Selects the rows before the last one that is needed, and those with its value.
 
-    Of the latter only as many as are needed where no further column decides between them.
+    Of the latter only as many as are needed where no further column decides between them. If too
+    few rows have a value, all rows that were found are selected.
     """
+    last = first.last
     equal_needed = int(np.count_nonzero(first.values == last))
+    chosen: dict[int, tuple[ScanTask, list[Rows]]] = {}
     for rows in found:
+        own = chosen.setdefault(id(rows.task), (rows.task, []))[1]
+        if last is None:
+            own += [rows.rows, rows.nulls]
+            continue
         before = rows.values > last if first.descending else rows.values < last
         equal = np.flatnonzero(rows.values == last)
         if first.alone:
             equal = equal[: equal_needed if rows.exact else 0]
             equal_needed -= len(equal)
         before[equal] = True
-        both = [rows.task.selected.numbers(), rows.selected.taken(np.flatnonzero(before)).numbers()]
-        rows.task.selected = SelectedRows(rows.selected.part, np.sort(np.concatenate(both)))
+        own.append(rows.rows[before])
+    for task, own in chosen.values():
+        task.selected = SelectedRows(task.selected.part, np.sort(np.concatenate(own)))
 
 
 def _ordering_column(fragment: leaf_pb2.Fragment) -> str | None:
@@ -204,17 +281,3 @@ def _ordering_column(fragment: leaf_pb2.Fragment) -> str | None:
 def _bounds(task: ScanTask, column: str) -> Zone | None:
     part = task.shard_part.data
     return part.bounds(column) if part.has(column) else None
-
-
-def _with_values(task: ScanTask, selected: SelectedRows, exact: bool, column: str) -> _Found | None:
-    """The rows with a value, and the values; None for NaN, which only SQL puts in order."""
-    values = stored_column(selected, column)
-    if values.null_count:
-        selected = selected.taken(np.flatnonzero(values.is_valid()))
-        values = values.drop_null()
-    if pa.types.is_floating(values.type):
-        floats = values.to_numpy()
-        return None if np.isnan(floats).any() else _Found(task, selected, floats, exact)
-    if pa.types.is_date32(values.type):
-        values = values.cast(pa.int32())
-    return _Found(task, selected, values.cast(pa.int64()).to_numpy(), exact)

@@ -4,15 +4,15 @@ It may leave in rows that don't match, but never leaves out one that does (I3). 
 used only if comparing stored values means the same as in SQL, and the fragment's WHERE runs over
 the rows that are left, unless the indexes are exact.
 
-First every condition tells how many rows it leaves, which costs little. The most selective one then
-gives its rows. Others are read only if that saves more than it costs.
+Zone maps come first, because they need no read. Then each index tells how many rows it leaves,
+which costs little. Its rows are read, the fewest first, only if scanning would cost more.
 """
 
 import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
-from functools import cached_property, partial
+from functools import cached_property, partial, reduce
 from typing import Final
 
 import numpy as np
@@ -21,6 +21,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name
+from alder.catalog.index_settings import ACCESS_KINDS
 from alder.common_errors import invalid
 from alder.sql import geo_points, text_search
 from alder.v1 import leaf_pb2
@@ -43,6 +44,7 @@ _ELEMENTS: Final = frozenset({"has", "has any"})
 _EQUALITY: Final = frozenset({"=", "in", "<>"})
 """Operators that need no order of values."""
 _OPERATORS: Final = _EQUALITY | {"<", "<=", ">", ">=", "prefix"} | _ELEMENTS | _SEVERAL
+_DAY_US: Final = 86_400_000_000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\d([ T]\d\d:\d\d:\d\d(\.\d{1,6})?)?\Z")
 
@@ -53,10 +55,12 @@ BIRTHS: Final = "births"
 """The access path of identities, which row ids are in other words."""
 WHOLE_SHARE: Final = 0.5
 """Share of the rows of a segment from which on all of them are read."""
-WORTH_ROWS_MAX: Final = 1 << 16
-WORTH_FACTOR: Final = 64
-"""A condition of more rows is left to SQL where fewer than one in so many of them are candidates
-already: reading those is cheaper than reading the index."""
+ENTRIES_FEW: Final = 1 << 13
+"""Up to this many entries of an index are always read."""
+_ROWS_PER_ENTRY: Final = 16
+"""Reading and sorting one index entry costs as much as checking this many rows in a scan."""
+_IN: Final = frozenset({"=", "in"})
+_STORED_INDEXES: Final = frozenset(ACCESS_KINDS) - {zones.KIND}
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +85,12 @@ class IndexScope:
     streams: Streams
     excluded_indexes: Container[str] = ()
     _row_ids: dict[Condition, NDArray[np.int64] | None] = field(default_factory=dict, compare=False)
+
+    @cached_property
+    def zones_only(self) -> "IndexScope":
+        """This scope without the indexes that would have to be read."""
+        excluded = {kind for kind in ACCESS_KINDS if kind in self.excluded_indexes}
+        return replace(self, excluded_indexes=excluded | _STORED_INDEXES)
 
     def row_ids_of(self, condition: Condition) -> NDArray[np.int64] | None:
         """The row ids that a condition on ``_id`` names, ascending; None if it names none."""
@@ -128,7 +138,7 @@ class CandidateRows:
     """The rows of a segment that can meet all conditions, and the access paths that were used.
 
     At most ``count`` rows meet them. If ``exact``, precisely so many do, and nothing need be read
-    to count them.
+    to count them. ``rows`` may have more than ``count`` rows, if a scan is cheaper than the index.
     """
 
     paths: tuple[str, ...]
@@ -157,45 +167,60 @@ class _ConditionMatch:
 
 
 def filter_by_indexes(
-    segment: Segment, wanted: Iterable[Condition], scope: IndexScope
+    segment: Segment, wanted: Sequence[Condition], scope: IndexScope
 ) -> CandidateRows:
-    """The rows that can meet all conditions. Raises CORRUPT.
-
-    Equality comes first: where it leaves nothing, no other index is read.
-    """
-    found: list[_ConditionMatch] = []
-    exact = True
-    for condition in sorted(wanted, key=lambda one: one.operator not in {"=", "in"}):
-        one = _match_condition(segment, condition, scope)
-        if one is None:
-            exact = False
-        elif not one.count:
+    """The rows that can meet all conditions. Raises CORRUPT."""
+    if len(wanted) == 1:
+        return _of_one_condition(segment, wanted[0], scope)
+    in_zones = [_match_condition(segment, one, scope.zones_only) for one in wanted]
+    found = [one for one in in_zones if one is not None]
+    rows = _intersection(segment, found)
+    pairs = sorted(zip(wanted, in_zones, strict=True), key=lambda one: one[0].operator not in _IN)
+    found, exact = [one for one in found if one.count < segment.rows], True
+    indexed: list[_ConditionMatch] = []
+    # Equality comes first: where it leaves nothing, no other index is read.
+    for condition, zoned in pairs if rows.count else ():
+        one = zoned if zoned and zoned.exact else _match_condition(segment, condition, scope)
+        if one is not None and not one.count:
             return CandidateRows(one.paths, 0, True, no_rows)
-        else:
-            found.append(one)
-    found.sort(key=lambda one: one.count)
-    paths = tuple(dict.fromkeys(path for one in found for path in one.paths))
-    exact = exact and all(one.exact for one in found if one.count >= segment.rows)
-    narrowing = [one for one in found if one.count < segment.rows]
-    if not narrowing:
-        return CandidateRows(paths, segment.rows, exact)
-    first, *others = narrowing
-    if not others:
-        return candidate_rows(segment, paths, first.count, exact and first.exact, first.rows)
-    rows = first.rows()
-    exact = exact and first.exact
-    for one in others:
-        if not rows.count:
-            return CandidateRows(paths, 0, True, no_rows)
-        if one.unread <= max(WORTH_ROWS_MAX, WORTH_FACTOR * rows.count):
+        exact = exact and one is not None and one.exact
+        indexed += [] if one is None else [one]
+    for one in sorted(indexed, key=lambda one: one.count):
+        if one.count >= segment.rows or not rows.count:
+            continue
+        if _is_worth_reading(one, rows.count):
             rows = rows.intersected(one.rows())
-            exact = exact and one.exact
         else:
             exact = False
-    return candidate_rows(segment, paths, rows.count, exact, lambda: rows)
+    paths = tuple(dict.fromkeys(path for one in indexed or found for path in one.paths))
+    return _candidate_rows(segment, paths, rows.count, exact or not rows.count, lambda: rows)
 
 
-def candidate_rows(
+def _of_one_condition(segment: Segment, condition: Condition, scope: IndexScope) -> CandidateRows:
+    """Counts the rows that can meet a condition. The rows themselves are read only on demand."""
+    one = _match_condition(segment, condition, scope)
+    if one is None:
+        return CandidateRows((), segment.rows, False)
+    if one.count >= segment.rows or _is_worth_reading(one, segment.rows):
+        return _candidate_rows(segment, one.paths, one.count, one.exact, one.rows)
+    zoned = _match_condition(segment, condition, scope.zones_only)
+    rows = None if zoned is None or zoned.count >= segment.rows else zoned.rows
+    return CandidateRows(one.paths, one.count, one.exact, rows)
+
+
+def _is_worth_reading(match: _ConditionMatch, rows_left: int) -> bool:
+    """True if reading an index's entries is cheaper than checking the rows that are left."""
+    return match.unread <= max(ENTRIES_FEW, rows_left // _ROWS_PER_ENTRY)
+
+
+def _intersection(segment: Segment, matches: Sequence[_ConditionMatch]) -> RowSet:
+    if not all(one.count for one in matches):
+        return no_rows()
+    narrowing = (one.rows() for one in matches if one.count < segment.rows)
+    return reduce(RowSet.intersected, narrowing, next(narrowing, all_rows(segment.rows)))
+
+
+def _candidate_rows(
     segment: Segment, paths: tuple[str, ...], count: int, exact: bool, rows: Callable[[], RowSet]
 ) -> CandidateRows:
     """Where most rows are left, reading all of them is cheaper than picking them."""
@@ -209,7 +234,7 @@ def stored_equality(condition: Condition, scope: IndexScope) -> tuple[str, pa.Ar
     if condition.operator not in {"=", "in"} or condition.path == "_time" or len(columns) != 1:
         return None
     ((name, tag),) = columns.items()
-    values = _stored_values(condition, tag, False) if tag in {"string", "int", "bool"} else None
+    values = stored_values(condition, tag, False) if tag in {"string", "int", "bool"} else None
     if values is None:
         return None
     return name, pa.array(condition.values if tag == "bool" else values, arrow_type(tag))
@@ -241,7 +266,7 @@ def _match_condition(
         return _match_null(segment, condition, columns, scope)
     found, mixed = [], len(columns) > 1
     for name, tag in columns.items():
-        values = given.converted((tag, mixed), partial(_stored_values, condition, tag, mixed))
+        values = given.converted((tag, mixed), partial(stored_values, condition, tag, mixed))
         if values is None:
             return None
         if values and segment.has(name):
@@ -315,7 +340,7 @@ def _match_column(
     return in_zones
 
 
-def _stored_values(
+def stored_values(
     condition: Condition, tag: str, mixed: bool
 ) -> tuple[str | int | float, ...] | None:
     """The values in the type of a stored column; None if they can't be compared with it.
@@ -326,6 +351,8 @@ def _stored_values(
         return _elements(condition.values, tag)
     if condition.operator == geo_points.OPERATOR:
         return _box(condition.values, tag)
+    if tag in {"timestamp", "date"}:
+        return None if mixed else _times(condition, tag)
     if not all(_comparable(value, tag, mixed) for value in condition.values):
         return None
     if tag == "bool" and condition.operator not in _EQUALITY:
@@ -335,6 +362,15 @@ def _stored_values(
     if tag != "int" or condition.operator not in {"=", "in"}:
         return condition.values
     return tuple(int(value) for value in condition.values if int(value) == value)
+
+
+def _times(condition: Condition, tag: str) -> tuple[int, ...] | None:
+    """The values as microseconds or, for a column of dates, as days since 1970."""
+    micros = _micros(condition.values)
+    unit = _DAY_US if tag == "date" else 1
+    if micros is None or any(one % unit for one in micros):
+        return None
+    return tuple(one // unit for one in micros)
 
 
 def _elements(values: Sequence[Scalar], tag: str) -> tuple[str | int | float, ...] | None:

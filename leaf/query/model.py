@@ -3,17 +3,19 @@
 Every way gives the same kind of result, so that one can replace another, and tests compare them.
 """
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 
 import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.contract.fragment_answer import FixedRows
+from alder.runtime.row_streams import RowStream
 from alder.v1 import leaf_pb2
-from leaf.engine.duckdb_pool import Engine
+from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.kernels.aggregation import OmittedGroups, SealedGroups
 from leaf.kernels.runner import Kernels
+from leaf.query.scan_threads import ScanThreads
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.view import ShardView
 
@@ -22,7 +24,7 @@ from leaf.snapshot.view import ShardView
 class FragmentTools:
     """What fragments run with.
 
-    ``scan_bytes_max`` bounds the rows that one fragment may gather, ``input_bytes_max`` the tables
+    ``scan_bytes_max`` bounds the result of one fragment, ``input_bytes_max`` the tables
     that may come with it.
     """
 
@@ -31,6 +33,12 @@ class FragmentTools:
     partials: PartialCache
     scan_bytes_max: int
     input_bytes_max: int = 32 << 20
+    threads: ScanThreads = field(default_factory=lambda: ScanThreads(2))
+
+    def close(self) -> None:
+        """Ends the threads and closes the DuckDB connections. No fragment may be running."""
+        self.threads.close()
+        self.engine.close()
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +47,8 @@ class FragmentMode:
 
     ``memoise``: partials are cached and reused. ``excluded_indexes`` are the kinds of index that
     are not used. ``unfinished``: the result may also be the rows that the fragment reads; the
-    caller then runs the fragment over them.
+    caller then runs the fragment over them. ``hurried``: someone waits for the result, so the
+    kernels must not first build their inputs for many rows.
     """
 
     memoise: bool = True
@@ -47,6 +56,7 @@ class FragmentMode:
     point_lookup: bool = True
     excluded_indexes: frozenset[str] = frozenset()
     unfinished: bool = False
+    hurried: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,20 +64,24 @@ class FragmentResult:
     """The rows of the answer, how each shard was read, and what is known of omitted groups.
 
     ``sealed_groups``: which rows are groups of sealed segments, if the caller asked for them
-    separately. ``joined`` is how the shards of joined rows were read. ``size_bytes`` are those of
-    the rows, if known.
+    separately. ``joined`` is how the shards of joined rows were read.
 
     If the rows are unfinished, ``projection`` makes the columns of the fragment of them, and
-    ``fixed`` names those that never change, so that the caller can keep them.
+    ``fixed`` names those that never change, so that the caller can keep them. They may come as a
+    ``stream`` instead of the table; ``final_scans`` then gives the statistics after it was read.
+    ``build`` fills the kernels' caches for the next such fragment; it should run in the background.
     """
 
     table: pa.Table
-    scans: tuple[leaf_pb2.ShardScan, ...]
+    scans: tuple[leaf_pb2.ShardScan, ...] = ()
     omitted: OmittedGroups | None = None
     projection: str = ""
     joined: tuple[leaf_pb2.ShardScan, ...] = ()
     sealed_groups: SealedGroups | None = None
     fixed: tuple[FixedRows, ...] = ()
+    stream: RowStream | None = None
+    build: Callable[[Cancellation], None] | None = None
+    final_scans: Callable[[], tuple[leaf_pb2.ShardScan, ...]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,10 +12,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.catalog.index_settings import ACCESS_KINDS
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.format.segment_meta import Index
-from leaf.indexes import zones
 from leaf.indexes.search_values import SearchValues
 from leaf.query.index_filter import (
     CandidateRows,
@@ -27,8 +25,6 @@ from leaf.query.index_filter import (
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import Rows, SelectedRows
-
-_STORED_INDEXES: Final = frozenset(ACCESS_KINDS) - {zones.KIND}
 
 
 class ShardFilter:
@@ -45,10 +41,6 @@ class ShardFilter:
         self.wanted: Final = [replace(one, values=SearchValues.of(one.values)) for one in wanted]
         self.scope: Final = scope
         self._cancellation = cancellation
-        # The index filter starts with the first equality, and asks its zone map by itself.
-        ordered = sorted(self.wanted, key=lambda one: one.operator not in {"=", "in"})
-        self._later = [] if zones.KIND in scope.excluded_indexes else ordered[1:]
-        self._zones_only = replace(scope, excluded_indexes=_STORED_INDEXES)
         self._equalities: dict[Condition, tuple[str, pa.Array] | None] = {}
         self._found: dict[Segment, CandidateRows] = {}
         self._compared: dict[tuple[MemtableChunk, Condition], Rows | None] = {}
@@ -57,8 +49,7 @@ class ShardFilter:
         """What indexes say of a segment. They are asked once."""
         if segment not in self._found:
             self._cancellation.check()
-            pruned = self._pruned(segment)
-            self._found[segment] = pruned or filter_by_indexes(segment, self.wanted, self.scope)
+            self._found[segment] = filter_by_indexes(segment, self.wanted, self.scope)
         return self._found[segment]
 
     def matching(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:
@@ -66,7 +57,9 @@ class ShardFilter:
         part = selected.part
         if isinstance(part, Segment):
             found = self.of_segment(part)
-            exact = found.exact and (found.rows is not None or found.count == part.rows)
+            exact = found.exact and found.count == (
+                part.rows if found.rows is None else len(found.rows)
+            )
             return selected.narrowed(found.rows), exact
         exact = True
         for condition in self.wanted:
@@ -76,14 +69,6 @@ class ShardFilter:
                 rows = self._compared[part, condition]
                 selected, exact = selected.narrowed(rows), exact and rows is not None
         return selected, exact
-
-    def _pruned(self, segment: Segment) -> CandidateRows | None:
-        """The empty result if any zone map rules the segment out, so that no index is read."""
-        for condition in self._later:
-            found = filter_by_indexes(segment, [condition], self._zones_only)
-            if not found.count:
-                return found
-        return None
 
     def _rows_of_chunk(self, chunk: MemtableChunk, condition: Condition) -> Rows | None:
         """Exactly the rows that meet an equality; None for other conditions."""

@@ -7,6 +7,7 @@ because rows that were alive then may have been removed.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from alder.catalog.periods import period_text
 from alder.catalog.positions import PositionVector
@@ -20,8 +21,10 @@ from leaf.query.index_filter import Condition, IndexScope
 from leaf.query.shard_filter import ShardFilter
 from leaf.rows.row_ids import cut_ends
 from leaf.rows.tombstones import Horizon, horizon
+from leaf.segment.read_counts import ReadCounts
+from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
-from leaf.snapshot.selection import parts_of, select_alive_of
+from leaf.snapshot.selection import SelectedRows, parts_of, select_alive_of
 from leaf.snapshot.view import ShardView
 
 
@@ -39,7 +42,7 @@ class ShardAtCut:
     """A shard at a cut, with one task for each of its segments and chunks of the live tail.
 
     ``kept`` are the tasks whose partials were on disk, so that nothing of them is read.
-    ``access_paths`` are what has narrowed the rows of the tasks already.
+    Whatever reads the shard notes its work here, for :meth:`scan`.
     """
 
     def __init__(
@@ -71,19 +74,61 @@ class ShardAtCut:
             ScanTask(ShardPart(one.part, view.streams, view.replica), one) for one in chosen
         ]
         self.rows_total = sum(task.selected.rows_count for task in self.tasks)
-        self.access_paths: list[str] = []
+        self.engine = leaf_pb2.FRAGMENT_ENGINE_UNSPECIFIED
+        self.access_paths: dict[str, None] = {}
+        self.rows_candidate = self.rows_scanned = self.segments_pruned = 0
+        self._pages_read = self._pages_cached = 0
+
+    def decides(self, fragment: leaf_pb2.Fragment) -> bool:
+        """True if the conditions that the index filter knows are the fragment's whole WHERE."""
+        return fragment.terms_exact and len(self.filter.wanted) == len(fragment.terms)
+
+    def candidates(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:
+        """The rows that indexes leave, and whether all of them surely meet the index conditions.
+
+        Raises AlderError: CORRUPT, DEADLINE.
+        """
+        part = selected.part
+        if not selected.rows_count:
+            self.segments_pruned += isinstance(part, Segment)
+            return selected, True
+        if isinstance(part, Segment):
+            found = self.filter.of_segment(part)
+            self.access_paths.update(dict.fromkeys(found.paths))
+            self.rows_candidate += part.rows if found.rows is None else len(found.rows)
+            self.segments_pruned += found.rows is not None and not len(found.rows)
+        return self.filter.matching(selected)
+
+    def forget_scanned(self) -> None:
+        """Resets the counts of rows, because the fragment starts again in another way."""
+        self.rows_candidate = self.rows_scanned = self.segments_pruned = 0
+
+    def note_reads(self, counts: ReadCounts) -> None:
+        """Adds the blocks that were read from this shard's segments to its statistics."""
+        self._pages_read += sum(n for scope, n in counts.read.items() if scope in self._scopes)
+        self._pages_cached += sum(n for scope, n in counts.cached.items() if scope in self._scopes)
+
+    @cached_property
+    def _scopes(self) -> frozenset[int]:
+        return frozenset(segment.scope for segment in self.view.segments)
 
     def scan(self) -> leaf_pb2.ShardScan:
-        """The statistics that are known before anything is read."""
+        """The statistics of what has been read so far."""
         return leaf_pb2.ShardScan(
             shard=self.number,
             positions=self.view.positions.to_proto(),
             rows_total=self.rows_total,
-            partials_stored=sum(not task.cache_hit for task in self.kept),
+            rows_candidate=self.rows_candidate,
+            rows_scanned=self.rows_scanned,
             segments_total=len(self.view.segments),
+            segments_pruned=self.segments_pruned,
+            partials_stored=sum(not task.cache_hit for task in self.kept),
             partials_hits=sum(task.cache_hit for task in (*self.tasks, *self.kept)),
             partials_misses=sum(task.cache_missed for task in self.tasks),
-            access_paths=self.access_paths,
+            access_paths=list(self.access_paths),
+            pages_read=self._pages_read,
+            pages_cached=self._pages_cached,
+            engine=leaf_pb2.FRAGMENT_ENGINE_STORED if self.kept else self.engine,
         )
 
 

@@ -16,7 +16,7 @@ from alder.runtime.store.rocksdb import Store
 from leaf.format import dictionary, keyspace
 from leaf.format.segment_meta import TERMS, ColumnMeta, suffix
 from leaf.segment.page_cache import PageCache
-from leaf.segment.read_counts import note_cached, note_read
+from leaf.segment.read_counts import may_evict, note_cached, note_read
 
 T = TypeVar("T")
 _SCOPE: Final = struct.Struct(">Q")
@@ -35,6 +35,11 @@ class SegmentBlocks:
         self._cache = cache
         # Cache keys are bytes, not tuples, which the garbage collector would have to traverse.
         self._names = _SCOPE.pack(self.scope)
+
+    @property
+    def cache_bytes(self) -> int:
+        """The size limit of the cache."""
+        return self._cache.size_max
 
     def reopened(self, cache: PageCache) -> "SegmentBlocks":
         """Creates a second reader of this segment's blocks, which uses the given cache."""
@@ -88,7 +93,9 @@ class SegmentBlocks:
 
     def keep(self, key: bytes, value: object, size_bytes: int) -> None:
         """Caches a value for this segment under ``key``."""
-        self._cache.put(self._names + key, value, size_bytes, replace=False)
+        cache = self._cache
+        if may_evict() or cache.size + size_bytes <= cache.size_max:
+            cache.put(self._names + key, value, size_bytes, replace=False)
 
     def cached(self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """The value cached under ``key``; on a miss, calls ``load`` and caches its result."""

@@ -19,7 +19,7 @@ from leaf.format import dictionary, keyspace, postings
 from leaf.format.buffers import single_array, validity
 from leaf.format.document_templates import are_typed
 from leaf.format.hashing import hash_strings
-from leaf.format.pages import PAGE_ROWS, encode_pages
+from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS, encode_pages
 from leaf.format.segment_meta import (
     META_SUFFIX,
     PAGE,
@@ -39,7 +39,6 @@ from leaf.rows.row_ids import last_row_ids
 from leaf.segment.row_order import key_columns, row_order
 from leaf.segment.template_search import templated
 
-PAGE_BYTES_TARGET: Final = 24 << 10
 PAGE_ROWS_MIN: Final = 16
 SPELLED_STRINGS_MIN: Final = 4_096
 """The spellings of fewer strings are not noted, because a query finds them in a millisecond.

@@ -1,40 +1,41 @@
 """Reads a segment's columns, both for scans and for point lookups.
 
-A scan decodes and caches whole zones. A zone is the few thousand rows that one zone map entry
-covers, which is a good array size for DuckDB. A point lookup fetches all pages that it needs in one
-store read, caches the pages undecoded, and extracts only the values of the requested rows.
+A scan decodes and caches a *span*: neighbouring pages, up to a hundred thousand rows or so. The
+cache holds the compact form of a span: dictionary codes instead of strings, and integers in the
+narrowest type that fits the segment. A point lookup fetches all pages that it needs in one store
+read, caches the pages undecoded, and extracts only the values of the requested rows.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, islice, pairwise
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import islice, pairwise
 from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import strings_at
+from leaf.format.buffers import numbers_of, strings_at
 from leaf.format.frame import unframed
 from leaf.format.page_lookup import PageLookup, Value
-from leaf.format.pages import (
-    UNDECODABLE,
-    decode_page,
-    decoding,
-    fill_codes,
-    fill_page_integers,
-    undecodable,
-)
+from leaf.format.page_runs import decode_pages
+from leaf.format.pages import UNDECODABLE, decoding, undecodable
 from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
+from leaf.format.zonemap import joined_zone
 from leaf.rows.pushed_rows import column_type
 from leaf.segment.blocks import SegmentBlocks
 
-_ZONE: Final = b"zone"
-"""Appended to the key of a zone's first page to form the cache key of the zone's values."""
-_MANY_SHARE: Final = 32
-"""If at least 1/N of a zone's rows are needed, the whole zone is decoded and cached."""
-_READ_PAGES_MAX: Final = 256
-"""The maximum number of pages that a scan fetches in one store read."""
+SPAN_ROWS_MAX: Final = 1 << 17
+_SPAN_PAGES_MAX: Final = 512
+"""Bounds the memory of a span of long values."""
+_LOOKUP_ROWS_MAX: Final = 48
+"""Up to this many rows are always read one by one."""
+_TOUCHED_SHARE: Final = 4
+"""If at least 1/N of a span's pages are needed, all of them are decoded and cached."""
+_DENSE_SHARE: Final = 32
+"""If at least 1/N of the rows of some pages are needed, these pages are decoded and cached."""
+_INTEGER_TYPES: Final = (pa.int8(), pa.int16(), pa.int32())
 Rows = NDArray[np.int64]
 
 
@@ -53,108 +54,140 @@ class ColumnPages:
         self._blocks = blocks
         self._columns = columns
         self._gaps: dict[str, bool] = {}
+        self._compact_types: dict[str, pa.DataType] = {}
 
     def zone(self, name: str, zone: int) -> pa.Array:
         """Reads and caches a column's values in one zone (the rows of one zone map entry)."""
         meta = self._columns[name]
+        begin = zone * meta.zone_rows
+        (compact,) = self.compact(name, range(begin, begin + meta.zones[zone].rows))
+        return self.expanded(name, compact)
 
-        def load() -> pa.Array:
-            (stored,) = self._zones_as_stored(name, [zone])
-            return self._blocks.terms(name, meta).take(stored) if meta.coded else stored
+    def compact(self, name: str, rows: Rows | range) -> list[pa.Array]:
+        """Reads some rows of a column in the compact form, as one array for each span.
 
-        return self._blocks.cached(_zone_key(meta, zone), load, lambda array: int(array.nbytes))
-
-    def zones(self, name: str, wanted: Sequence[int] | None = None) -> list[pa.Array]:
-        """Reads and caches a column's values, as one array per zone (the rows of a zone map entry).
-
-        ``wanted`` lists the zones to read; None means all zones.
+        ``rows`` must be ascending.
         """
+        size = span_rows(self._columns[name])
+        if not len(rows):
+            return []
+        first, last = int(rows[0]) // size, int(rows[-1]) // size
+        if first == last:
+            return [self._of_span(name, first * size, rows)]
+        begins = range(first * size, (last + 1) * size, size)
+        parts: Sequence[Rows | range]
+        if isinstance(rows, range):
+            parts = [range(max(at, rows.start), min(at + size, rows.stop)) for at in begins]
+        else:
+            parts = np.split(rows, rows.searchsorted(begins[1:]))
+        spans = zip(begins, parts, strict=True)
+        return [self._of_span(name, begin, part) for begin, part in spans if len(part)]
+
+    def expanded(self, name: str, compact: pa.Array) -> pa.Array:
+        """Converts values from the compact form to the column's type."""
         meta = self._columns[name]
-        numbers = range(len(meta.zones)) if wanted is None else wanted
-        terms = self._blocks.terms(name, meta) if meta.coded else None
-        arrays = [self._blocks.get_cached(_zone_key(meta, zone)) for zone in numbers]
-        places = [place for place, array in enumerate(arrays) if array is None]
-        missing = [numbers[place] for place in places]
-        for place, stored in zip(places, self._zones_as_stored(name, missing), strict=True):
-            array = arrays[place] = stored if terms is None else terms.take(stored)
-            self._blocks.keep(_zone_key(meta, numbers[place]), array, int(array.nbytes))
-        return cast(list[pa.Array], arrays)
+        if meta.coded:
+            return self._blocks.terms(name, meta).take(compact)
+        kind = column_type(name)
+        return compact if compact.type == kind else compact.cast(kind)
 
-    def many(self, name: str, rows: Rows) -> list[pa.Array] | None:
-        """Reads a column's values for many rows at once, by decoding whole groups of pages.
+    def column(self, name: str, rows: Rows | range) -> list[pa.Array]:
+        """Reads a column's values in the given ascending rows."""
+        if not isinstance(rows, range) and len(rows) <= _LOOKUP_ROWS_MAX:
+            return self.rows([name], rows)
+        return [self.expanded(name, compact) for compact in self.compact(name, rows)]
 
-        ``rows`` must be ascending. Returns None if the rows are so sparse that reading them
-        individually is cheaper.
-        """
+    def uncached(self, name: str) -> list[pa.Array]:
+        """Reads all rows of a column in the compact form, bypassing the cache."""
         meta = self._columns[name]
-        if len(rows) * _MANY_SHARE < meta.zone_rows:
-            return None
-        ends = np.searchsorted(rows, np.arange(1, len(meta.zones) + 1) * meta.zone_rows)
-        counts = np.diff(ends, prepend=0)
-        wanted = np.flatnonzero(counts)
-        if len(rows) * _MANY_SHARE < len(wanted) * meta.zone_rows:
-            return None
-        arrays = self.zones(name, wanted.tolist())
-        found = []
-        with decoding(self._what(name)):
-            for zone, array in zip(wanted, arrays, strict=True):
-                begin, end = int(ends[zone] - counts[zone]), int(ends[zone])
-                first, last = int(rows[begin]), int(rows[end - 1])
-                within = first - int(zone) * meta.zone_rows
-                if last - first == end - begin - 1:
-                    found.append(array.slice(within, end - begin))
-                else:
-                    found.append(array.take(pa.array(rows[begin:end] - (first - within))))
-        return found
+        step = span_rows(meta) // meta.page_rows
+        pages = range(meta.pages)
+        return [self._decoded(name, pages[at : at + step]) for at in pages[::step]]
 
-    def codes(self, name: str) -> NDArray[np.integer]:
-        """Reads the dictionary code of every row of a column, bypassing the cache.
-
-        Codes start at 1, and 0 stands for NULL. The array has the narrowest integer type that fits.
-        """
+    def _of_span(self, name: str, begin: int, rows: Rows | range) -> pa.Array:
+        """Reads rows of the span that starts at row ``begin``."""
         meta = self._columns[name]
-        terms_count = len(self._blocks.terms(name, meta))
-        codes = np.zeros(meta.rows, dtype=_code_type(terms_count))
-        for page, data in self._read(name, range(meta.pages)):
-            rows = codes[_rows_of(meta, page)]
-            fill_codes(data, self._what(name, page), terms_count, rows)
-        return codes
+        first, end = int(rows[0]), int(rows[-1]) + 1
+        whole = _pages_between(meta, begin, begin + span_rows(meta))
+        pages, values = whole, self._blocks.get_cached(_span_key(meta, whole))
+        if values is None:
+            pages = _pages_between(meta, first, end)
+            if not isinstance(rows, range) and end - first > len(rows):
+                touched = rows[np.flatnonzero(np.diff(rows // meta.page_rows, prepend=-1))]
+                if len(touched) * _TOUCHED_SHARE >= len(whole):
+                    pages = whole
+                elif len(rows) * _DENSE_SHARE < len(touched) * meta.page_rows:
+                    (found,) = self._looked_up([name], rows)
+                    with decoding(self._what(name)):
+                        return self._checked(name, found.cast(self._compact_type(name)))
+                elif len(pages) > 2 * len(touched):
+                    return self._of_pages(name, touched // meta.page_rows, rows)
+            load = partial(self._decoded, name, pages)
+            values = self._blocks.cached(_span_key(meta, pages), load, _size_bytes)
+        offset, span = pages.start * meta.page_rows, cast(pa.Array, values)
+        if end - first == len(rows):
+            return span if len(rows) == len(span) else span.slice(first - offset, len(rows))
+        return span.take(np.asarray(rows) - offset)
 
-    def uncached(self, name: str) -> pa.ChunkedArray:
-        """Reads all values of a column, bypassing the cache.
+    def _of_pages(self, name: str, pages: Rows, rows: Rows) -> pa.Array:
+        """Reads many rows of a few pages that lie far apart, bypassing the cache."""
+        page_rows = self._columns[name].page_rows
+        numbers, within = np.divmod(rows, page_rows)
+        places = pages.searchsorted(numbers) * page_rows + within
+        return self._decoded(name, pages.tolist()).take(places)
 
-        The column must not be dictionary-encoded.
-        """
-        zones = range(len(self._columns[name].zones))
-        return pa.chunked_array(list(self._zones_as_stored(name, zones)))
-
-    def integers(self, name: str) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
-        """Reads all values of an integer column and its non-null mask, bypassing the cache.
-
-        The column must have a type that :func:`fill_page_integers` can read.
-        """
+    def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
+        """Reads and decodes ascending pages. Pages that have only nulls are not stored."""
         meta = self._columns[name]
-        values = np.zeros(meta.rows, dtype=np.int64)
-        valid = np.zeros(meta.rows, dtype=bool)
-        for page, data in self._read(name, range(meta.pages)):
-            rows = _rows_of(meta, page)
-            fill_page_integers(data, self._what(name, page), values[rows], valid[rows])
-        return values, valid
+        stored = pages
+        if self._has_gaps(name):
+            stored = [page for page in pages if not meta.zone_of_page(page).empty]
+        keys = [suffix(meta.number, PAGE, page) for page in stored]
+        blocks = dict(zip(stored, self._blocks.columns(keys), strict=True))
+        rows = [meta.page_rows] * (len(pages) - 1) + [meta.rows_of_page(pages[-1])]
+        what = self._what(name, pages[0] if len(pages) == 1 else None)
+        values = decode_pages([*map(blocks.get, pages)], rows, self._compact_type(name), what)
+        return self._checked(name, values)
 
-    def rows(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
-        """Reads the values of each named column in the given rows, which must be ascending."""
-        found = []
-        for name, pages in zip(
-            names, self._pages_of([(name, rows) for name in names]), strict=True
-        ):
+    def _checked(self, name: str, compact: pa.Array) -> pa.Array:
+        """Verifies codes once, so that their readers need no bounds checks."""
+        meta = self._columns[name]
+        if meta.coded:
+            codes = numbers_of(compact)
+            if codes.min() < 0 or codes.max() >= len(self._blocks.terms(name, meta)):
+                raise undecodable(self._what(name), ValueError("a code is not in the dictionary"))
+        return compact
+
+    def _compact_type(self, name: str) -> pa.DataType:
+        kind = self._compact_types.get(name)
+        if kind is None:
             meta = self._columns[name]
             kind = _stored_type(name, meta)
-            parts = []
+            if meta.coded:
+                kind = _narrowest(0, len(self._blocks.terms(name, meta)))
+            elif kind == pa.int64():
+                bounds = joined_zone(meta.zones)
+                if isinstance(bounds.low, int) and isinstance(bounds.high, int):
+                    kind = _narrowest(bounds.low, bounds.high)
+            self._compact_types[name] = kind
+        return kind
+
+    def rows(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
+        """Reads the values of each named column in a few ascending rows, one by one."""
+        found = []
+        for name, stored in zip(names, self._looked_up(names, rows), strict=True):
             with decoding(self._what(name)):
-                for lookup, places in pages:
-                    parts.append(lookup.array(places) if lookup else pa.nulls(len(places), kind))
-                values = pa.concat_arrays(parts or [pa.array([], kind)])
-                found.append(self._blocks.terms(name, meta).take(values) if meta.coded else values)
+                found.append(self.expanded(name, stored))
+        return found
+
+    def _looked_up(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
+        """Like :meth:`rows`, but gives the codes of a dictionary-encoded column."""
+        found = []
+        for name, pages in zip(names, self._pages_of([(one, rows) for one in names]), strict=True):
+            kind = _stored_type(name, self._columns[name])
+            with decoding(self._what(name)):
+                parts = [one.array(at) if one else pa.nulls(len(at), kind) for one, at in pages]
+                found.append(pa.concat_arrays(parts or [pa.array([], kind)]))
         return found
 
     def values(self, wanted: Sequence[tuple[str, Rows]]) -> list[list[Value]]:
@@ -251,33 +284,6 @@ class ColumnPages:
             lookups.append(one)
         return lookups
 
-    def _zones_as_stored(self, name: str, zones: Sequence[int]) -> Iterator[pa.Array]:
-        meta = self._columns[name]
-        kind = _stored_type(name, meta)
-        per_zone = meta.zone_rows // meta.page_rows
-        pages = [range(zone * per_zone, min((zone + 1) * per_zone, meta.pages)) for zone in zones]
-        blocks = self._read(name, chain.from_iterable(pages))
-        for zone, own in zip(zones, pages, strict=True):
-            if meta.zones[zone].empty:
-                yield pa.nulls(meta.zones[zone].rows, kind)
-                continue
-            parts = [
-                decode_page(data, kind, self._what(name, page))
-                for page, data in islice(blocks, len(own))
-            ]
-            yield parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
-
-    def _read(self, name: str, pages: Iterable[int]) -> Iterator[tuple[int, bytes]]:
-        """Reads the given pages of a column in batches, and yields each page's number and bytes.
-
-        All-null pages that were left out of the store are skipped.
-        """
-        meta = self._columns[name]
-        stored = (page for page in pages if not meta.zone_of_page(page).empty)
-        while run := list(islice(stored, _READ_PAGES_MAX)):
-            keys = [suffix(meta.number, PAGE, page) for page in run]
-            yield from zip(run, self._blocks.columns(keys), strict=True)
-
     def _what(self, name: str, page: int | None = None) -> str:
         pages = "a page" if page is None else f"page {page}"
         return self._blocks.what(f"{pages} of column {name!r}")
@@ -316,22 +322,28 @@ def _runs(rows: Rows, page_rows: int) -> _Runs:
     return pages, [within[begin:end] for begin, end in pairwise([0, *ends])]
 
 
-def _code_type(terms_count: int) -> type[np.integer]:
-    """The narrowest integer type that can hold dictionary codes from 0 to ``terms_count``."""
-    if terms_count < 1 << 16:
-        return np.uint8 if terms_count < 1 << 8 else np.uint16
-    return np.int32
+def span_rows(meta: ColumnMeta) -> int:
+    """The rows of a span of a column: a power of two, and at least those of a zone."""
+    return max(meta.zone_rows, min(SPAN_ROWS_MAX, _SPAN_PAGES_MAX * meta.page_rows))
 
 
-def _rows_of(meta: ColumnMeta, page: int) -> slice:
-    """The slice of the column's rows that a page holds."""
-    begin = page * meta.page_rows
-    return slice(begin, begin + meta.rows_of_page(page))
+def _pages_between(meta: ColumnMeta, begin: int, end: int) -> range:
+    """The pages that hold the rows ``[begin, end)``."""
+    return range(begin // meta.page_rows, min(meta.pages, -(-end // meta.page_rows)))
+
+
+def _narrowest(low: int, high: int) -> pa.DataType:
+    bits = max(high, ~low, 0).bit_length() + 1
+    return next((kind for kind in _INTEGER_TYPES if kind.bit_width >= bits), pa.int64())
+
+
+def _size_bytes(values: pa.Array) -> int:
+    return int(values.get_total_buffer_size())
 
 
 def _stored_type(name: str, meta: ColumnMeta) -> pa.DataType:
     return _CODES if meta.coded else column_type(name)
 
 
-def _zone_key(meta: ColumnMeta, zone: int) -> bytes:
-    return suffix(meta.number, PAGE, zone * meta.zone_rows // meta.page_rows) + _ZONE
+def _span_key(meta: ColumnMeta, pages: range) -> bytes:
+    return suffix(meta.number, PAGE, pages.start) + b"to %d" % pages.stop

@@ -5,7 +5,7 @@ values (:mod:`leaf.segment.template_search`). Their documents are rebuilt by fil
 template. The other rows store the full text of their document.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from itertools import chain
@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 from alder.common_errors import corrupt
 from leaf.format.document_templates import Template
 from leaf.format.page_lookup import Value
+from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import TEMPLATES, SegmentMeta
 from leaf.rows.pushed_rows import column_type
 from leaf.segment.blocks import SegmentBlocks
@@ -25,15 +26,11 @@ from leaf.segment.columns import ColumnPages
 
 DOCUMENTS: Final = "_doc"
 FEW_ROWS_MAX: Final = 1024
-"""Up to this many documents are built one by one. More are built with Arrow if rows are close."""
-CLOSE_ROWS: Final = 16
-"""Rows count as close if their average distance is below this, so decoding whole pages pays."""
+"""Up to this many documents are built one by one. More are built with Arrow."""
 BLOCK_ROWS: Final = 32
 """Documents of adjacent rows are built and cached in blocks of this many rows."""
 _NONE: Final = -1
 Rows = NDArray[np.int64]
-Values = Callable[[Sequence[str], Rows], list[pa.Array]]
-"""A function that returns the values of the named columns in the given rows."""
 
 
 class DocumentReader:
@@ -49,28 +46,22 @@ class DocumentReader:
 
         The document is null for a row that represents a deletion.
         """
-        meta = self._columns.get(TEMPLATES)
-        if meta is None:
-            return self._pages.zone(DOCUMENTS, zone)
+        meta = self._columns.get(TEMPLATES) or self._columns[DOCUMENTS]
         first = zone * meta.zone_rows
-        whole = np.arange(first, first + meta.zones[zone].rows)
+        (documents,) = self.of(range(first, first + meta.zones[zone].rows))
+        return documents
 
-        def values(names: Sequence[str], rows: Rows) -> list[pa.Array]:
-            arrays = [self._pages.zone(name, zone) for name in names]
-            if len(rows) == len(whole):
-                return arrays
-            places = pa.array(rows - first)
-            return [array.take(places) for array in arrays]
-
-        return self._made(whole, values)
-
-    def rows(self, rows: Rows) -> pa.Array:
+    def of(self, rows: Rows | range) -> list[pa.Array]:
         """Reads the documents of the given rows, which must be ascending."""
         if TEMPLATES not in self._columns:
-            return self._pages.rows([DOCUMENTS], rows)[0]
-        if len(rows) > FEW_ROWS_MAX and rows[-1] - rows[0] < CLOSE_ROWS * len(rows):
-            return self._made(rows, self._pages.rows)
-        if BLOCK_ROWS // 2 <= len(rows) <= FEW_ROWS_MAX and rows[-1] - rows[0] < 2 * len(rows):
+            return self._pages.column(DOCUMENTS, rows)
+        if not isinstance(rows, range) and len(rows) <= FEW_ROWS_MAX:
+            return [self._scattered(rows)]
+        numbers = np.arange(rows.start, rows.stop) if isinstance(rows, range) else rows
+        return [self._made(numbers[at : at + PAGE_ROWS]) for at in range(0, len(rows), PAGE_ROWS)]
+
+    def _scattered(self, rows: Rows) -> pa.Array:
+        if len(rows) >= BLOCK_ROWS // 2 and rows[-1] - rows[0] < 2 * len(rows):
             return self._of_neighbours(rows)
         return self._few(rows)
 
@@ -169,17 +160,17 @@ class DocumentReader:
                 raise corrupt(f"{self._what()} refers to the missing column {name!r}")
         return templates
 
-    def _made(self, rows: Rows, values: Values) -> pa.Array:
+    def _made(self, rows: Rows) -> pa.Array:
         """Builds documents with Arrow, one template at a time, and returns them in row order."""
-        codes = self._pages.codes_at(TEMPLATES, rows)
-        numbers = np.asarray([_NONE if code is None else code for code in codes], dtype=np.int64)
+        codes = pa.concat_arrays(self._pages.compact(TEMPLATES, rows))
+        numbers = np.asarray(codes.fill_null(_NONE))
         parts, places = [pa.array([], pa.string())], [np.empty(0, dtype=np.int64)]
         for number in np.unique(numbers).tolist():
             place = np.flatnonzero(numbers == number)
             if number == _NONE:
-                part = self._kept(rows[place], values)
+                part = self._kept(rows[place])
             else:
-                part = self._rendered(number, rows[place], values)
+                part = self._rendered(number, rows[place])
             if len(place) == len(rows):
                 return part
             parts.append(part)
@@ -188,17 +179,20 @@ class DocumentReader:
         order[np.concatenate(places)] = np.arange(len(rows))
         return pa.concat_arrays(parts).take(pa.array(order))
 
-    def _kept(self, rows: Rows, values: Values) -> pa.Array:
+    def _kept(self, rows: Rows) -> pa.Array:
         if DOCUMENTS not in self._columns:
             return pa.nulls(len(rows), pa.string())
-        return values([DOCUMENTS], rows)[0]
+        return self._column(DOCUMENTS, rows)
 
-    def _rendered(self, number: int, rows: Rows, values: Values) -> pa.Array:
+    def _rendered(self, number: int, rows: Rows) -> pa.Array:
         template = self._template(number)
-        arrays = values(template.columns, rows)
-        columns = dict(zip(template.columns, arrays, strict=True))
+        columns = {name: self._column(name, rows) for name in template.columns}
         with self._using():
             return template.render(columns, len(rows))
+
+    def _column(self, name: str, rows: Rows) -> pa.Array:
+        parts = self._pages.column(name, rows)
+        return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
     def _template(self, number: int) -> Template:
         if not 0 <= number < len(self._templates):

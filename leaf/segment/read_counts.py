@@ -12,8 +12,10 @@ class ReadCounts:
     """For each segment, how many blocks were read from the store and how many were cache hits.
 
     The counters are keyed by ``Segment.scope``, a number that identifies an opened segment.
+    ``evicts``: the blocks that are read may push others out of the cache.
     """
 
+    evicts: bool = True
     read: Counter[int] = field(default_factory=Counter)
     cached: Counter[int] = field(default_factory=Counter)
 
@@ -22,14 +24,20 @@ _current: ContextVar[ReadCounts | None] = ContextVar("counts", default=None)
 
 
 @contextmanager
-def counting_reads() -> Iterator[ReadCounts]:
+def counting_reads(evicts: bool = True) -> Iterator[ReadCounts]:
     """Counts the blocks that this thread reads inside the ``with`` block."""
-    counts = ReadCounts()
+    counts = ReadCounts(evicts)
     token = _current.set(counts)
     try:
         yield counts
     finally:
         _current.reset(token)
+
+
+def may_evict() -> bool:
+    """False while this thread reads for a scan that is too large to be worth caching."""
+    counts = _current.get()
+    return counts is None or counts.evicts
 
 
 def note_read(scope: int, blocks: int = 1) -> None:

@@ -5,7 +5,6 @@ leaf's cache.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
@@ -17,7 +16,8 @@ from alder.common_errors import corrupt
 from alder.sql.inner_strings import spellings_inside
 from alder.sql.spellings import Spellings, spellings_of
 from leaf.format import keyspace
-from leaf.format.postings import TermPostings, term_postings
+from leaf.format.buffers import numbers_of, validity
+from leaf.format.pages import PAGE_BYTES_TARGET
 from leaf.format.segment_meta import META_SUFFIX, TEMPLATES, Index, decode_meta
 from leaf.format.zonemap import Zone, joined_zone
 from leaf.indexes import registry
@@ -33,22 +33,11 @@ from leaf.segment.page_cache import PageCache
 
 _ROW_IDS_KEY = b"row ids"
 _TIMES_KEY = b"times"
-_WHOLE_KEY = b"whole:"
-_SHORT_PAGE_ROWS_MIN: Final = 256
+_NUMBER_BYTES: Final = 8
+_CODED_BYTES: Final = 16
 _ZONES_FEW: Final = 16
 """If the wanted row ids span more zones than this, the whole row id column is read."""
 Rows = NDArray[np.int64]
-
-
-@dataclass(frozen=True, slots=True)
-class WholeColumn:
-    """All values of a column, and their size in bytes.
-
-    The size is kept because computing it is slow.
-    """
-
-    values: pa.ChunkedArray
-    size_bytes: int
 
 
 class Segment:
@@ -202,10 +191,6 @@ class Segment:
         """True if the column has an index of the given kind."""
         return self._meta.columns[column].has(kind)
 
-    def has_long_values(self, column: str) -> bool:
-        """True if the column's values take more than about 100 bytes per row."""
-        return self._meta.columns[column].page_rows < _SHORT_PAGE_ROWS_MIN
-
     def has_repeated_values(self, column: str) -> bool:
         """True if the column has few distinct values compared with its number of rows."""
         return self.has_index(column, Index.TERMS)
@@ -223,48 +208,33 @@ class Segment:
         derives from them. Raises AlderError(CORRUPT).
         """
         meta = self._meta.columns[name]
-        return (self.blocks.terms(name, meta), self._pages.codes(name)) if meta.coded else None
+        if not meta.coded:
+            return None
+        terms = self.blocks.terms(name, meta)
+        stored = pa.concat_arrays(self._pages.uncached(name))
+        codes = numbers_of(stored).astype(_code_type(len(terms)))
+        codes += validity(stored) if stored.null_count else 1
+        return terms, codes
 
-    def term_counts(self, name: str) -> tuple[pa.Array, Rows] | None:
-        """Returns a string column's distinct values, and the number of rows that have each value.
+    def term_counts(self, name: str) -> tuple[pa.Array, Rows]:
+        """Returns the distinct values of a column with a term index, and the row count of each.
 
-        The counts come from the column's inverted index, so the column itself is not scanned.
-        Returns None unless the column is dictionary-encoded and has an inverted index. Raises
-        AlderError(CORRUPT).
+        The column itself is not read. Raises AlderError(CORRUPT).
         """
         meta = self._meta.columns[name]
-        if not meta.coded or not meta.has(Index.TERMS):
-            return None
         blocks = IndexBlocks(self.blocks, name, meta, self.rows)
         terms, offsets = blocks.terms(), term_offsets(blocks).astype(np.int64)
         if len(offsets) != len(terms) + 1 or offsets[-1] > self.rows:
             raise corrupt(f"{blocks.what()} is corrupt: it does not match the column's dictionary")
         return terms, np.diff(offsets)
 
-    def postings(self, name: str) -> tuple[pa.Array, TermPostings]:
-        """Computes the distinct values of a column, and the rows that have each value.
-
-        The result is computed from the column's data, not from an index, so it is exact for any
-        column. Raises AlderError(CORRUPT).
-        """
-        coded = self.dictionary_codes(name)
-        if coded is None:
-            encoded = self._pages.uncached(name).dictionary_encode().combine_chunks()
-            terms, codes = encoded.dictionary, encoded.indices
-        else:
-            terms, codes = coded[0], pa.array(coded[1].astype(np.int32) - 1, mask=coded[1] == 0)
-        return terms, term_postings(codes, len(terms))
-
-    def integers(self, name: str) -> pa.Array:
-        """Reads a whole integer or timestamp column as one array. Raises AlderError(CORRUPT).
+    def uncached(self, name: str) -> pa.Array:
+        """Reads a whole column other than the documents. Raises AlderError(CORRUPT).
 
         This method does not cache the array, because the caller caches its own data that it derives
         from the array.
         """
-        values, valid = self._pages.integers(name)
-        bitmap = None if valid.all() else pa.py_buffer(np.packbits(valid, bitorder="little"))
-        buffers = [bitmap, pa.py_buffer(values)]
-        return pa.Array.from_buffers(column_type(name), len(values), buffers)
+        return self._pages.expanded(name, pa.concat_arrays(self._pages.uncached(name)))
 
     def documents(self, zone: int) -> pa.Array:
         """Reads all documents in one zone (the rows of one zone map entry).
@@ -286,31 +256,47 @@ class Segment:
             }
             yield pa.table({**columns, DOCUMENTS: self.documents(zone)})
 
-    def whole(self, name: str) -> WholeColumn:
-        """Reads all values of a column and caches them. Raises AlderError(CORRUPT)."""
-
-        def load() -> WholeColumn:
-            values = self.column(name, None)
-            return WholeColumn(values, values.nbytes)
-
-        return self.blocks.cached(_WHOLE_KEY + name.encode(), load, lambda made: made.size_bytes)
-
-    def column(self, name: str, rows: Rows | None) -> pa.ChunkedArray:
+    def column(self, name: str, rows: Rows | range | None) -> pa.ChunkedArray:
         """Reads a column's values in the given ascending rows, or in all rows if ``rows`` is None.
 
         Raises AlderError(CORRUPT).
         """
-        if rows is None:
-            if name == DOCUMENTS:
-                zones = range(len(self.zones("_birth")))
-                chunks = [self._documents.zone(zone) for zone in zones]
-            else:
-                chunks = self._pages.zones(name)
-        elif name == DOCUMENTS:
-            chunks = [self._documents.rows(rows)]
-        else:
-            chunks = self._pages.many(name, rows) or self._pages.rows([name], rows)
+        rows = range(self.rows) if rows is None else rows
+        chunks = self._documents.of(rows) if name == DOCUMENTS else self._pages.column(name, rows)
         return pa.chunked_array(chunks, column_type(name))
+
+    def compact(self, name: str, rows: Rows | range) -> pa.Array:
+        """Reads at least one row of a column other than the documents, without converting it.
+
+        The result has codes if the column has a :meth:`dictionary`, and integers may have a
+        narrower type than the column. Raises AlderError(CORRUPT).
+        """
+        parts = self._pages.compact(name, rows)
+        return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+    def is_coded(self, name: str) -> bool:
+        """True if a column is stored as codes of a dictionary."""
+        return name in self._meta.columns and self._meta.columns[name].coded
+
+    def dictionary(self, name: str) -> pa.Array:
+        """The sorted distinct values of a dictionary-encoded column. Raises AlderError(CORRUPT)."""
+        return self.blocks.terms(name, self._meta.columns[name])
+
+    def row_bytes(self, name: str) -> int:
+        """Estimates, from the metadata, the memory that a scan needs for one value of a column."""
+        meta = self._meta.columns.get(name)
+        if name == DOCUMENTS and TEMPLATES in self._meta.columns:
+            return 2 * sum(self.row_bytes(one) for one in self._meta.columns if one != DOCUMENTS)
+        if meta is None or meta.page_rows == meta.zone_rows:
+            return _CODED_BYTES if meta is not None and meta.coded else _NUMBER_BYTES
+        return max(_NUMBER_BYTES, PAGE_BYTES_TARGET // meta.page_rows)
+
+
+def _code_type(terms_count: int) -> type[np.integer]:
+    """The narrowest integer type that can hold dictionary codes from 0 to ``terms_count``."""
+    if terms_count < 1 << 16:
+        return np.uint8 if terms_count < 1 << 8 else np.uint16
+    return np.int32
 
 
 def _places_in(values: Rows, wanted: Rows) -> Rows:

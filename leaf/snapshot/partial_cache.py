@@ -23,6 +23,7 @@ from leaf.snapshot.selection import SelectedRows
 _DIGEST_BYTES: Final = 16
 _REFUSED_MAX: Final = 512
 _SMALL_ROWS: Final = 64
+_GROUPS_MAX: Final = 1 << 16
 
 
 class PartialCache(PageCache):
@@ -45,7 +46,7 @@ class PartialCache(PageCache):
 
         Returns False, and caches nothing, if the partial is not much smaller than its input.
         """
-        if partial.num_rows > _SMALL_ROWS and partial.num_rows * 2 > rows:
+        if partial.num_rows > max(_SMALL_ROWS, min(rows // 2, _GROUPS_MAX)):
             self._refused.put(name, True)
             return False
         self.put(key, partial, partial.nbytes, replace=False)
@@ -56,10 +57,14 @@ def fingerprint(fragment: leaf_pb2.Fragment, keyed: bool) -> bytes:
     """A hash that identifies what a fragment computes over a shard's rows.
 
     Assumed spellings are left out. They don't change the result, and a query over an accelerated
-    view may assume more of them than the view does.
+    view may assume more of them than the view does. So are the conditions that only repeat the SQL,
+    because partials on disk may be from a release that did not list them.
     """
-    if any(binding.HasField("spellings") for binding in fragment.columns):
+    described = fragment.conditions or fragment.conditions_complete
+    if described or any(binding.HasField("spellings") for binding in fragment.columns):
         fragment = copy.deepcopy(fragment)
+        fragment.ClearField("conditions")
+        fragment.ClearField("conditions_complete")
         for binding in fragment.columns:
             binding.ClearField("spellings")
     data = fragment.SerializeToString(deterministic=True)

@@ -7,6 +7,7 @@ lacks. So the tables of all shards can be concatenated without copying.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -129,22 +130,18 @@ def select_alive_of(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> li
     return [select_alive(part, at) for part in parts]
 
 
-def whole_table(segment: Segment, needs: ColumnNeeds) -> tuple[pa.Table, int]:
-    """Reads the needed stored columns of a whole segment. Returns the table and its size in bytes.
-
-    Raises AlderError(CORRUPT).
-    """
-    columns, size_bytes = [], 0
-    for name in needs.stored:
-        if segment.has(name):
-            whole = segment.whole(name)
-            columns.append(whole.values)
-            size_bytes += whole.size_bytes
-        else:
-            columns.append(pa.chunked_array([pa.nulls(segment.rows, column_type(name))]))
-    if not columns:
-        columns.append(pa.chunked_array([pa.nulls(segment.rows, pa.bool_())]))
-    return pa.table(columns, schema=needs.schema()), size_bytes
+def whole_table(segment: Segment, needs: ColumnNeeds) -> pa.Table:
+    """Reads and caches the needed stored columns of a whole segment. Raises AlderError(CORRUPT)."""
+    everything = SelectedRows(segment, None)
+    columns = [
+        segment.blocks.cached(
+            b"whole:" + name.encode(),
+            partial(stored_column, everything, name),
+            pa.ChunkedArray.get_total_buffer_size,
+        )
+        for name in needs.stored
+    ]
+    return pa.table(columns or [pa.nulls(segment.rows, pa.bool_())], schema=needs.schema())
 
 
 def selected_table(
@@ -161,10 +158,7 @@ def selected_table(
     schema = needs.schema()
     columns = [stored_column(selected, name) for name in needs.stored]
     if needs.row_ids:
-        chosen = row_ids_of(selected)
-        columns.extend(_row_id_columns(chosen, streams, needs))
-        if needs.causes and causes is not None:
-            columns.append(causes(chosen))
+        columns += row_id_columns(row_ids_of(selected), streams, needs, causes)
     if not columns:
         columns.append(pa.nulls(selected.rows_count, pa.bool_()))
     return pa.Table.from_arrays(columns, schema=schema)
@@ -217,7 +211,10 @@ def _all_alive(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> bool:
     return not len(at.dead) and bool((last < at.ends[streams_of(last)]).all())
 
 
-def _row_id_columns(chosen: Rows, streams: Streams, needs: ColumnNeeds) -> list[pa.Array]:
+def row_id_columns(
+    chosen: Rows, streams: Streams, needs: ColumnNeeds, causes: Callable[[Rows], pa.Array] | None
+) -> list[pa.Array]:
+    """The needed columns that are computed from the row ids ``chosen``."""
     numbers = streams_of(chosen)
     columns = []
     if needs.source:
@@ -230,4 +227,6 @@ def _row_id_columns(chosen: Rows, streams: Streams, needs: ColumnNeeds) -> list[
         columns.append(pa.array(streams.offsets_of(chosen)))
     if needs.ordinal:
         columns.append(streams.ordinals_of(chosen))
+    if needs.causes and causes is not None:
+        columns.append(causes(chosen))
     return columns

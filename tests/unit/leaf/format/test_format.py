@@ -19,13 +19,12 @@ from leaf.format.document_templates import Template
 from leaf.format.frame import FRAME_FORMAT, framed, unframed
 from leaf.format.hashing import hash_strings
 from leaf.format.page_lookup import PageLookup, Value
+from leaf.format.page_runs import decode_pages
 from leaf.format.pages import (
     decode_page,
     decoding,
     encode_page,
     encode_values,
-    fill_codes,
-    fill_page_integers,
 )
 from leaf.format.segment_meta import (
     ColumnMeta,
@@ -79,39 +78,34 @@ def check_picked(lookup: PageLookup, array: pa.Array, rows: Sequence[int]) -> No
     assert pa.array([lookup.value(row) for row in rows], array.type).equals(wanted)
 
 
-@fast
-@given(st.lists(st.none() | st.integers(0, (1 << 31) - 2), min_size=1, max_size=70))
-def test_codes_are_counted_from_one(values: list[int | None]) -> None:
-    page = encode_page(pa.array(values, pa.int32()))
-    codes = np.full(len(values), -1, dtype=np.int32)
-    terms_count = max((value for value in values if value is not None), default=0) + 1
-    fill_codes(page, "it", terms_count, codes)
-    assert codes.tolist() == [0 if value is None else value + 1 for value in values]
-    with pytest.raises(AlderError, match="it can't be decoded"):
-        fill_codes(page, "it", terms_count, codes[1:])
-    if any(value is not None for value in values):
+@settings(max_examples=volume.cases(150))
+@given(st.data())
+def test_pages_that_are_decoded_together_equal_their_values(data: st.DataObject) -> None:
+    kind = data.draw(st.sampled_from(list(VALUES)))
+    rows = data.draw(st.integers(1, 9))
+    values = st.none() | VALUES[kind] if data.draw(st.booleans()) else VALUES[kind]
+    page = st.none() | st.lists(values, min_size=rows, max_size=rows)
+    pages = data.draw(st.lists(page, min_size=1, max_size=5))
+    stored = [None if one is None else encode_page(pa.array(one, kind)) for one in pages]
+    expected = pa.array([value for one in pages for value in one or [None] * rows], kind)
+    assert decode_pages(stored, [rows] * len(pages), kind, "it").equals(expected)
+    if any(stored):
         with pytest.raises(AlderError, match="it can't be decoded"):
-            fill_codes(page, "it", terms_count - 1, codes)
+            decode_pages(stored, [rows + 1] * len(pages), kind, "it")
 
 
-@fast
-@given(st.lists(st.none() | st.integers(0, 254), min_size=1, max_size=70))
-def test_codes_use_a_type_that_fits_the_dictionary_size(values: list[int | None]) -> None:
-    codes = np.full(len(values), 77, dtype=np.uint8)
-    fill_codes(encode_page(pa.array(values, pa.int32())), "it", 255, codes)
-    assert codes.tolist() == [0 if value is None else value + 1 for value in values]
-
-
-@fast
-@given(st.lists(st.none() | INT64 | st.integers(-300, 70_000), min_size=1, max_size=70))
-def test_integer_pages_round_trip(values: list[int | None]) -> None:
-    page = encode_page(pa.array(values, pa.int64()))
-    found, valid = np.full(len(values), 7), np.zeros(len(values), dtype=bool)
-    fill_page_integers(page, "it", found, valid)
-    assert found.tolist() == [value or 0 for value in values]
-    assert valid.tolist() == [value is not None for value in values]
-    with pytest.raises(AlderError, match="it can't be decoded"):
-        fill_page_integers(page, "it", found[1:], valid[1:])
+@pytest.mark.parametrize("kind", [pa.int8(), pa.int16(), pa.int32(), pa.int64()], ids=str)
+def test_integers_are_decoded_into_any_type_that_fits_them(kind: pa.DataType) -> None:
+    chance, high = random.Random(5), (1 << kind.bit_width - 1) - 1
+    pages = []
+    for _ in range(200):
+        spread = chance.getrandbits(chance.randrange(kind.bit_width + 1))
+        low = chance.choice([-high - 1, high - spread, chance.randint(-high - 1, high - spread)])
+        page = [chance.randint(low, low + spread) for _ in range(300)]
+        pages += [chance.choice([page, sorted(page), sorted(page)[::-1]])] * chance.randint(1, 3)
+    stored = [encode_page(pa.array(page, pa.int64())) for page in pages]
+    found = decode_pages(stored, [300] * len(pages), kind, "it")
+    assert found.to_pylist() == [value for page in pages for value in page]
 
 
 LARGE: dict[pa.DataType, Callable[[random.Random], object]] = {
@@ -151,7 +145,7 @@ def test_malformed_blocks_are_rejected_or_decode_to_valid_values(data: st.DataOb
     reads: list[Callable[[], object]] = [
         lambda: decode_page(framed(stored), kind, "the page"),
         lambda: picked(stored, kind),
-        lambda: filled(stored, len(values)),
+        lambda: decode_pages([framed(stored)] * 2, [len(values)] * 2, kind, "the page"),
         lambda: dictionary.decode_terms(framed(b"s" + stored), "the page"),
         lambda: postings.term_offsets(framed(stored), "the page"),
         lambda: postings.term_rows(
@@ -164,15 +158,6 @@ def test_malformed_blocks_are_rejected_or_decode_to_valid_values(data: st.DataOb
         assert told is None or (told.reason is Reason.CORRUPT and "the page" in told.message)
         if isinstance(found, pa.Array):
             found.validate(full=True)
-
-
-def filled(payload: bytes, rows: int) -> None:
-    """Checks that a page either decodes to valid codes and integers or is rejected."""
-    codes = np.zeros(rows, dtype=np.uint8)
-    told, _ = outcome(lambda: fill_codes(framed(payload), "the page", 9, codes))
-    assert told is None or told.reason is Reason.CORRUPT
-    assert told is not None or codes.max() <= 9
-    fill_page_integers(framed(payload), "the page", np.zeros(rows, np.int64), np.zeros(rows, bool))
 
 
 def picked(payload: bytes, kind: pa.DataType) -> Sequence[Value]:

@@ -15,6 +15,7 @@ from leaf.format.pages import PAGE_ROWS
 from leaf.kernels import aggregation
 from leaf.kernels.column_codes import ColumnCodes
 from leaf.query import first_rows
+from leaf.query.batches import Batch
 
 
 @pytest.fixture
@@ -69,10 +70,10 @@ def test_the_newest_rows_and_an_id_leave_other_chunks_alone(
 ) -> None:
     for count in (900, 300, 100, 30):
         shard.push([{"n": len(shard.rows) + n} for n in range(count)])
-    read = calls_of(monkeypatch, first_rows, "stored_column")
+    read = calls_of(monkeypatch, Batch, "compact")
     statements = calls_of(monkeypatch, Engine, "run")
     assert shard.ask("select n from c order by n desc limit 2") == [(1_329,), (1_328,)]
-    assert [selected.rows_count for selected, _ in read] == [30]
+    assert [len(batch) for batch, _ in read] == [30]
     assert not statements
     for lookup in (True, False):
         for offset in (0, 899, 900, 1_329):
@@ -88,9 +89,9 @@ def test_first_rows_are_found_in_the_best_zones(
     count = 2 * PAGE_ROWS + 50
     rows = [{"n": n, "big": rng.randrange(1 << 40), "few": n % 3} for n in range(count)]
     shard.push(rows, seal=True)
-    read = calls_of(monkeypatch, first_rows, "stored_column")
+    read = calls_of(monkeypatch, Batch, "compact")
     shard.ask("select n from c order by n desc limit 20")
-    assert [selected.rows_count for selected, _ in read] == [50]
+    assert [len(batch) for batch, _ in read] == [50]
     for order in ("n desc", "n", "big", "big desc"):
         column, _, descending = order.partition(" ")
         ordered = sorted(rows, key=lambda row: row[column], reverse=bool(descending))

@@ -98,6 +98,6 @@ def test_a_range_reads_nothing_of_segments_that_lie_within_it(ordered: AskedShar
 def test_values_are_converted_once_for_all_segments(
     ordered: AskedShard, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    converted = calls_of(monkeypatch, index_filter, "_stored_values")
+    converted = calls_of(monkeypatch, index_filter, "stored_values")
     assert count_and_reads(ordered, "few in (1, 11, 21, 31, 41) and word = 'w0'")[0] == 7
     assert len(converted) == 2

@@ -523,7 +523,9 @@ def test_a_fragment_reports_which_indexes_narrowed_it(tmp_path: Path) -> None:
             _, trailer = await ask(leaf, f"SELECT c0 FROM rows WHERE {sql}", columns, terms=asked)
             scan = trailer.shards[0]
             assert (list(scan.access_paths), scan.rows_candidate) == (paths, candidates), sql
-            assert scan.rows_scanned == candidates + 1, "the live tail is read whole"
+            # The live tail has no index, but its row is compared with equalities.
+            in_tail = not any(op == "=" and path != "z" for path, op, _ in terms)
+            assert scan.rows_scanned == candidates + in_tail, sql
 
     with_leaf(tmp_path, body, replace(QUICK, seal_rows=1_000))
 

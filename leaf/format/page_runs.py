@@ -1,0 +1,164 @@
+"""Decodes many pages of a column into one array.
+
+A page decodes in a few microseconds, which is no more than a call to numpy costs, and every call
+hands the interpreter lock to another thread. So all pages are decompressed by one call, and
+neighbouring pages of numbers with the same layout are decoded together, as the rows of a matrix.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import groupby
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
+
+from leaf.format.buffers import offsets_buffer
+from leaf.format.frame import all_unframed
+from leaf.format.integers import HEADER as INTEGER_HEADER
+from leaf.format.integers import integer_header
+from leaf.format.pages import PAGE_ROWS, decode_values, decoding, is_integral, is_text, presence_of
+from leaf.format.strings import decode_parts
+
+_FLOAT_BYTES: Final = 8
+_ALL_BITS: Final = (1 << 64) - 1
+_NO_VALUES: Final = memoryview(b"")
+Mask = NDArray[np.bool_]
+
+
+@dataclass(frozen=True, slots=True)
+class _Page:
+    """The encoded values of a page, how many there are, and the rows that have one (None: all)."""
+
+    body: memoryview
+    count: int
+    present: Mask | None
+
+
+def decode_pages(
+    pages: Sequence[bytes | None], rows: Sequence[int], kind: pa.DataType, what: str
+) -> pa.Array:
+    """Verifies and decodes stored pages; None stands for a page that has only nulls.
+
+    ``rows`` has the row count of each page. Integers may be decoded into any integer type that is
+    wide enough for them. The slots of nulls hold zeros. ``what`` names the pages in error messages.
+    Raises AlderError: CORRUPT, or UNSUPPORTED for an unknown format version.
+    """
+    stored = iter(all_unframed([page for page in pages if page is not None], what))
+    payloads = [None if page is None else next(stored) for page in pages]
+    with decoding(what):
+        if not (is_integral(kind) or is_text(kind) or pa.types.is_float64(kind)):
+            return _one_by_one(payloads, rows, kind)
+        parsed = [_parsed(payload, count) for payload, count in zip(payloads, rows, strict=True)]
+        present = _presence(parsed)
+        filled = [page for page in parsed if page.count]
+        bitmap = None if present is None else pa.py_buffer(np.packbits(present, bitorder="little"))
+        if is_text(kind):
+            lengths, data = _strings(filled)
+            buffers = [offsets_buffer(_spread(lengths, present), len(data)), pa.py_buffer(data)]
+        else:
+            numbers = _integers(filled, kind.bit_width) if is_integral(kind) else _floats(filled)
+            buffers = [pa.py_buffer(_spread(numbers, present))]
+        values = pa.Array.from_buffers(kind, sum(rows), [bitmap, *buffers])
+        if is_text(kind) or pa.types.is_time64(kind):
+            values.validate(full=True)
+        return values
+
+
+def _one_by_one(
+    payloads: Sequence[memoryview | None], rows: Sequence[int], kind: pa.DataType
+) -> pa.Array:
+    parts = [
+        pa.nulls(count, kind) if payload is None else decode_values(payload, kind, PAGE_ROWS)
+        for payload, count in zip(payloads, rows, strict=True)
+    ]
+    if [len(part) for part in parts] != list(rows):
+        raise ValueError("a page has an unexpected number of rows")
+    return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+
+def _parsed(payload: memoryview | None, rows: int) -> _Page:
+    if payload is None:
+        return _Page(_NO_VALUES, 0, np.zeros(rows, dtype=bool))
+    found, present, body = presence_of(payload, PAGE_ROWS)
+    if found != rows:
+        raise ValueError(f"unexpected number of rows in the page: {found}")
+    return _Page(body, rows if present is None else int(np.count_nonzero(present)), present)
+
+
+def _presence(pages: Sequence[_Page]) -> Mask | None:
+    if all(page.present is None for page in pages):
+        return None
+    return np.concatenate(
+        [np.ones(one.count, dtype=bool) if one.present is None else one.present for one in pages]
+    )
+
+
+def _spread(values: NDArray[np.integer], present: Mask | None) -> NDArray[np.integer]:
+    """Moves the values to the rows that have one."""
+    if present is None:
+        return values
+    spread = np.zeros(len(present), dtype=values.dtype)
+    spread[np.flatnonzero(present)] = values
+    return spread
+
+
+def _strings(pages: Sequence[_Page]) -> tuple[NDArray[np.integer], NDArray[np.uint8]]:
+    """The lengths of all strings, and their concatenated bytes."""
+    parts = [decode_parts(page.body, page.count) for page in pages]
+    lengths = np.concatenate([np.empty(0, np.int64), *(own for own, _ in parts)])
+    data = np.frombuffer(b"".join([own.data for _, own in parts]), np.uint8)
+    return lengths, data
+
+
+def _floats(pages: Sequence[_Page]) -> NDArray[np.integer]:
+    """The bits of all floats."""
+    values = np.empty(sum(page.count for page in pages), dtype="<u8")
+    begin = 0
+    for count, same in groupby(pages, lambda page: page.count):
+        bodies = [page.body for page in same]
+        if any(len(body) != count * _FLOAT_BYTES for body in bodies):
+            raise ValueError("the float data has the wrong length")
+        matrix = values[begin : begin + count * len(bodies)].reshape(len(bodies), count)
+        _fill_from_planes(matrix, 0, b"".join(bodies), _FLOAT_BYTES)
+        begin += matrix.size
+    return values
+
+
+def _integers(pages: Sequence[_Page], bits: int) -> NDArray[np.integer]:
+    """All integers, as unsigned ones: sums that wrap around still end at the stored values."""
+    values = np.empty(sum(page.count for page in pages), dtype=f"<u{bits // 8}")
+    headers = [(page, *integer_header(page.body, page.count)) for page in pages]
+    begin = 0
+    for (count, stepped, width), same in groupby(headers, lambda h: (h[0].count, h[1], h[4])):
+        run = list(same)
+        matrix = values[begin : begin + count * len(run)].reshape(len(run), count)
+        begin += matrix.size
+        stored = b"".join([page.body[INTEGER_HEADER.size :] for page, *_ in run])
+        numbers = [(base & _ALL_BITS, first & _ALL_BITS) for _, _, base, first, _ in run]
+        bases, firsts = np.asarray(numbers, dtype=np.uint64).astype(values.dtype).T
+        rest = matrix[:, int(stepped) :]
+        if width == 0:
+            rest[:] = bases[:, None]
+        elif width <= 2:
+            differences = np.frombuffer(stored, f"<u{width}").reshape(rest.shape)
+            np.add(differences, bases[:, None], out=rest, casting="unsafe")
+        else:
+            _fill_from_planes(matrix, int(stepped), stored, width)
+            rest += bases[:, None]
+        if stepped:
+            matrix[:, 0] = firsts
+            np.cumsum(matrix, axis=1, dtype=values.dtype, out=matrix)
+    return values
+
+
+def _fill_from_planes(matrix: NDArray[np.integer], first: int, stored: bytes, width: int) -> None:
+    """Fills each row of a matrix, from column ``first`` on, with the byte planes of one page."""
+    pages, count = matrix.shape
+    planes = np.frombuffer(stored, np.uint8).reshape(pages, width, count - first)
+    if width < matrix.itemsize:
+        matrix[:] = 0
+    target = matrix.view(np.uint8).reshape(pages, count, matrix.itemsize)
+    for plane in range(min(width, matrix.itemsize)):
+        target[:, first:, plane] = planes[:, plane]

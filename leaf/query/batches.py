@@ -1,0 +1,200 @@
+"""Batches: the rows that one thread reads at a time, from a segment or a chunk of the live tail.
+
+A batch reads each column only when it is needed, and only for the rows that are still left. So a
+scan reads the columns of its conditions first, narrows the batch, and then reads the others.
+"""
+
+import threading
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from typing import Final, TypeVar, cast
+
+import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
+
+from leaf.format.buffers import numbers_of, single_array
+from leaf.format.pages import PAGE_ROWS
+from leaf.rows.pushed_rows import column_type
+from leaf.rows.row_ids import Streams
+from leaf.segment.columns import SPAN_ROWS_MAX
+from leaf.segment.documents import DOCUMENTS
+from leaf.segment.reader import Segment
+from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.selection import ColumnNeeds, Rows, SelectedRows, row_id_columns, stored_column
+
+T = TypeVar("T")
+BATCH_BYTES_MAX: Final = 16 << 20
+"""A batch of wide rows has fewer rows, so that it stays below this size."""
+CODED: Final = pa.dictionary(pa.int32(), pa.string())
+_CODED_TERMS_MAX: Final = 2048
+"""DuckDB converts a dictionary again for every batch, so it gets larger ones as string views."""
+_TAKEN_SHARE: Final = 8
+"""If a batch has fewer than 1/N as many rows as a dictionary has terms, its strings are copied."""
+_VIEW: Final = np.dtype("V16")
+
+
+class Part:
+    """A segment or a chunk of the live tail, with what one scan has computed for all its batches.
+
+    Dictionaries are held here as well as in the cache, which may have no room for them.
+    """
+
+    def __init__(self, data: Segment | MemtableChunk, streams: Streams) -> None:
+        self.data: Final = data
+        self.streams: Final = streams
+        self._lock = threading.RLock()
+        self._shared: dict[Hashable, object] = {}
+
+    def once(self, key: Hashable, compute: Callable[[], T]) -> T:
+        """The result of ``compute``, which only the first batch that needs it calls."""
+        if key not in self._shared:
+            with self._lock:
+                if key not in self._shared:
+                    self._shared[key] = compute()
+        return cast(T, self._shared[key])
+
+    def dictionary(self, name: str) -> pa.Array | None:
+        """The terms of a column, or None if it is not stored as codes."""
+        data = self.data
+        if not isinstance(data, Segment) or not data.is_coded(name):
+            return None
+        return self.once(name, lambda: data.dictionary(name))
+
+    def batches(self, rows: Rows | None, row_bytes: int) -> Iterator["Batch"]:
+        """Divides ascending rows (None: all) into batches that each lie within one span."""
+        size = SPAN_ROWS_MAX
+        while size > PAGE_ROWS and size * row_bytes > BATCH_BYTES_MAX:
+            size //= 2
+        total = self.data.rows
+        if rows is None:
+            yield from (
+                Batch(self, range(at, min(at + size, total))) for at in range(0, total, size)
+            )
+            return
+        few = len(rows) <= PAGE_ROWS // 2
+        for own in [rows] if few else np.split(rows, rows.searchsorted(range(size, total, size))):
+            if len(own):
+                first, end = int(own[0]), int(own[-1]) + 1
+                yield Batch(self, range(first, end) if end - first == len(own) else own)
+
+
+class Batch:
+    """At least one row of a part, and the columns that were read for them. For one thread."""
+
+    def __init__(self, part: Part, rows: Rows | range) -> None:
+        self.part: Final = part
+        self.rows: Final = rows
+        self._columns: dict[str, pa.Array] = {}
+        self._wider: tuple[Batch, Rows] | None = None
+
+    def __len__(self) -> int:
+        return len(self.rows)
+
+    def numbers(self) -> Rows:
+        """The numbers of the rows in their part."""
+        rows = self.rows
+        return np.arange(rows.start, rows.stop) if isinstance(rows, range) else rows
+
+    def narrowed(self, mask: NDArray[np.bool_]) -> "Batch":
+        """The batch of the rows that the mask marks, of which there must be at least one."""
+        places, rows = np.flatnonzero(mask), self.rows
+        batch = Batch(self.part, places + rows.start if isinstance(rows, range) else rows[places])
+        batch._wider = self, places
+        return batch
+
+    def compact(self, name: str) -> pa.Array:
+        """A column as it is cached: codes if the part has a dictionary, and narrow integers."""
+        found = self._known(name)
+        if found is None:
+            data = self.part.data
+            if isinstance(data, Segment) and name != DOCUMENTS and data.has(name):
+                found = data.compact(name, self.rows)
+            else:
+                found = single_array(stored_column(self._selected(), name))
+            self._columns[name] = found
+        return found
+
+    def column(self, name: str, kind: pa.DataType) -> pa.Array:
+        """A column in its own type or, for strings, in a type from :func:`engine_schema`."""
+        values, terms = self.compact(name), self.part.dictionary(name)
+        if terms is not None:
+            if kind == CODED:
+                return pa.DictionaryArray.from_arrays(values.cast(pa.int32()), terms, safe=False)
+            if kind == pa.string_view() and len(values) * _TAKEN_SHARE >= len(terms):
+                return self._views(name, values, terms)
+            values = terms.take(values)
+        if kind == CODED:
+            return values.dictionary_encode()
+        return values if values.type == kind else values.cast(kind)
+
+    def record_batch(
+        self,
+        needs: ColumnNeeds,
+        schema: pa.Schema,
+        causes: Callable[[Rows], pa.Array] | None = None,
+    ) -> pa.RecordBatch:
+        """The needed columns, with the names and types of ``schema``."""
+        columns = list(map(self.column, needs.stored, schema.types))
+        if needs.row_ids:
+            row_ids = numbers_of(self.column("_birth", pa.int64()))
+            columns += row_id_columns(row_ids, self.part.streams, needs, causes)
+        columns = columns or [pa.nulls(len(self), pa.bool_())]
+        return pa.RecordBatch.from_arrays(columns, schema=schema)
+
+    def _known(self, name: str) -> pa.Array | None:
+        found = self._columns.get(name)
+        if found is None and self._wider is not None:
+            wider, places = self._wider
+            known = wider._known(name)
+            if known is not None:
+                found = self._columns[name] = known.take(places)
+        return found
+
+    def _selected(self) -> SelectedRows:
+        whole = len(self) == self.part.data.rows
+        return SelectedRows(self.part.data, None if whole else self.numbers())
+
+    def _views(self, name: str, codes: pa.Array, terms: pa.Array) -> pa.Array:
+        """Strings as references into the dictionary, so that none of them is copied."""
+        blocks = cast(Segment, self.part.data).blocks
+
+        def of_terms() -> pa.Array:
+            key = b"views:" + name.encode()
+            return blocks.cached(key, lambda: terms.cast(pa.string_view()), _size_bytes)
+
+        _, views, *data = self.part.once(("views", name), of_terms).buffers()
+        taken = np.frombuffer(views, _VIEW, len(terms)).take(numbers_of(codes), mode="clip")
+        valid = codes.is_valid().buffers()[1] if codes.null_count else None
+        buffers = [valid, pa.py_buffer(taken.view(np.uint8)), *data]
+        return pa.Array.from_buffers(pa.string_view(), len(codes), buffers)
+
+
+def engine_schema(
+    needs: ColumnNeeds, names: Sequence[str], parts: Sequence[Segment | MemtableChunk]
+) -> pa.Schema:
+    """The types in which DuckDB reads the needed columns of these parts fastest."""
+    types = needs.schema().types
+    segments = [part for part in parts if isinstance(part, Segment)]
+    for place, name in enumerate(needs.stored):
+        having = [one for one in segments if one.has(name)]
+        coded = [one for one in having if one.is_coded(name)]
+        if column_type(name) == pa.string() and 2 * _rows(coded) > _rows(having):
+            largest = max(coded, key=lambda one: one.rows)
+            few = len(largest.dictionary(name)) <= _CODED_TERMS_MAX
+            types[place] = CODED if few else pa.string_view()
+    return pa.schema(zip(names, types, strict=True))
+
+
+def row_bytes(columns: Sequence[str], part: Segment | MemtableChunk) -> int:
+    """Estimates the memory of one row with these stored columns."""
+    if isinstance(part, Segment):
+        return sum(map(part.row_bytes, columns))
+    return min(part.size_bytes // part.rows, 1 << 30 if DOCUMENTS in columns else 32 * len(columns))
+
+
+def _rows(segments: Sequence[Segment]) -> int:
+    return sum(one.rows for one in segments)
+
+
+def _size_bytes(values: pa.Array) -> int:
+    return int(values.get_total_buffer_size())

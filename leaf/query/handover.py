@@ -1,0 +1,134 @@
+"""Hands the input rows of a fragment to a caller in this process, who runs the fragment itself.
+
+The rows of a small collection are handed over as a table, with names for those that never change,
+so that the caller can keep them in DuckDB's own format. All others are handed over as a stream.
+"""
+
+from collections.abc import Generator, Hashable, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final
+
+import pyarrow as pa
+
+from alder.contract.fragment_answer import FixedRows
+from alder.v1 import leaf_pb2
+from leaf.engine.duckdb_pool import Cancellation
+from leaf.engine.projection import Projection, engine_names
+from leaf.query.batches import row_bytes
+from leaf.query.model import FragmentResult
+from leaf.query.point_lookup import accepts_any_rows
+from leaf.query.scan import Scan
+from leaf.query.shard_read import ShardAtCut
+from leaf.segment.documents import DOCUMENTS
+from leaf.segment.reader import Segment
+from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, whole_table
+
+TABLE_ROWS_MAX: Final = 1 << 20
+TABLE_BYTES_MAX: Final = 64 << 20
+"""The limits for a collection, and for its needed columns, to be handed over as a table."""
+PICKED_SHARE: Final = 8
+"""Picking more than 1/N of a segment's rows costs more than handing over all of them."""
+WHOLE_ROWS_MAX: Final = 1 << 15
+"""Up to this many rows are handed over whole, because an index lookup would cost more."""
+
+
+class _Kind(IntEnum):
+    """Where rows of a table come from. They are put in this order."""
+
+    SEGMENT = 0
+    TAIL = 1
+    PICKED = 2
+
+
+@dataclass(frozen=True, slots=True)
+class _Rows:
+    """Rows of a part of a shard. ``name`` names a whole segment or chunk, which never changes."""
+
+    table: pa.Table
+    kind: _Kind
+    name: Hashable = None
+
+
+def is_small(shards: Sequence[ShardAtCut], needs: ColumnNeeds, fragment: leaf_pb2.Fragment) -> bool:
+    """True if the rows should be handed over as a table."""
+    rows_total = sum(shard.rows_total for shard in shards)
+    if rows_total > TABLE_ROWS_MAX or accepts_any_rows(fragment):
+        return False
+    if rows_total > WHOLE_ROWS_MAX and (DOCUMENTS in needs.stored or fragment.key_filters):
+        return False
+    selections = (task.selected for shard in shards for task in shard.tasks)
+    sizes = (one.rows_count * row_bytes(needs.stored, one.part) for one in selections)
+    return sum(sizes) <= TABLE_BYTES_MAX
+
+
+def as_table(
+    shards: Sequence[ShardAtCut], plan: Projection, cancellation: Cancellation
+) -> FragmentResult:
+    """Reads the rows that may match. Raises AlderError: CORRUPT, DEADLINE."""
+    tiny = sum(shard.rows_total for shard in shards) <= WHOLE_ROWS_MAX
+    found: list[_Rows] = []
+    for shard in shards:
+        for task in shard.tasks:
+            cancellation.check()
+            selected = task.selected
+            if isinstance(selected.part, Segment):
+                picked = selected if tiny else shard.candidates(selected)[0]
+                shard.rows_candidate += selected.part.rows if tiny else 0
+                if picked.rows_count * PICKED_SHARE <= selected.part.rows:
+                    selected = picked
+            shard.rows_scanned += selected.rows_count
+            if selected.rows_count:
+                found.append(_read(shard, selected, plan.needs))
+    found.sort(key=lambda rows: rows.kind)
+    table = pa.concat_tables([plan.needs.schema().empty_table(), *(rows.table for rows in found)])
+    named = table.rename_columns(engine_names(table.num_columns))
+    fixed = _fixed(found, table.column_names)
+    return FragmentResult(named, projection=plan.select_list, fixed=fixed)
+
+
+def as_stream(scan: Scan, plan: Projection, cancellation: Cancellation) -> FragmentResult:
+    """Hands over a scan that has not read any column yet."""
+    stream = _HandedOver(scan, cancellation)
+    return FragmentResult(scan.schema.empty_table(), projection=plan.select_list, stream=stream)
+
+
+class _HandedOver:
+    """A scan that its caller may interrupt and start again. Implements RowStream."""
+
+    def __init__(self, scan: Scan, cancellation: Cancellation) -> None:
+        self.schema: Final = scan.schema
+        self.rows_max: Final = scan.rows_max
+        self._scan = scan
+        self._cancellation = cancellation
+
+    def batches(self) -> Generator[pa.RecordBatch, None, None]:
+        self._cancellation.resume()
+        return self._scan.batches()
+
+    def interrupt(self) -> None:
+        self._cancellation.cancel()
+
+
+def _read(shard: ShardAtCut, selected: SelectedRows, needs: ColumnNeeds) -> _Rows:
+    view, part = shard.view, selected.part
+    fixed = selected.rows is None and not needs.row_ids and DOCUMENTS not in needs.stored
+    if fixed and isinstance(part, Segment):
+        return _Rows(whole_table(part, needs), _Kind.SEGMENT, (view.replica, part.number))
+    causes = None if shard.changes is None else shard.changes.causes
+    table = selected_table(selected, view.streams, needs, causes)
+    return _Rows(table, _Kind.TAIL, part.number) if fixed else _Rows(table, _Kind.PICKED)
+
+
+def _fixed(found: Sequence[_Rows], columns: Sequence[str]) -> tuple[FixedRows, ...]:
+    """Names the rows that never change: those of all segments together, and of live tails."""
+    fixed: list[FixedRows] = []
+    begin = 0
+    for kind in (_Kind.SEGMENT, _Kind.TAIL):
+        own = [rows for rows in found if rows.kind is kind]
+        count = sum(rows.table.num_rows for rows in own)
+        if count:
+            name = (kind, *(rows.name for rows in own))
+            fixed.append(FixedRows(name, tuple(columns), begin, count))
+        begin += count
+    return tuple(fixed)

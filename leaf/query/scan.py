@@ -1,0 +1,148 @@
+"""The streaming scan: reads the selected rows of some parts as batches, on all cores.
+
+Only a few batches are in memory at a time, and none is read much before its consumer needs it. So
+memory does not grow with the rows, and a consumer that stops early also stops the reading.
+"""
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from functools import cached_property, partial
+from typing import Final, TypeVar
+
+import pyarrow as pa
+
+from alder.errors import AlderError, Reason
+from alder.runtime.row_streams import bounded_table
+from leaf.engine.duckdb_pool import Cancellation
+from leaf.engine.projection import Projection, engine_names
+from leaf.query.batches import Batch, Part, engine_schema, row_bytes
+from leaf.query.model import FragmentTools
+from leaf.query.row_filter import RowFilter
+from leaf.query.shard_read import ShardAtCut
+from leaf.segment.read_counts import ReadCounts, counting_reads
+from leaf.segment.reader import Segment
+from leaf.snapshot.selection import SelectedRows
+
+T = TypeVar("T")
+INLINE_ROWS_MAX: Final = 1 << 16
+"""Up to this many rows are read by the caller, because other threads would take longer to wake."""
+_CACHE_SHARE_MAX: Final = 2
+"""A scan of more than 1/N of the cache's size uses only room that is free."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScanPart:
+    """Rows of a part of a shard to scan. ``exact``: indexes showed that all of them match."""
+
+    shard: ShardAtCut
+    selected: SelectedRows
+    exact: bool = False
+
+
+class Scan:
+    """The needed columns of the rows that may match. Implements RowStream.
+
+    Reading raises AlderError: CORRUPT, DEADLINE, and SCHEMA_CHANGED for values of a type that the
+    plan does not know.
+    """
+
+    def __init__(
+        self,
+        parts: Sequence[ScanPart],
+        plan: Projection,
+        row_filter: RowFilter | None,
+        tools: FragmentTools,
+        cancellation: Cancellation,
+    ) -> None:
+        self._parts = [one for one in parts if one.selected.rows_count]
+        self._plan = plan
+        # A row that is filtered out could not reveal that it has a value of an unknown type.
+        self._filter = None if plan.watched else row_filter
+        self._tools = tools
+        self._cancellation = cancellation
+        self.rows_max: Final = sum(one.selected.rows_count for one in self._parts)
+        """The number of rows before the row filter."""
+
+    @cached_property
+    def size_bytes(self) -> int:
+        """Estimates the memory of all rows before the row filter."""
+        stored = self._plan.needs.stored
+        selections = (one.selected for one in self._parts)
+        return sum(one.rows_count * row_bytes(stored, one.part) for one in selections)
+
+    @cached_property
+    def schema(self) -> pa.Schema:
+        """The columns, with the names that they have in DuckDB."""
+        needs = self._plan.needs
+        many = self.rows_max > INLINE_ROWS_MAX
+        parts = [one.selected.part for one in self._parts] if many else []
+        return engine_schema(needs, engine_names(len(needs.schema())), parts)
+
+    def batches(self) -> Generator[pa.RecordBatch, None, None]:
+        """Reads the rows, in the order of the parts. An empty batch may lack the columns."""
+        stored = self._plan.needs.stored
+        nothing = pa.RecordBatch.from_arrays([pa.nulls(0)], ["none"])
+
+        def read(one: ScanPart, batch: Batch) -> pa.RecordBatch:
+            left = batch if one.exact or not self._filter else self._filter.narrowed(batch, stored)
+            return nothing if left is None else self._columns(one.shard, left)
+
+        with closing(self.each(read)) as results:
+            for one, batch in results:
+                one.shard.rows_scanned += batch.num_rows
+                yield batch
+
+    def interrupt(self) -> None:
+        """Does nothing, because whoever owns the fragment's cancellation interrupts the scan."""
+
+    def each(
+        self, call: Callable[[ScanPart, Batch], T]
+    ) -> Generator[tuple[ScanPart, T], None, None]:
+        """Calls a function for every batch, and yields the results in order."""
+        evicts = all(map(self._may_evict, self._parts[:1]))
+
+        def run(one: ScanPart, batch: Batch) -> tuple[ScanPart, T, ReadCounts]:
+            self._cancellation.check()
+            with counting_reads(evicts) as counts:
+                return one, call(one, batch), counts
+
+        jobs = (partial(run, one, batch) for one in self._parts for batch in self._batches_of(one))
+        inline = self.rows_max <= INLINE_ROWS_MAX
+        results = (job() for job in jobs) if inline else self._tools.threads.in_order(jobs)
+        with closing(results):
+            for one, result, counts in results:
+                one.shard.note_reads(counts)
+                yield one, result
+
+    def table(self, bytes_max: int) -> pa.Table:
+        """Reads all rows. Raises AlderError(LIMIT) if they have more than ``bytes_max`` bytes."""
+        with closing(self.batches()) as batches:
+            return bounded_table(self.schema, batches, bytes_max)
+
+    def _batches_of(self, one: ScanPart) -> Iterator[Batch]:
+        selected = one.selected
+        width = row_bytes(self._plan.needs.stored, selected.part)
+        return Part(selected.part, one.shard.view.streams).batches(selected.rows, width)
+
+    def _may_evict(self, one: ScanPart) -> bool:
+        part = one.selected.part
+        if not isinstance(part, Segment) or self.rows_max <= INLINE_ROWS_MAX:
+            return True
+        return self.size_bytes * _CACHE_SHARE_MAX <= part.blocks.cache_bytes
+
+    def _columns(self, shard: ShardAtCut, batch: Batch) -> pa.RecordBatch:
+        for name in self._plan.watched:
+            if batch.compact(name).null_count < len(batch):
+                raise unknown_values(name)
+        causes = None if shard.changes is None else shard.changes.causes
+        return batch.record_batch(self._plan.needs, self.schema, causes)
+
+
+def unknown_values(column: str) -> AlderError:
+    """The error for values in a column that the plan does not cover."""
+    return AlderError(
+        Reason.SCHEMA_CHANGED,
+        f"the leaf has values in {column!r} that the plan does not know; plan again",
+        column=column,
+    )
