@@ -94,7 +94,7 @@ class Leaf:
         self._query_threads = self._query_workers.threads
         self._maintenance_threads = ThreadPoolExecutor(2, "leaf-maintenance")
         self._copy_threads = ThreadPoolExecutor(4, "leaf-copy")
-        self._tools = fragment_tools(settings)
+        self._tools = fragment_tools(settings, directory)
         self._shards = Shards(
             node_id, directory, settings, self._maintenance_threads, history, documents
         )
@@ -190,6 +190,7 @@ class Leaf:
         """Opens the shards that the catalog assigns to this leaf, and starts background tasks."""
         self._directory.mkdir(parents=True, exist_ok=True)
         self._workers.remove_leftovers()
+        self._tools.engine.remove_leftovers()
         await self._staging.remove_leftovers()
         await self.checkpoints.start()
         warm_up_run = self._query_threads.submit(warm_up, self._tools)

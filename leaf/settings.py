@@ -64,7 +64,9 @@ class LeafSettings:
     query_memory_bytes: int = 2 << 30
     """The DuckDB memory limit for one fragment."""
     scan_bytes_max: int = 4 << 30
-    """The limit on the column data that one fragment may load."""
+    """The limit on the size of one fragment's result. Rows that it only scans don't count."""
+    spill_bytes_max: int = 8 << 30
+    """The disk space that one fragment may use for data that does not fit into its memory."""
     input_bytes_max: int = 32 << 20
     """The limit on the size of the input tables that are sent with one fragment."""
     apply_threads: int = 2

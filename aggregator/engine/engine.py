@@ -184,14 +184,11 @@ class Engine:
 
     def _connect(self) -> _Database:
         settings = self.settings
-        spill = "" if self.directory is None else str(self.directory / f"{next(self._numbers)}")
+        spill = self.directory and self.directory / str(next(self._numbers))
         connection = duckdb_engine.connect(
             settings.threads,
             settings.memory_bytes_max,
-            {
-                "temp_directory": spill,
-                "max_temp_directory_size": f"{settings.spill_bytes_max // (1 << 20)}MiB",
-            },
+            duckdb_engine.spilling(spill, settings.spill_bytes_max),
         )
         return _Database(connection, Copies(settings.memory_bytes_max // _COPIES_SHARE))
 

@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 from aggregator.binding.binder import Bound, bind
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
 from aggregator.planning import join_strategy, statement_shapes
+from aggregator.planning.constant_folding import Folding
 from aggregator.planning.inline_subqueries import inlined
 from aggregator.planning.planner import Planner
 from aggregator.planning.statement_shapes import Shape, Template
@@ -424,6 +425,7 @@ class PlanCache:
 
     def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
         fixed = security.with_fixed_clock(bound.node, self._wall_clock_us())
+        fixed = Folding(bound.bindings.field_of, self._parser).folded(fixed)
         fixed = with_bounds(fixed, self._parser)
         plan = self._planner.plan(
             replace(bound, node=fixed),

@@ -8,7 +8,7 @@ run without DuckDB.
 from collections.abc import Container, Sequence
 
 from aggregator.binding import geo_functions, text_functions
-from aggregator.reads import pushdown
+from aggregator.reads import pushdown, string_time_terms
 from aggregator.reads.direct_finish import selected
 from aggregator.reads.index_terms import exact, terms
 from aggregator.reads.leaf_aggregation import described, described_conditions
@@ -20,7 +20,7 @@ from aggregator.statement.syntax import Parser
 from alder.catalog.field_types import ROW_COLUMN
 from alder.contract.plan_classes import PlanClass
 from alder.sql.inner_strings import key_for, split_key
-from alder.sql.spellings import ANY
+from alder.sql.spellings import ANY, Spellings
 from alder.v1 import leaf_pb2
 
 
@@ -90,6 +90,10 @@ def fragment(
 ) -> leaf_pb2.Fragment:
     """Builds a fragment from SQL. The argument ``read`` lists its input columns; None means all."""
     plain = barriers.unguarded(conditions)
+
+    def spellings(entry: Field) -> Spellings:
+        return bindings.assumptions.used.get((reference.collection, entry.path), ANY)
+
     return leaf_pb2.Fragment(
         sql=sql,
         columns=[
@@ -107,6 +111,7 @@ def fragment(
         ],
         terms=[
             *terms(plain, bindings.field_of),
+            *string_time_terms.terms(plain, bindings.field_of, spellings),
             *text_functions.terms(plain, bindings.field_of),
             *geo_functions.terms(plain, bindings.field_of),
         ],

@@ -17,7 +17,7 @@ from aggregator.statement import memberships, tree
 from aggregator.statement.names import Field
 from alder.v1 import leaf_pb2
 
-_OPERATORS: Final[Mapping[str, str]] = {
+OPERATORS: Final[Mapping[str, str]] = {
     "COMPARE_EQUAL": "=",
     "COMPARE_NOTEQUAL": "<>",
     "COMPARE_LESSTHAN": "<",
@@ -25,7 +25,7 @@ _OPERATORS: Final[Mapping[str, str]] = {
     "COMPARE_GREATERTHAN": ">",
     "COMPARE_GREATERTHANOREQUALTO": ">=",
 }
-_MIRRORED: Final[Mapping[str, str]] = {
+MIRRORED: Final[Mapping[str, str]] = {
     "=": "=", "<>": "<>", "<": ">", "<=": ">=", ">": "<", ">=": "<=",
 }  # fmt: skip
 _TERMS_PER_CONDITION: Final = {"COMPARE_BETWEEN": 2}
@@ -77,10 +77,10 @@ def exact(condition: tree.Node, field_of: Callable[[str], Field | None]) -> list
 
 def _of_condition(node: tree.Node, field_of: Callable[[str], Field | None]) -> list[leaf_pb2.Term]:
     kind = str(node.get("type"))
-    if kind in _OPERATORS:
-        operator = _OPERATORS[kind]
+    if kind in OPERATORS:
+        operator = OPERATORS[kind]
         pairs = [(node["left"], operator, [node["right"]])]
-        pairs.append((node["right"], _MIRRORED[operator], [node["left"]]))
+        pairs.append((node["right"], MIRRORED[operator], [node["left"]]))
     elif kind == "COMPARE_IN":
         pairs = [(node["children"][0], "in", node["children"][1:])]
     elif kind == "COMPARE_BETWEEN":
@@ -194,7 +194,7 @@ def _json_value(node: tree.Node, sql_type: str) -> str | None:
 
     Returns None if the literal can't be compared exactly with values of the type ``sql_type``.
     """
-    found = _time(node) if sql_type in {"TIMESTAMP", "DATE"} else tree.literal(node)
+    found = time_literal(node) if sql_type in {"TIMESTAMP", "DATE"} else tree.literal(node)
     if found is None:
         return None
     match sql_type, *found:
@@ -215,7 +215,7 @@ def _json_value(node: tree.Node, sql_type: str) -> str | None:
     return None
 
 
-def _time(node: tree.Node) -> tuple[str, str] | None:
+def time_literal(node: tree.Node) -> tuple[str, str] | None:
     """Extracts a timestamp literal, which may be inside a cast. A date means midnight."""
     if node.get("type") != "OPERATOR_CAST" or node["try_cast"]:
         return tree.literal(node)

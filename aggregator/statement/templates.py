@@ -45,7 +45,7 @@ def refilled(node: tree.Node) -> tree.Node:
     """A node whose children were replaced. A template must again avoid repeating large ones."""
     if node.get("type") != TEMPLATE or node.get("is_cast"):
         return node
-    return tree.named(filled(node["sql"], *node["children"]), node["alias"])
+    return node | tree.named(filled(node["sql"], *node["children"]), node["alias"])
 
 
 def cast(node: tree.Node, sql_type: str, attempt: bool = False) -> tree.Node:

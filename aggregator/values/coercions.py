@@ -164,7 +164,10 @@ def time(context: Context, value: Value) -> tree.Node:
             return "CASE WHEN a0 IS NULL THEN NULL::TIMESTAMP END"
         return text_times.timestamp_sql("a0", spellings)
 
-    return _parsed(value, Kind.TIME, "TIMESTAMP", template)
+    node = _parsed(value, Kind.TIME, "TIMESTAMP", template)
+    # The mark lets the planner derive a range of strings from a range of times.
+    is_parsed = value.kind is Kind.TEXT and node is not value.node
+    return {**node, "is_time": True} if is_parsed else node
 
 
 def nanosecond_time(context: Context, value: Value) -> tree.Node:

@@ -6,6 +6,7 @@ and query results don't depend on the machine.
 """
 
 from collections.abc import Mapping
+from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
@@ -17,6 +18,15 @@ _SHUT_OFF: Final = (
     "SET GLOBAL TimeZone = 'UTC'; "
     "SET lock_configuration = true"
 )
+
+
+def spilling(directory: Path | None, bytes_max: int) -> dict[str, str]:
+    """The settings with which a database spills to a directory; with None it does not spill.
+
+    DuckDB creates the directory when it needs it, and removes it when the database is closed.
+    """
+    limit = f"{bytes_max >> 20}MiB"
+    return {"temp_directory": str(directory or ""), "max_temp_directory_size": limit}
 
 
 def connect(

@@ -92,7 +92,8 @@ async def query_process(
     if security.guard:
         noting = asyncio.create_task(_note_revisions(follower, siblings.revisions, number - 1))
         stack.callback(noting.cancel)
-    leaves = FollowingLeaves(name, siblings.sockets / UPDATES, follower, settings.leaf)
+    spill = server.data / SPILL / name
+    leaves = FollowingLeaves(name, siblings.sockets / UPDATES, follower, settings.leaf, spill)
     await start(stack, leaves.start, leaves.close)
     share_metrics(stack, server.metrics_port, leaves.samples)
     directory = Directory(follower)
@@ -109,7 +110,7 @@ async def query_process(
         settings.aggregator,
         catalog=security.service(CATALOG, catalog),
         cluster=security.service(CLUSTER, cluster),
-        spill=server.data / SPILL / name,
+        spill=spill,
         siblings=[clients.query_client(channel) for channel in others],
     )
     await start(stack, aggregator.start, aggregator.close)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 from alder.catalog.model import Collection
@@ -296,9 +297,14 @@ def _logged(request: leaf_pb2.FragmentRequest) -> Iterator[None]:
     log(logging.DEBUG, "succeeded")
 
 
-def fragment_tools(settings: LeafSettings) -> FragmentTools:
-    """Creates the DuckDB pool and the caches for fragments. The caller must close the pool."""
-    engine = Engine(settings.query_memory_bytes, settings.scan_threads)
+def fragment_tools(settings: LeafSettings, spill: Path | None) -> FragmentTools:
+    """Creates the DuckDB pool and the caches for fragments. The caller must close the pool.
+
+    ``spill`` is the directory for data that does not fit into a fragment's memory.
+    """
+    engine = Engine(
+        settings.query_memory_bytes, settings.scan_threads, spill, settings.spill_bytes_max
+    )
     partials, threads = PartialCache(settings.partials_bytes), ScanThreads(settings.scan_threads)
     kernels = Kernels(engine, partials, settings.codes_bytes, settings.dictionary_bytes)
     return FragmentTools(

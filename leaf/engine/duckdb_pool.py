@@ -6,6 +6,7 @@ extensions or settings. Opening a connection costs more than a small query, so c
 reused. A connection is closed after an error that may have broken it.
 """
 
+import shutil
 import threading
 import uuid
 from collections.abc import Iterator, Sequence
@@ -31,6 +32,7 @@ ROWS: Final = "rows"
 _RELATIONS_MAX: Final = 64
 _KEPT_SQL_MAX: Final = 1 << 13
 """The maximum length of a cached statement. Longer ones hold value lists and rarely repeat."""
+_SPILL_PREFIX: Final = "spill-"
 _BATCH_ROWS: Final = 1 << 16
 _NOTHING: Final = pa.table({"nothing": pa.array([], pa.bool_())})
 
@@ -144,11 +146,18 @@ class _Connection:
 class Engine:
     """A pool of DuckDB connections. Thread-safe; calls block."""
 
-    def __init__(self, memory_bytes: int, threads: int = 1, directory: Path | None = None) -> None:
+    def __init__(
+        self,
+        memory_bytes: int,
+        threads: int = 1,
+        directory: Path | None = None,
+        spill_bytes_max: int = 0,
+    ) -> None:
         """A query over a stream uses ``threads`` threads, and spills to ``directory``, if given."""
         self._memory_bytes = memory_bytes
         self._threads = threads
         self._directory = directory
+        self._spill_bytes_max = spill_bytes_max
         self._lock = threading.Lock()
         self._idle: dict[bool, list[_Connection]] = {False: [], True: []}
         """The connections for tables (False) and for streams (True)."""
@@ -208,6 +217,11 @@ class Engine:
                 connection.duckdb.close()
         return result
 
+    def remove_leftovers(self) -> None:
+        """Removes what a killed process has spilled. No query may be running."""
+        for path in self._directory.glob(f"{_SPILL_PREFIX}*") if self._directory else ():
+            shutil.rmtree(path, ignore_errors=True)
+
     def close(self) -> None:
         """Closes the idle connections."""
         with self._lock:
@@ -218,9 +232,12 @@ class Engine:
     def _connect(self, streams: bool) -> _Connection:
         rows = _CurrentTable()
         if streams:
-            spill = "" if self._directory is None else str(self._directory / uuid.uuid4().hex)
-            settings = {"temp_directory": spill}
-            connection = duckdb_engine.connect(self._threads, self._memory_bytes, settings)
+            spill = self._directory and self._directory / f"{_SPILL_PREFIX}{uuid.uuid4().hex}"
+            connection = duckdb_engine.connect(
+                threads=self._threads,
+                memory_bytes=self._memory_bytes,
+                settings=duckdb_engine.spilling(spill, self._spill_bytes_max),
+            )
         else:
             connection = duckdb_engine.connect(memory_bytes=self._memory_bytes)
             connection.register(TABLE, rows)
@@ -279,8 +296,9 @@ def query_error(error: duckdb.Error) -> AlderError:
     if isinstance(error, duckdb.InterruptException):
         return AlderError(Reason.DEADLINE, "the query was cancelled or its deadline passed")
     if isinstance(error, duckdb.OutOfMemoryException):
+        what = "disk space" if "max_temp_directory_size" in str(error) else "memory"
         return over_limit(
-            f"the query needs more memory than a leaf allows; read fewer rows ({sentence})"
+            f"the query needs more {what} than a leaf allows; read fewer rows ({sentence})"
         )
     if isinstance(error, duckdb.PermissionException):
         return forbidden(sentence)

@@ -39,13 +39,21 @@ class FollowingLeaves:
     """A query process's copy of all shards of a server, with one set of caches and threads."""
 
     def __init__(
-        self, name: str, address: Path, follower: Follower, settings: LeafSettings
+        self,
+        name: str,
+        address: Path,
+        follower: Follower,
+        settings: LeafSettings,
+        spill: Path | None = None,
     ) -> None:
-        """``name`` is the process's name; ``address`` is the socket that publishes updates."""
+        """``name`` is the process's name; ``address`` is the socket that publishes updates.
+
+        ``spill`` is the directory for data that does not fit into a fragment's memory.
+        """
         self._pages = PageCache(settings.cache_bytes)
         memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
         self.shards = FollowedShards(LinkedSegments(name, self._pages, memory))
-        self._tools = fragment_tools(settings)
+        self._tools = fragment_tools(settings, spill)
         self._workers = Workers(settings.query_threads, "leaf-query")
         self._loading = ThreadPoolExecutor(1, "leaf-accelerate")
         self._closing = Cancellation()

@@ -27,7 +27,7 @@ from leaf.kernels.grouping import Unsupported
 from leaf.kernels.row_values import ReadContext
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.document_objects import is_object, objects_at
-from leaf.query.index_filter import CandidateRows, Condition, IndexScope
+from leaf.query.index_filter import CandidateRows, Condition, IndexScope, stored_values
 from leaf.query.lookup_values import BoundColumn
 from leaf.query.shard_filter import ShardFilter
 from leaf.rows.row_ids import Streams, is_id, parse_ids
@@ -45,7 +45,8 @@ _COMPARE: Final = {
     ">": pc.greater,
     ">=": pc.greater_equal,
 }
-_ORDERED: Final = frozenset({pa.string(), pa.int32(), pa.int64(), pa.float64(), pa.timestamp("us")})
+_TIMES: Final = {pa.timestamp("us"): "timestamp", pa.date32(): "date"}
+_ORDERED: Final = frozenset({pa.string(), pa.int32(), pa.int64(), pa.float64(), *_TIMES})
 
 
 @dataclass(slots=True)
@@ -116,7 +117,10 @@ class _ValueCheck:
     def __init__(self, condition: Condition, values: BoundColumn) -> None:
         """Raises Unsupported where comparing isn't surely what SQL says."""
         kind, constants = values.kind, condition.values
-        if kind == pa.bool_():
+        if kind in _TIMES:
+            constants = stored_values(condition, _TIMES[kind], mixed=False) or ()
+            fits = bool(constants)
+        elif kind == pa.bool_():
             fits = condition.operator in {"=", "in", "<>"}
             fits = fits and all(isinstance(one, bool) for one in constants)
         elif kind == pa.string():

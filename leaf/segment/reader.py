@@ -173,7 +173,9 @@ class Segment:
         """
         if column not in self._spellings:
             meta = self._meta.columns[column]
-            if not column.startswith("string:"):
+            if column.startswith("list<string>:") and meta.has(Index.TERMS):
+                self._spellings[column] = spellings_of(self.blocks.terms(column, meta))
+            elif not column.startswith("string:"):
                 self._spellings[column] = spellings_inside(column, self.column(column, None))
             elif meta.spellings is not None:
                 self._spellings[column] = frozenset(meta.spellings)

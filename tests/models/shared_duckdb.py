@@ -27,6 +27,8 @@ _LOCK = threading.Lock()
 
 
 def _connect(**options: object) -> duckdb.DuckDBPyConnection:
+    if "settings" in options:  # Each of these has its own directory to spill to.
+        return duckdb_engine.connect(**options)
     key = repr(options)
     with _LOCK:
         # After an internal error a database refuses all statements, and has to be replaced.
@@ -40,6 +42,7 @@ def _connect(**options: object) -> duckdb.DuckDBPyConnection:
 def shared_databases() -> ExitStack:
     """A context in which the imported modules share a database for each set of options."""
     stack = ExitStack()
+    sharing = SimpleNamespace(**vars(duckdb_engine) | {"connect": _connect})
     for module in filter(sys.modules.__contains__, _USERS):
-        stack.enter_context(patch(f"{module}.duckdb_engine", SimpleNamespace(connect=_connect)))
+        stack.enter_context(patch(f"{module}.duckdb_engine", sharing))
     return stack

@@ -48,10 +48,11 @@ REF_FIELDS: tuple[Field, ...] = (
 """The fields of the joined documents. Some have the same names as fields in ``FIELDS``."""
 
 
-def generated(count: int, seed: int = 7) -> list[str]:
+def generated(count: int, seed: int = 7, first: int = 0) -> list[str]:
     """Nested events as JSON strings, with nulls, gaps, lists, mixed types and unusual keys."""
     rng = random.Random(seed)
-    return [json.dumps(_event(rng, number), ensure_ascii=False) for number in range(count)]
+    numbers = range(first, first + count)
+    return [json.dumps(_event(rng, number), ensure_ascii=False) for number in numbers]
 
 
 def _event(rng: random.Random, number: int) -> dict[str, object]:

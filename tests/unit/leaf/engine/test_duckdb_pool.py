@@ -1,7 +1,9 @@
 """Queries that share DuckDB connections each see their own tables, and no table is retained."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
+import numpy as np
 import pyarrow as pa
 import pytest
 
@@ -63,3 +65,26 @@ def test_a_repeated_statement_reads_the_table_of_its_query(engine: Engine, sql: 
     for value in (1, 2, "three", 4.5):
         assert asked(engine, pa.table({"k": ["x"], "a": [value]}), sql) == [{"x": value}]
     engine.close()
+
+
+class _Numbers:
+    """A stream of numbers whose sort needs more memory than the engine has."""
+
+    schema = pa.schema([("c0", pa.int64())])
+    rows_max = 6_000_000
+
+    def batches(self):
+        for begin in range(0, self.rows_max, 100_000):
+            yield pa.RecordBatch.from_arrays([np.arange(begin, begin + 100_000)], self.schema)
+
+
+def test_a_query_over_a_stream_spills_up_to_a_limit(tmp_path) -> None:
+    def run(spill_bytes_max):
+        with closing(Engine(48 << 20, 1, tmp_path, spill_bytes_max)) as engine:
+            sql = "SELECT max(n) FROM (SELECT count(*) AS n FROM rows GROUP BY c0, -c0)"
+            return engine.run(_Numbers(), f"SELECT c0 FROM {TABLE}", sql, Cancellation())
+
+    assert run(1 << 30).column(0).to_pylist() == [1]
+    with pytest.raises(AlderError, match="more disk space than a leaf allows"):
+        run(1 << 20)
+    assert not list(tmp_path.iterdir())
