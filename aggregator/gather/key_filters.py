@@ -65,5 +65,7 @@ def _in_json(keys: pa.Array) -> list[str]:
         values = keys.to_pylist()
     except (OverflowError, ValueError):
         return []
+    if pa.types.is_integer(keys.type):
+        return list(map(str, values))
     is_time = pa.types.is_temporal(keys.type)
     return [orjson.dumps(str(value) if is_time else value).decode() for value in values]

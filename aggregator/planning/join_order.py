@@ -31,7 +31,7 @@ class Costs:
     share_max: float
 
 
-SHARED_MEMORY: Final = Costs(200_000, 4, 0.3)
+SHARED_MEMORY: Final = Costs(200_000, 16, 0.3)
 """Leaves in this process stream a table into the join, unless it is a source."""
 NETWORK: Final = Costs(15_000, 0, 0.5)
 """Other leaves send every table, which makes each row about ten times as costly."""

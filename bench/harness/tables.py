@@ -156,10 +156,17 @@ def _has_nulls(file: Path, column: str) -> bool:
 
 
 def _loaded(folder: Path, load: Callable[[Path], None]) -> Path:
-    """Calls ``load`` with an empty folder, unless an earlier call has finished."""
+    """Calls ``load`` with an empty folder, unless an earlier call has finished.
+
+    Then reads the files, so that no system's first run measures the disk while another's does not.
+    """
     if not (folder / _LOADED).exists():
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
         load(folder)
         (folder / _LOADED).touch()
+    for path in filter(Path.is_file, folder.rglob("*")):
+        with path.open("rb") as file:
+            while file.read(1 << 20):
+                pass
     return folder

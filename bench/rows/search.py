@@ -93,7 +93,7 @@ def _load_peers(world: World, row: Row, file: Path) -> tuple[dict[str, Search], 
 def _first_counts(
     world: World, row: Row, alder: Alder, peers: Mapping[str, Search], cases: Sequence[Case]
 ) -> None:
-    """Times the warm-up counts, during which Alder builds its shard-wide postings."""
+    """Times the first counts, which find no index block in the cache."""
     counts = {"alder": partial(alder.count, _COLLECTION)}
     counts |= {name: peer.count for name, peer in peers.items()}
     filters = [case.terms for case in cases]

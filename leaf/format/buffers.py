@@ -1,11 +1,14 @@
 """Converts Arrow arrays to numpy arrays and back without copying their data."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
+
+_WORD_BITS: Final = frozenset({8, 16, 32, 64})
+_DECIMAL64_DIGITS: Final = 18
 
 
 def string_parts(values: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.uint8]]:
@@ -80,6 +83,37 @@ def numbers_of(values: pa.Array) -> NDArray[Any]:
     return np.frombuffer(
         data, f"<{letter}{kind.byte_width}", len(values), values.offset * kind.byte_width
     )
+
+
+def taken(values: pa.Array, places: NDArray[np.int64]) -> pa.Array:
+    """The values at the given indexes. For numbers, numpy is twice as fast at this as Arrow."""
+    if values.null_count or not _is_word(values.type):
+        return values.take(places)
+    return _of_numbers(numbers_of(values).take(places), values.type)
+
+
+def converted(values: pa.Array, kind: pa.DataType) -> pa.Array:
+    """Casts values to a type that can hold all of them."""
+    if values.type == kind:
+        return values
+    if values.null_count or not (pa.types.is_integer(values.type) and pa.types.is_integer(kind)):
+        return values.cast(kind)
+    return _of_numbers(numbers_of(values).astype(f"<i{kind.byte_width}"), kind)
+
+
+def short_decimal(kind: pa.DataType) -> pa.DataType:
+    """The type of 64 bits for decimals that fit into it; any other type stays as it is."""
+    fits = pa.types.is_decimal128(kind) and kind.precision <= _DECIMAL64_DIGITS
+    return pa.decimal64(kind.precision, kind.scale) if fits else kind
+
+
+def _is_word(kind: pa.DataType) -> bool:
+    is_number = pa.types.is_primitive(kind) and not pa.types.is_null(kind)
+    return bool(pa.types.is_decimal64(kind) or (is_number and kind.bit_width in _WORD_BITS))
+
+
+def _of_numbers(numbers: NDArray[Any], kind: pa.DataType) -> pa.Array:
+    return pa.Array.from_buffers(kind, len(numbers), [None, pa.py_buffer(numbers)], 0)
 
 
 def validity(values: pa.Array) -> NDArray[np.bool_]:

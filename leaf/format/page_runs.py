@@ -18,10 +18,20 @@ from leaf.format.buffers import offsets_buffer
 from leaf.format.frame import all_unframed
 from leaf.format.integers import HEADER as INTEGER_HEADER
 from leaf.format.integers import integer_header
-from leaf.format.pages import PAGE_ROWS, decode_values, decoding, is_integral, is_text, presence_of
+from leaf.format.pages import (
+    PAGE_ROWS,
+    decode_present,
+    decode_values,
+    decoding,
+    is_integral,
+    is_text,
+    presence_of,
+)
 from leaf.format.strings import decode_parts
 
 _FLOAT_BYTES: Final = 8
+_DECIMAL_BYTES: Final = 16
+_IPC_END_BYTES: Final = 8
 _ALL_BITS: Final = (1 << 64) - 1
 _NO_VALUES: Final = memoryview(b"")
 Mask = NDArray[np.bool_]
@@ -48,7 +58,8 @@ def decode_pages(
     stored = iter(all_unframed([page for page in pages if page is not None], what))
     payloads = [None if page is None else next(stored) for page in pages]
     with decoding(what):
-        if not (is_integral(kind) or is_text(kind) or pa.types.is_float64(kind)):
+        is_decimal = pa.types.is_decimal64(kind)
+        if not (is_integral(kind) or is_text(kind) or is_decimal or pa.types.is_float64(kind)):
             return _one_by_one(payloads, rows, kind)
         parsed = [_parsed(payload, count) for payload, count in zip(payloads, rows, strict=True)]
         present = _presence(parsed)
@@ -57,6 +68,8 @@ def decode_pages(
         if is_text(kind):
             lengths, data = _strings(filled)
             buffers = [offsets_buffer(_spread(lengths, present), len(data)), pa.py_buffer(data)]
+        elif is_decimal:
+            buffers = [pa.py_buffer(_spread(_decimals(filled, kind), present))]
         else:
             numbers = _integers(filled, kind.bit_width) if is_integral(kind) else _floats(filled)
             buffers = [pa.py_buffer(_spread(numbers, present))]
@@ -110,6 +123,26 @@ def _strings(pages: Sequence[_Page]) -> tuple[NDArray[np.integer], NDArray[np.ui
     lengths = np.concatenate([np.empty(0, np.int64), *(own for own, _ in parts)])
     data = np.frombuffer(b"".join([own.data for _, own in parts]), np.uint8)
     return lengths, data
+
+
+def _decimals(pages: Sequence[_Page], kind: pa.DataType) -> NDArray[np.integer]:
+    """The digits of all decimals as integers.
+
+    Each page is an Arrow IPC stream, which takes a hundred microseconds to open. So a page that
+    equals the last opened one except for its values is not opened.
+    """
+    parts, envelope = [np.empty(0, np.int64)], None
+    for page in pages:
+        begin = max(len(page.body) - _IPC_END_BYTES - page.count * _DECIMAL_BYTES, 0)
+        stored = page.body[begin:-_IPC_END_BYTES]
+        own = page.count, bytes(page.body[:begin]), bytes(page.body[-_IPC_END_BYTES:])
+        if own != envelope:
+            wide = pa.decimal128(kind.precision, kind.scale)
+            values = decode_present(page.body, wide, page.count, None)
+            opened = memoryview(values.buffers()[1]).cast("B")[: page.count * _DECIMAL_BYTES]
+            envelope, stored = own if bytes(opened) == bytes(stored) else None, opened
+        parts.append(np.frombuffer(stored, "<i8", 2 * page.count)[::2])
+    return np.concatenate(parts)
 
 
 def _floats(pages: Sequence[_Page]) -> NDArray[np.integer]:

@@ -100,9 +100,9 @@ def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.A
     """
     rows, present, body = presence_of(payload, rows_max)
     if present is None:
-        return _decode_present(body, kind, rows, None)
+        return decode_present(body, kind, rows, None)
     count = int(np.count_nonzero(present))
-    return _decode_present(body, kind, count, present) if count else pa.nulls(rows, kind)
+    return decode_present(body, kind, count, present) if count else pa.nulls(rows, kind)
 
 
 def presence_of(
@@ -171,7 +171,7 @@ def _encode_present(values: pa.Array) -> bytes:
     return to_bytes(pa.table({"values": values}))
 
 
-def _decode_present(
+def decode_present(
     body: memoryview, kind: pa.DataType, count: int, present: NDArray[np.bool_] | None
 ) -> pa.Array:
     """Decodes ``count`` stored values and inserts nulls where ``present`` is False."""

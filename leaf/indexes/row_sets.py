@@ -12,7 +12,7 @@ Unions, and intersections of long lists, go through Roaring bitmaps, which need 
 from array import array
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import reduce
+from functools import cached_property, reduce
 from typing import Final
 
 import numpy as np
@@ -27,7 +27,7 @@ _LONG_MIN: Final = 1 << 14
 _BOUNDS: Final = np.empty(0, dtype=np.int64)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class RowSet:
     """A set of rows of one segment, as a list of row numbers, a bitmap or ranges.
 
@@ -41,7 +41,7 @@ class RowSet:
     ends: Bounds
     bits: Bits | None = None
 
-    @property
+    @cached_property
     def count(self) -> int:
         """The number of rows in the set."""
         if self.bits is not None:
@@ -54,6 +54,8 @@ class RowSet:
             return self.numbers.astype(np.int64)
         if self.bits is not None:
             return np.flatnonzero(np.unpackbits(self.bits, bitorder="little").view(np.bool_))
+        if len(self.begins) == 1:
+            return np.arange(self.begins[0], self.ends[0])
         lengths = self.ends - self.begins
         firsts = np.cumsum(lengths) - lengths
         found: NDArray[np.int64] = np.arange(int(lengths.sum()))
@@ -80,6 +82,16 @@ class RowSet:
 
     def intersected(self, other: "RowSet") -> "RowSet":
         """The intersection of the two sets."""
+        if self._ranged and not other._ranged:
+            return other.intersected(self)
+        if other._ranged and not self._ranged:
+            numbers = self.rows().astype(np.uint32) if self.numbers is None else self.numbers
+            begins, ends = (
+                numbers.searchsorted(one.astype(np.uint32)) for one in (other.begins, other.ends)
+            )
+            if len(begins) == 1:
+                return of_numbers(numbers[begins[0] : ends[0]])
+            return of_numbers(numbers[RowSet(None, begins, ends).rows()])
         if (
             self.numbers is not None
             and other.numbers is not None
@@ -94,8 +106,6 @@ class RowSet:
             return of_numbers(other.numbers[self.holds(other.numbers)])
         if self.bits is not None and other.bits is not None:
             return of_bits(self.bits & other.bits)
-        if self.bits is not None or other.bits is not None:
-            return of_numbers(self.rows().astype(np.uint32)).intersected(other)
         return _by_steps(self, other, np.logical_and)
 
     def united(self, other: "RowSet") -> "RowSet":

@@ -79,6 +79,10 @@ class ZoneMap:
             low, high = bounds.inner
             if low < high and low <= least <= high:
                 return self._all_with_values
+        elif operator in _RANGES and (bounds := self._bounds_for(wanted)) and bounds.complete:
+            value, (low, high) = wanted.truncated.item(0), bounds.outer
+            if not low <= value <= high:
+                return self._all_matching if (value < low) == (operator[0] == ">") else _NOTHING
         return self._chosen(*self.matches(operator, wanted))
 
     def matches(self, operator: str, values: Sequence[Scalar]) -> tuple[Pages, Pages]:
@@ -147,6 +151,10 @@ class ZoneMap:
     def _all_with_values(self) -> Candidates:
         pages = self._nulls < self._sizes
         return self._chosen(pages, np.zeros_like(pages))
+
+    @cached_property
+    def _all_matching(self) -> Candidates:
+        return self._chosen(self._nulls < self._sizes, self._nulls == 0)
 
     def _chosen(self, pages: Pages, sure: Pages) -> Candidates:
         """Builds a lookup result from all rows of the pages that the mask ``pages`` selects.

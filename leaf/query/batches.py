@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import numbers_of, single_array
+from leaf.format.buffers import converted, numbers_of, short_decimal, single_array, taken
 from leaf.format.pages import PAGE_ROWS
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
@@ -119,13 +119,15 @@ class Batch:
         values, terms = self.compact(name), self.part.dictionary(name)
         if terms is not None:
             if kind == CODED:
-                return pa.DictionaryArray.from_arrays(values.cast(pa.int32()), terms, safe=False)
+                return pa.DictionaryArray.from_arrays(
+                    converted(values, pa.int32()), terms, safe=False
+                )
             if kind == pa.string_view() and len(values) * _TAKEN_SHARE >= len(terms):
                 return self._views(name, values, terms)
             values = terms.take(values)
         if kind == CODED:
             return values.dictionary_encode()
-        return values if values.type == kind else values.cast(kind)
+        return converted(values, kind)
 
     def record_batch(
         self,
@@ -147,7 +149,7 @@ class Batch:
             wider, places = self._wider
             known = wider._known(name)
             if known is not None:
-                found = self._columns[name] = known.take(places)
+                found = self._columns[name] = taken(known, places)
         return found
 
     def _selected(self) -> SelectedRows:
@@ -163,9 +165,9 @@ class Batch:
             return blocks.cached(key, lambda: terms.cast(pa.string_view()), _size_bytes)
 
         _, views, *data = self.part.once(("views", name), of_terms).buffers()
-        taken = np.frombuffer(views, _VIEW, len(terms)).take(numbers_of(codes), mode="clip")
+        picked = np.frombuffer(views, _VIEW, len(terms)).take(numbers_of(codes), mode="clip")
         valid = codes.is_valid().buffers()[1] if codes.null_count else None
-        buffers = [valid, pa.py_buffer(taken.view(np.uint8)), *data]
+        buffers = [valid, pa.py_buffer(picked.view(np.uint8)), *data]
         return pa.Array.from_buffers(pa.string_view(), len(codes), buffers)
 
 
@@ -182,6 +184,8 @@ def engine_schema(
             largest = max(coded, key=lambda one: one.rows)
             few = len(largest.dictionary(name)) <= _CODED_TERMS_MAX
             types[place] = CODED if few else pa.string_view()
+        elif having:
+            types[place] = short_decimal(types[place])
     return pa.schema(zip(names, types, strict=True))
 
 

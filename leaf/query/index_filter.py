@@ -118,12 +118,12 @@ def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
     found = []
     for term in fragment.terms:
         try:
-            values = tuple(orjson.loads(value) for value in term.values_json)
+            values = tuple(map(orjson.loads, term.values_json))
         except orjson.JSONDecodeError as error:
             raise invalid(f"a condition on {term.path!r} has a value that is no JSON") from error
-        if term.operator in _SEVERAL:
+        if term.operator in _SEVERAL and None in values:
             values = tuple(value for value in values if value is not None)
-        scalars = all(isinstance(value, Scalar) for value in values)
+        scalars = set(map(type, values)) <= {str, int, float, bool}
         if term.operator in _OPERATORS:
             fits = values and (term.operator in _SEVERAL or len(values) == 1)
         else:
@@ -172,7 +172,11 @@ def filter_by_indexes(
     """The rows that can meet all conditions. Raises CORRUPT."""
     if len(wanted) == 1:
         return _of_one_condition(segment, wanted[0], scope)
-    in_zones = [_match_condition(segment, one, scope.zones_only) for one in wanted]
+    in_zones = []
+    for condition in wanted:
+        in_zones.append(zoned := _match_condition(segment, condition, scope.zones_only))
+        if zoned is not None and not zoned.count:
+            return CandidateRows(zoned.paths, 0, True, no_rows)
     found = [one for one in in_zones if one is not None]
     rows = _intersection(segment, found)
     pairs = sorted(zip(wanted, in_zones, strict=True), key=lambda one: one[0].operator not in _IN)
@@ -189,7 +193,7 @@ def filter_by_indexes(
         if one.count >= segment.rows or not rows.count:
             continue
         if _is_worth_reading(one, rows.count):
-            rows = rows.intersected(one.rows())
+            rows = one.rows() if rows.count == segment.rows else rows.intersected(one.rows())
         else:
             exact = False
     paths = tuple(dict.fromkeys(path for one in indexed or found for path in one.paths))
@@ -214,8 +218,6 @@ def _is_worth_reading(match: _ConditionMatch, rows_left: int) -> bool:
 
 
 def _intersection(segment: Segment, matches: Sequence[_ConditionMatch]) -> RowSet:
-    if not all(one.count for one in matches):
-        return no_rows()
     narrowing = (one.rows() for one in matches if one.count < segment.rows)
     return reduce(RowSet.intersected, narrowing, next(narrowing, all_rows(segment.rows)))
 
@@ -353,14 +355,18 @@ def stored_values(
         return _box(condition.values, tag)
     if tag in {"timestamp", "date"}:
         return None if mixed else _times(condition, tag)
-    if not all(_comparable(value, tag, mixed) for value in condition.values):
+    # A join may send thousands of keys. Of values of one type, the extremes stand for all.
+    values = condition.values
+    kinds = set(map(type, values))
+    tested = (min(values), max(values)) if len(kinds) == 1 else values
+    if not all(_comparable(value, tag, mixed) for value in tested):
         return None
     if tag == "bool" and condition.operator not in _EQUALITY:
         return None
     if tag == "bool":
         return tuple(int(value) for value in condition.values)
-    if tag != "int" or condition.operator not in {"=", "in"}:
-        return condition.values
+    if tag != "int" or condition.operator not in _IN or kinds == {int}:
+        return values
     return tuple(int(value) for value in condition.values if int(value) == value)
 
 

@@ -40,14 +40,16 @@ Mask = NDArray[np.bool_]
 _COMPARISONS: Final = frozenset({"=", "in", "<>", "<", "<=", ">", ">="})
 _NARROWED_SHARE_MAX: Final = 0.5
 """If more rows of a batch match, removing the others costs more than it saves."""
-_ENGINE_ROWS_MIN: Final = 1024
+_SAVED_BYTES_MIN: Final = 1 << 20
 _SAVED_ROW_BYTES_MIN: Final = 32
-"""DuckDB checks a batch only if it has so many rows, and its other columns are this wide."""
+"""DuckDB checks a batch only if its other columns have this many bytes, in all and in each row."""
 _TERMS_PER_ROW_MAX: Final = 4
 """With more terms for each row that is scanned, a condition is evaluated on the rows."""
 _KEY_SLOTS_MAX: Final = 1 << 24
 _SLOTS_PER_KEY: Final = 32
 _MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
+_CODE_RANGES_MAX: Final = 4
+"""Comparing codes with this many ranges is faster than looking each of them up."""
 _STRING_KEYS_MAX: Final = 1024
 """Arrow hashes the keys again for every batch of strings, so it gets no more than these."""
 
@@ -98,26 +100,50 @@ class _IntegerKeys:
     def __init__(self, column: str, keys: pa.Array) -> None:
         self._column = column
         numbers = numbers_of(keys).astype(np.int64)
-        self._low = int(numbers.min()) if len(numbers) else 0
-        spread = int(numbers.max(initial=self._low)) - self._low + 1
+        self._low = int(numbers.min()) - 1 if len(numbers) else 0
+        spread = int(numbers.max(initial=self._low + 1)) - self._low
         bits = min(len(numbers) * _SLOTS_PER_KEY + (1 << 20), _KEY_SLOTS_MAX).bit_length() - 1
-        self._shift = None if spread <= 1 << bits else np.uint64(64 - bits)
-        # The last flag stays false, for all numbers outside the keys' range.
-        self._flags = np.zeros(1 + min(spread, 1 << bits), dtype=bool)
+        is_close = spread <= 1 << bits and self._low >= np.iinfo(np.int64).min
+        self._shift = None if is_close else np.uint64(64 - bits)
+        # The first and the last flag stay false, for all numbers outside the keys' range.
+        self._flags = np.zeros(2 + (spread if is_close else 1 << bits), dtype=bool)
         self._flags[self._slots(numbers)] = True
 
     def mask(self, batch: Batch) -> Mask:
         column = batch.compact(self._column)
-        return _without_nulls(self._flags.take(self._slots(numbers_of(column))), column)
+        slots = self._slots(numbers_of(column))
+        return _without_nulls(self._flags.take(slots, mode="clip"), column)
 
     def _slots(self, numbers: NDArray[np.integer]) -> NDArray[np.int64]:
-        slots: NDArray[np.uint64] = np.subtract(numbers, self._low, dtype=np.int64).view(np.uint64)
+        slots = numbers.astype(np.int64)
         if self._shift is None:
-            np.minimum(slots, len(self._flags) - 1, out=slots)
+            slots -= self._low
         else:
-            slots *= _MIXER
-            slots >>= self._shift
-        return slots.view(np.int64)
+            hashes = slots.view(np.uint64)
+            hashes *= _MIXER
+            hashes >>= self._shift
+        return slots
+
+
+class _Codes:
+    """The codes of those terms of a dictionary that match. ``truth`` has each term's result."""
+
+    def __init__(self, truth: Mask, null_matches: bool = False) -> None:
+        self._truth = truth
+        self._null_matches = null_matches
+        self._edges = np.flatnonzero(np.diff(truth, prepend=False, append=False))
+
+    def mask(self, codes: pa.Array) -> Mask:
+        numbers = numbers_of(codes)
+        if len(self._edges) > 2 * _CODE_RANGES_MAX:
+            met = self._truth.take(numbers, mode="clip")
+        else:
+            met = np.zeros(len(numbers), dtype=bool)
+            for begin, end in self._edges.reshape(-1, 2).tolist():
+                met |= (numbers >= begin) & (numbers < end)
+        if self._null_matches and codes.null_count:
+            return met | ~validity(codes)
+        return _without_nulls(met, codes)
 
 
 @dataclass(frozen=True, eq=False)
@@ -134,7 +160,7 @@ class _AmongStrings:
         column = batch.compact(self.column)
         if terms is None:
             return self._among(column)
-        return _by_code(batch.part.once(self, lambda: self._among(terms)), column)
+        return batch.part.once(self, lambda: _Codes(self._among(terms))).mask(column)
 
     def _among(self, strings: pa.Array) -> Mask:
         one = len(self.values) == 1
@@ -155,21 +181,19 @@ class _OnTerms:
         terms = part.dictionary(self.column)
         if terms is None or len(terms) > _TERMS_PER_ROW_MAX * len(batch) * _batches_of(part):
             return None
-        truth = part.once(self, partial(self._truth, terms))
-        if truth is None:
-            return None
-        codes = batch.compact(self.column)
-        met = _by_code(truth[:-1], codes)
-        return met | ~validity(codes) if truth[-1] and codes.null_count else met
+        codes = part.once(self, partial(self._codes, terms))
+        return None if codes is None else codes.mask(batch.compact(self.column))
 
-    def _truth(self, terms: pa.Array) -> Mask | None:
-        """The condition's result for each term, and then for NULL."""
+    def _codes(self, terms: pa.Array) -> _Codes | None:
         values = pa.chunked_array([terms, pa.nulls(1, terms.type)])
         try:
             results = self.reader.evaluated(self.value, values, self.context)
         except Unsupported:
             return None
-        return _true(results) if results.type == pa.bool_() else None
+        if results.type != pa.bool_():
+            return None
+        truth = _true(results)
+        return _Codes(truth[:-1], null_matches=bool(truth[-1]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,12 +244,12 @@ class RowFilter:
         ``columns`` are those that will be read for the rows that are left.
         """
         left, unchecked = _checked(batch, self._key_checks, self._conditions, exactly=False)
-        if left is None or not unchecked or len(left) < _ENGINE_ROWS_MIN:
+        if left is None or not unchecked:
             return left
         read = {name for one in unchecked for name in self._plan([one]).needs.stored}
         saved = row_bytes([name for name in columns if name not in read], batch.part.data)
         selective = self._rows_passed <= _NARROWED_SHARE_MAX * self._rows_evaluated
-        if saved < _SAVED_ROW_BYTES_MIN or not selective:
+        if saved < max(_SAVED_ROW_BYTES_MIN, _SAVED_BYTES_MIN / len(left)) or not selective:
             return left
         mask = self._evaluated(left, unchecked)
         return left if mask is None else _narrowed(left, mask, exactly=False)
@@ -349,13 +373,6 @@ def _narrowed(batch: Batch, mask: Mask, exactly: bool) -> Batch | None:
         return None
     whole = count == len(batch) or (not exactly and count > _NARROWED_SHARE_MAX * len(batch))
     return batch if whole else batch.narrowed(mask)
-
-
-def _by_code(truth: Mask, codes: pa.Array) -> Mask:
-    """Looks up each code's result; false for NULL."""
-    if not truth.any():
-        return np.zeros(len(codes), dtype=bool)
-    return _without_nulls(truth.take(numbers_of(codes), mode="clip"), codes)
 
 
 def _without_nulls(mask: Mask, column: pa.Array) -> Mask:

@@ -1,9 +1,9 @@
 """Reads a segment's columns, both for scans and for point lookups.
 
 A scan decodes and caches a *span*: neighbouring pages, up to a hundred thousand rows or so. The
-cache holds the compact form of a span: dictionary codes instead of strings, and integers in the
-narrowest type that fits the segment. A point lookup fetches all pages that it needs in one store
-read, caches the pages undecoded, and extracts only the values of the requested rows.
+cache holds the compact form of a span: dictionary codes instead of strings, and integers and
+decimals in the narrowest type that fits the segment. A point lookup fetches all pages that it needs
+in one store read, caches the pages undecoded, and extracts only the values of the requested rows.
 """
 
 from bisect import bisect_right
@@ -16,7 +16,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import numbers_of, strings_at
+from leaf.format.buffers import converted, numbers_of, short_decimal, strings_at, taken
 from leaf.format.frame import unframed
 from leaf.format.page_lookup import PageLookup, Value
 from leaf.format.page_runs import decode_pages
@@ -88,8 +88,7 @@ class ColumnPages:
         meta = self._columns[name]
         if meta.coded:
             return self._blocks.terms(name, meta).take(compact)
-        kind = column_type(name)
-        return compact if compact.type == kind else compact.cast(kind)
+        return converted(compact, column_type(name))
 
     def column(self, name: str, rows: Rows | range) -> list[pa.Array]:
         """Reads a column's values in the given ascending rows."""
@@ -113,7 +112,8 @@ class ColumnPages:
         if values is None:
             pages = _pages_between(meta, first, end)
             if not isinstance(rows, range) and end - first > len(rows):
-                touched = rows[np.flatnonzero(np.diff(rows // meta.page_rows, prepend=-1))]
+                starts = np.arange(pages.start, pages.stop + 1) * meta.page_rows
+                touched = pages.start + np.flatnonzero(np.diff(rows.searchsorted(starts)))
                 if len(touched) * _TOUCHED_SHARE >= len(whole):
                     pages = whole
                 elif len(rows) * _DENSE_SHARE < len(touched) * meta.page_rows:
@@ -121,20 +121,20 @@ class ColumnPages:
                     with decoding(self._what(name)):
                         return self._checked(name, found.cast(self._compact_type(name)))
                 elif len(pages) > 2 * len(touched):
-                    return self._of_pages(name, touched // meta.page_rows, rows)
+                    return self._of_pages(name, touched, rows)
             load = partial(self._decoded, name, pages)
             values = self._blocks.cached(_span_key(meta, pages), load, _size_bytes)
         offset, span = pages.start * meta.page_rows, cast(pa.Array, values)
         if end - first == len(rows):
             return span if len(rows) == len(span) else span.slice(first - offset, len(rows))
-        return span.take(np.asarray(rows) - offset)
+        return taken(span, np.asarray(rows) - offset)
 
     def _of_pages(self, name: str, pages: Rows, rows: Rows) -> pa.Array:
         """Reads many rows of a few pages that lie far apart, bypassing the cache."""
         page_rows = self._columns[name].page_rows
         numbers, within = np.divmod(rows, page_rows)
         places = pages.searchsorted(numbers) * page_rows + within
-        return self._decoded(name, pages.tolist()).take(places)
+        return taken(self._decoded(name, pages.tolist()), places)
 
     def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
         """Reads and decodes ascending pages. Pages that have only nulls are not stored."""
@@ -162,7 +162,7 @@ class ColumnPages:
         kind = self._compact_types.get(name)
         if kind is None:
             meta = self._columns[name]
-            kind = _stored_type(name, meta)
+            kind = short_decimal(_stored_type(name, meta))
             if meta.coded:
                 kind = _narrowest(0, len(self._blocks.terms(name, meta)))
             elif kind == pa.int64():
@@ -218,15 +218,15 @@ class ColumnPages:
         several columns are passed with the same array of rows, that array is grouped by page only
         once.
         """
-        taken: dict[tuple[int, int], _Runs] = {}
+        grouped: dict[tuple[int, int], _Runs] = {}
         keys: list[bytes | None] = []
         named: list[_Wanted] = []
         for name, rows in wanted:
             meta = self._columns[name]
             shared = id(rows), meta.page_rows
-            if shared not in taken:
-                taken[shared] = _runs(rows, meta.page_rows)
-            runs = taken[shared]
+            if shared not in grouped:
+                grouped[shared] = _runs(rows, meta.page_rows)
+            runs = grouped[shared]
             own: list[bytes | None] = [suffix(meta.number, PAGE, page) for page in runs[0]]
             if self._has_gaps(name):
                 for place, page in enumerate(runs[0]):

@@ -289,7 +289,7 @@ class Segment:
         meta = self._meta.columns.get(name)
         if name == DOCUMENTS and TEMPLATES in self._meta.columns:
             return 2 * sum(self.row_bytes(one) for one in self._meta.columns if one != DOCUMENTS)
-        if meta is None or meta.page_rows == meta.zone_rows:
+        if meta is None or meta.page_rows == meta.zone_rows or name.startswith("decimal"):
             return _CODED_BYTES if meta is not None and meta.coded else _NUMBER_BYTES
         return max(_NUMBER_BYTES, PAGE_BYTES_TARGET // meta.page_rows)
 

@@ -16,6 +16,7 @@ _LITERALS = {
     "gaps": [0, 1, 500, 999],
     "odd": [0, -0.0, -499.75, 12.25, 499, "'NaN'::DOUBLE", "'inf'::DOUBLE"],
     "price": [0, 10.125, 6000, 12_499],
+    "cents": [0, -89.99, 12.5, 109],
     "seen": [f"{kind}'{time}'" for time in _TIMES for kind in ("", "TIMESTAMP ")]
     + ["DATE '2026-02-01'", "TIMESTAMP '2026-03-01' - INTERVAL 2 HOUR"],
     "day": [
@@ -33,7 +34,7 @@ _LITERALS = {
     "place.floor": [0, 11],
 }
 _STRINGS = ["kind", "page", "note", "drifting", "place.city"]
-_NUMBERS = ["id", "small", "gaps", "price", "place.floor"]
+_NUMBERS = ["id", "small", "gaps", "price", "cents", "place.floor"]
 _KEYS = ["kind", "day", "small", "flag", "place.city", "hour(seen)", "gaps % 7", "upper(kind)"]
 
 

@@ -31,6 +31,7 @@ _TABLES = {
           CASE i % 5000 WHEN 1 THEN 'NaN'::DOUBLE WHEN 2 THEN 'inf'::DOUBLE WHEN 3 THEN NULL
             WHEN 4 THEN -0.0::DOUBLE ELSE (hash(i, 2) % 4000)::DOUBLE / 4 - 500 END AS odd,
           (hash(i, 3) % 100000)::DOUBLE / 8 AS price,
+          (nullif((hash(i, 7) % 20000)::BIGINT - 9000, 5) / 100)::DECIMAL(12, 2) AS cents,
           TIMESTAMP '2026-01-01' + to_seconds(60 * i + (hash(i, 4) % 600)::BIGINT) AS seen,
           DATE '2026-01-01' + (i // 1440)::INT AS day,
           nullif(['get', 'put', 'löschen', '', 'none'][1 + (hash(i, 5) % 5)::INT], 'none') AS kind,
@@ -53,7 +54,7 @@ _LOWERED = {
     "leaf.query.first_rows.ROWS_MIN": 0,
     "leaf.query.scan.INLINE_ROWS_MAX": 100,
     "leaf.query.engine_scan.INLINE_ROWS_MAX": 100,
-    "leaf.query.row_filter._ENGINE_ROWS_MIN": 0,
+    "leaf.query.row_filter._SAVED_BYTES_MIN": 0,
     "leaf.query.row_filter.SPAN_ROWS_MAX": BATCH_ROWS,
     "leaf.query.batches.SPAN_ROWS_MAX": BATCH_ROWS,
     "leaf.segment.columns.SPAN_ROWS_MAX": BATCH_ROWS,
