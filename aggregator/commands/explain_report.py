@@ -219,7 +219,8 @@ def _add_leaves(branch: Branch, answer: Gathered) -> None:
 
 
 def _leaf_line(entry: LeafAnswer) -> str:
-    sent = "handed over" if entry.unfinished else "sent"
+    sent = f"{_count(entry.rows, 'row')}, {_count(entry.size_bytes, 'byte')}"
+    sent = f"handed over {sent}" if entry.unfinished else f"sent {sent}"
     leaf = (
         f"{entry.overtaken_by} (hedged: {entry.leaf} was late)"
         if entry.overtaken_by
@@ -227,7 +228,7 @@ def _leaf_line(entry: LeafAnswer) -> str:
     )
     return (
         f"leaf {leaf}: {_ms(entry.elapsed_us)} on the leaf, {_ms(entry.waited_us)} round trip; "
-        f"{sent} {_count(entry.rows, 'row')}, {_count(entry.size_bytes, 'byte')}"
+        f"{'streamed its rows into the last step' if entry.streamed else sent}"
     )
 
 

@@ -18,7 +18,8 @@ class LeafAnswer:
     ``groups_worst``: if set, the leaf sent only its top groups, and no omitted group has a worse
     sort value than this. ``sealed_...``: see FragmentTrailer in ``leaf.proto``. ``unfinished``: the
     leaf is in this process and returned the fragment's input rows instead of its result.
-    ``overtaken_by``: the leaf that won a hedged request for these shards.
+    ``streamed``: it did so as a stream. ``overtaken_by``: the leaf that won a hedged request for
+    these shards.
     """
 
     leaf: str
@@ -33,6 +34,7 @@ class LeafAnswer:
     sealed_rows: int = 0
     sealed_known: bool = False
     overtaken_by: str = ""
+    streamed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +86,7 @@ def leaf_answer(
         trailer.sealed_name,
         trailer.sealed_rows,
         trailer.sealed_known,
+        streamed=answer.stream is not None,
     )
 
 

@@ -193,5 +193,6 @@ def unless_null(result: tree.Node, evidence: tree.Node, message: str) -> tree.No
     """The result. The query fails with ``message`` where it is NULL and ``evidence`` is not."""
     # A cast fails instead of error(), which is volatile and so not allowed in a window's keys.
     fails = "CAST(CASE WHEN a1 IS NOT NULL THEN a2 END AS BOOLEAN)"
-    template = f"coalesce(a0, CASE WHEN {fails} THEN NULL END)"
+    # DuckDB would drop a CASE whose branches are all the literal NULL, and the cast with it.
+    template = f"coalesce(a0, CASE WHEN {fails} THEN a0 END)"
     return filled(template, result, evidence, tree.constant("STRING", f"Alder: {message}"))

@@ -26,6 +26,7 @@ SETTLED_S: Final = 2.5
 MERGED_S: Final = 15.0
 """Longer than the idle time after which a leaf merges its remaining segments."""
 VISIBLE_STEP_S: Final = 0.05
+IDLE_S: Final = 0.12
 SEAL_ROWS: Final = 65_536
 SEAL_ROWS_MIN: Final = 1024
 
@@ -81,6 +82,14 @@ class Alder:
                 spent = process.cpu_times()
                 total += spent.user + spent.system + spent.children_user + spent.children_system
         return total
+
+    def await_idle(self) -> None:
+        """Waits until the server uses less than a third of a core."""
+        while True:
+            before_s = self.processor_s()
+            time.sleep(IDLE_S)
+            if self.processor_s() - before_s < IDLE_S / 3:
+                return
 
     def load_file(
         self, path: Path, rows: int, collection: str, cluster_by: tuple[str, ...] = ()

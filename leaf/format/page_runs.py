@@ -19,7 +19,7 @@ from leaf.format.frame import all_unframed
 from leaf.format.integers import HEADER as INTEGER_HEADER
 from leaf.format.integers import integer_header
 from leaf.format.pages import (
-    PAGE_ROWS,
+    VALUES_MAX,
     decode_present,
     decode_values,
     decoding,
@@ -58,32 +58,43 @@ def decode_pages(
     stored = iter(all_unframed([page for page in pages if page is not None], what))
     payloads = [None if page is None else next(stored) for page in pages]
     with decoding(what):
-        is_decimal = pa.types.is_decimal64(kind)
-        if not (is_integral(kind) or is_text(kind) or is_decimal or pa.types.is_float64(kind)):
-            return _one_by_one(payloads, rows, kind)
-        parsed = [_parsed(payload, count) for payload, count in zip(payloads, rows, strict=True)]
-        present = _presence(parsed)
-        filled = [page for page in parsed if page.count]
-        bitmap = None if present is None else pa.py_buffer(np.packbits(present, bitorder="little"))
-        if is_text(kind):
-            lengths, data = _strings(filled)
-            buffers = [offsets_buffer(_spread(lengths, present), len(data)), pa.py_buffer(data)]
-        elif is_decimal:
-            buffers = [pa.py_buffer(_spread(_decimals(filled, kind), present))]
-        else:
-            numbers = _integers(filled, kind.bit_width) if is_integral(kind) else _floats(filled)
-            buffers = [pa.py_buffer(_spread(numbers, present))]
-        values = pa.Array.from_buffers(kind, sum(rows), [bitmap, *buffers])
-        if is_text(kind) or pa.types.is_time64(kind):
-            values.validate(full=True)
-        return values
+        return _decoded(payloads, rows, kind)
+
+
+def _decoded(
+    payloads: Sequence[memoryview | None], rows: Sequence[int], kind: pa.DataType
+) -> pa.Array:
+    is_decimal, is_list = pa.types.is_decimal64(kind), pa.types.is_list(kind)
+    is_number = is_integral(kind) or is_decimal or pa.types.is_float64(kind)
+    if not (is_number or is_text(kind) or is_list):
+        return _one_by_one(payloads, rows, kind)
+    parsed = [_parsed(payload, count) for payload, count in zip(payloads, rows, strict=True)]
+    present = _presence(parsed)
+    filled = [page for page in parsed if page.count]
+    bitmap = None if present is None else pa.py_buffer(np.packbits(present, bitorder="little"))
+    children = None
+    if is_list:
+        lengths, elements = _lists(filled, kind.value_type)
+        buffers, children = [offsets_buffer(_spread(lengths, present), len(elements))], [elements]
+    elif is_text(kind):
+        lengths, data = _strings(filled)
+        buffers = [offsets_buffer(_spread(lengths, present), len(data)), pa.py_buffer(data)]
+    elif is_decimal:
+        buffers = [pa.py_buffer(_spread(_decimals(filled, kind), present))]
+    else:
+        numbers = _integers(filled, kind.bit_width) if is_integral(kind) else _floats(filled)
+        buffers = [pa.py_buffer(_spread(numbers, present))]
+    values = pa.Array.from_buffers(kind, sum(rows), [bitmap, *buffers], children=children)
+    if is_text(kind) or pa.types.is_time64(kind):
+        values.validate(full=True)
+    return values
 
 
 def _one_by_one(
     payloads: Sequence[memoryview | None], rows: Sequence[int], kind: pa.DataType
 ) -> pa.Array:
     parts = [
-        pa.nulls(count, kind) if payload is None else decode_values(payload, kind, PAGE_ROWS)
+        pa.nulls(count, kind) if payload is None else decode_values(payload, kind, count)
         for payload, count in zip(payloads, rows, strict=True)
     ]
     if [len(part) for part in parts] != list(rows):
@@ -94,7 +105,7 @@ def _one_by_one(
 def _parsed(payload: memoryview | None, rows: int) -> _Page:
     if payload is None:
         return _Page(_NO_VALUES, 0, np.zeros(rows, dtype=bool))
-    found, present, body = presence_of(payload, PAGE_ROWS)
+    found, present, body = presence_of(payload, rows)
     if found != rows:
         raise ValueError(f"unexpected number of rows in the page: {found}")
     return _Page(body, rows if present is None else int(np.count_nonzero(present)), present)
@@ -123,6 +134,20 @@ def _strings(pages: Sequence[_Page]) -> tuple[NDArray[np.integer], NDArray[np.ui
     lengths = np.concatenate([np.empty(0, np.int64), *(own for own, _ in parts)])
     data = np.frombuffer(b"".join([own.data for _, own in parts]), np.uint8)
     return lengths, data
+
+
+def _lists(pages: Sequence[_Page], kind: pa.DataType) -> tuple[NDArray[np.integer], pa.Array]:
+    """The lengths of all lists, and their elements."""
+    if not pages:
+        return np.empty(0, np.int64), pa.array([], kind)
+    ends = [4 + int.from_bytes(page.body[:4], "big") for page in pages]
+    parts = list(zip(pages, ends, strict=True))
+    stored = [_Page(page.body[4:end], page.count, None) for page, end in parts]
+    lengths = _integers(stored, 64).view(np.int64)
+    counts = np.add.reduceat(lengths, np.cumsum([0, *(page.count for page in pages[:-1])]))
+    if counts.min() < 0 or counts.max() > VALUES_MAX:
+        raise ValueError("a page has an invalid number of list elements")
+    return lengths, _decoded([page.body[end:] for page, end in parts], counts.tolist(), kind)
 
 
 def _decimals(pages: Sequence[_Page], kind: pa.DataType) -> NDArray[np.integer]:

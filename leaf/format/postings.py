@@ -156,14 +156,14 @@ def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) ->
         width = payload[0]
         if count <= 0 or width > 4:
             raise ValueError("the page number is invalid, or the row numbers are too wide")
-        steps = from_planes(payload[1:], count, width)
+        steps = from_planes(payload[1:], count, width).astype(np.uint32)
         # With bounds of another type, numpy would first convert all offsets.
         inside = offsets.searchsorted(np.asarray([begin, begin + count], np.uint32), "right")
         firsts = offsets[inside[0] : inside[1]].astype(np.int64) - begin
-        firsts = np.concatenate([[0], firsts[firsts < count]])
-        rows = np.cumsum(steps, dtype=np.uint64)
-        rows -= np.repeat(rows[firsts] - steps[firsts], np.diff(firsts, append=count))
-    return rows.astype(np.uint32)
+        firsts = np.concatenate([[0], firsts[firsts < np.append(firsts[1:], count)]])
+        # Each term starts at 0, so its first step also takes back those of the term before it.
+        steps[firsts[1:]] -= np.add.reduceat(steps, firsts, dtype=np.uint32)[:-1]
+    return np.cumsum(steps, out=steps)
 
 
 def term_postings(codes: pa.Array, terms_count: int) -> TermPostings:

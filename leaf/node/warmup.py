@@ -4,6 +4,7 @@ The first query of a process takes tens of milliseconds more: DuckDB opens a con
 its catalog of functions, and libraries import modules only when they need them.
 """
 
+from collections.abc import Generator
 from typing import Final
 
 import pyarrow as pa
@@ -12,6 +13,7 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
+from leaf.engine.projection import TABLE
 from leaf.format.keyspace import Counters
 from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentMode, FragmentResult, FragmentTools
@@ -30,11 +32,27 @@ _COLUMNS: Final = {
 _MODES: Final = (FragmentMode(), FragmentMode(memoise=False, kernels=False))
 
 
+class _NoRows:
+    """An empty RowStream."""
+
+    schema: Final = pa.schema([("p0", pa.int64())])
+    rows_max: Final = 0
+
+    def batches(self) -> Generator[pa.RecordBatch, None, None]:
+        yield from ()
+
+    def interrupt(self) -> None:
+        pass
+
+
 def warm_up(tools: FragmentTools) -> list[FragmentResult]:
     """Runs a small aggregation twice: with Alder's own kernels, and with DuckDB.
 
-    Returns both results.
+    Returns both results. Also opens a connection for streams.
     """
+    tools.engine.run(
+        _NoRows(), f"SELECT * FROM {TABLE}", "SELECT count(*) FROM rows", Cancellation()
+    )
     table = pa.table({name: pa.array(c, column_type(name)) for name, c in _COLUMNS.items()})
     view = ShardView(
         streams=Streams([("rehearsal", 0)]),

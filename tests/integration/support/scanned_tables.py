@@ -7,6 +7,7 @@ import re
 from collections import Counter
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import duckdb
 import pytest
@@ -19,6 +20,7 @@ from leaf.calls import fragment
 from leaf.query.batches import Batch
 from leaf.segment.columns import ColumnPages
 from leaf.settings import LeafSettings
+from tailer.settings import TailerSettings
 
 ROWS = 100_000
 SEAL_ROWS = 40_000
@@ -88,12 +90,13 @@ def serving(root, **leaf):
 
     The events are in two segments and the live tail. Partials are not cached.
     """
-    settings = LeafSettings(seal_rows=SEAL_ROWS, merge_factor=0, seal_age_s=3600.0, **leaf)
+    settings = StandaloneSettings(
+        LeafSettings(seal_rows=SEAL_ROWS, merge_factor=0, seal_age_s=3600.0, **leaf),
+        TailerSettings(discovery_interval_s=0.1, discovery_settle_s=0.01),
+    )
     is_new = not (root / "data").exists()
     with (
-        listening(
-            root, postgres=False, http=False, settings=StandaloneSettings(leaf=settings)
-        ) as server,
+        listening(root, postgres=False, http=False, settings=settings) as server,
         server.connect() as connection,
     ):
         if is_new:
@@ -109,17 +112,24 @@ def _rows(connection):
 
 
 def _load(connection, root):
-    with reference() as engine:
-        for name in _TABLES:
-            file = root / f"{name}.parquet"
-            engine.table(name).write_parquet(str(file), row_group_size=SEAL_ROWS)
-            connection.create_collection(name, shards=1, source_urls=[f"file://{file}"])
+    """Adds one file for each segment, and a last one for the live tail."""
+    for name in _TABLES:
+        connection.create_collection(name, shards=1, source_urls=[f"file://{root}/{name}*.parquet"])
 
-    def is_sealed():
+    def add(engine, name, begin):
+        unfinished = root / "unfinished"
+        engine.table(name).limit(SEAL_ROWS, begin).write_parquet(str(unfinished))
+        unfinished.rename(root / f"{name}{begin}.parquet")
+
+    def has_sealed(rows):
         [shard] = connection.status().shards("events")
-        return shard.rows == ROWS and shard.tail_rows < SEAL_ROWS
+        return shard.rows - shard.tail_rows == rows
 
-    eventually(is_sealed, "sealing")
+    with reference() as engine:
+        add(engine, "owners", 0)
+        for begin in range(0, ROWS, SEAL_ROWS):
+            eventually(partial(has_sealed, begin), "sealing")
+            add(engine, "events", begin)
 
 
 @dataclass

@@ -102,6 +102,7 @@ REFUSED = {
     "SELECT stops[1].at - stops[1].at FROM trips": "takes numbers or times",
     "SELECT avg(stops[1].at) FROM trips": "TRY_CAST(value AS TIMESTAMP)",
     "SELECT median(stops[1].at) FROM trips": "CAST(value AS VARCHAR)",
+    "SELECT quantile_disc(coalesce(stops[1].at, 'x'), 0.5) FROM trips": "CAST(value AS VARCHAR)",
     "SELECT greatest(stops[1].paid, stops[2].paid) FROM trips": "found none",
     "SELECT stops[1].town[1:2] FROM trips": "to slice a string",
     "SELECT equi_width_bins(seats, [seats], 2, true) FROM trips": "does not say which type",

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from alder.errors import AlderError, Reason
 from leaf.format import dictionary, postings
+from leaf.format.buffers import short_decimal
 from leaf.format.document_templates import Template
 from leaf.format.frame import FRAME_FORMAT, framed, unframed
 from leaf.format.hashing import hash_strings
@@ -52,6 +53,8 @@ VALUES = {
     pa.binary(): st.binary(max_size=20),
     pa.decimal128(10, 2): st.decimals(-1000, 1000, places=2),
     pa.list_(pa.int64()): st.lists(INT64, max_size=4),
+    pa.list_(pa.string()): st.lists(st.none() | TEXT, max_size=3),
+    pa.list_(pa.bool_()): st.lists(st.none() | st.booleans(), max_size=3),
 }
 fast = settings(max_examples=volume.cases(60))
 
@@ -89,6 +92,8 @@ def test_pages_that_are_decoded_together_equal_their_values(data: st.DataObject)
     stored = [None if one is None else encode_page(pa.array(one, kind)) for one in pages]
     expected = pa.array([value for one in pages for value in one or [None] * rows], kind)
     assert decode_pages(stored, [rows] * len(pages), kind, "it").equals(expected)
+    short = short_decimal(kind)
+    assert decode_pages(stored, [rows] * len(pages), short, "it").equals(expected.cast(short))
     if any(stored):
         with pytest.raises(AlderError, match="it can't be decoded"):
             decode_pages(stored, [rows + 1] * len(pages), kind, "it")
