@@ -53,19 +53,26 @@ async def finish(
     engine: Engine, workers: Workers, plan: Plan, answers: Sequence[Gathered]
 ) -> pa.Table:
     """Runs the last step of a plan over the tables gathered for it; see :func:`combine`."""
-    if plan.whole_sql and answers[0].finished is None and len(answers[0].pending) == 1:
-        # One leaf has handed over all rows, so there is no need to aggregate them in two steps.
-        rows = replace(answers[0].pending[0], sql=f"SELECT * FROM {ROWS}")
-        sql, inputs = plan.whole_sql, [Input(ROWS, (), None, (rows,))]
-    else:
-        sql, inputs = (
-            plan.sql,
-            [
-                Input(read.table, read.columns, answer.finished, answer.pending)
-                for read, answer in zip(plan.reads, answers, strict=True)
-            ],
-        )
+    sql, inputs = plan.sql, []
+    in_one_step = _aggregates_in_one_step(plan, answers)
+    for read, answer in zip(plan.reads, answers, strict=True):
+        if in_one_step and read.read_class is PlanClass.PARTIALS:
+            rows = replace(answer.pending[0], sql=f"SELECT * FROM {ROWS}")
+            name = ROWS if plan.plan_class is PlanClass.PARTIALS else read.table
+            sql = plan.whole_sql
+            inputs.append(Input(name, (), None, (rows,)))
+        else:
+            inputs.append(Input(read.table, read.columns, answer.finished, answer.pending))
     return await combine(engine, workers, sql, inputs, plan.user_names)
+
+
+def _aggregates_in_one_step(plan: Plan, answers: Sequence[Gathered]) -> bool:
+    """True if one leaf has handed over the rows of each aggregate, so no partials need merging."""
+    return bool(plan.whole_sql) and all(
+        answer.finished is None and len(answer.pending) == 1
+        for read, answer in zip(plan.reads, answers, strict=True)
+        if read.read_class is PlanClass.PARTIALS
+    )
 
 
 async def combine(

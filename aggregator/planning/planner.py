@@ -29,6 +29,8 @@ from alder.common_errors import invalid
 from alder.contract.plan_classes import CODES, PlanClass, label_of
 
 _FIXED: Final = frozenset({"CONSTANT", "COMPARISON", "CONJUNCTION", "OPERATOR"})
+_FINISHES: Final = "finishes"
+"""An extra key in the syntax tree: the table whose partials a SELECT combines."""
 
 
 class Planner:
@@ -169,7 +171,13 @@ class Planner:
             made[read.table] = read
             finishing = self._parser.parse(found.sql).node
             aggregates[read.table] = node, finishing
+            finishing = {**finishing, _FINISHES: read.table}
             return barriers.marked(finishing) if barriers.is_marked(node) else finishing
+
+        def unsplit(node: tree.Node) -> tree.Node:
+            return (
+                aggregates[node[_FINISHES]][0] if _FINISHES in node else tree.mapped(node, unsplit)
+            )
 
         pushed = pushdown.pushed(part(bound.node), bound.bindings)
         best: dict[str, list[tree.Node]] = {}
@@ -193,6 +201,9 @@ class Planner:
             for reference in bound.bindings.references
         ]
         plan = self._finished(bound, pushed.rest, reads)
+        if aggregates and not joins_on_leaves:
+            whole_sql = self._parser.to_sql(barriers.sealed(unsplit(pushed.rest)))
+            plan = replace(plan, whole_sql=whole_sql)
         plan = join_inputs.with_reductions(plan, bound, accelerated)
         joins = []
         if joins_on_leaves:

@@ -77,7 +77,8 @@ class Plan:
     keyed by the table whose leaves run the join. In a colocated plan those leaves also read a
     second collection locally. ``assumed``: the paths on whose spellings the plan depends.
     ``instants``: under a time zone, the positions of the result columns that get this zone.
-    ``whole_sql``: for an aggregate over one collection, the whole statement over the table `rows`.
+    ``whole_sql``: the statement with its aggregates in one step, for use if their tables have rows
+    instead of partials. In a plan of the class `partials`, that table is named `rows`.
     """
 
     plan_class: PlanClass

@@ -9,12 +9,14 @@ import tracemalloc
 
 import pytest
 import volume
+from asked_shard import calls_of
 from generated_scans import Scans
 from reference import same_rows
 from scanned_tables import BATCH_ROWS, ROWS, counting, lowered_limits, reference, serving
 from waiting import eventually
 
 import alder
+from aggregator.engine import engine
 from aggregator.execution.run_plan import PlanRunner
 from alder.common_errors import corrupt
 from alder.v1 import leaf_pb2
@@ -30,8 +32,8 @@ WAYS = ["", "", "SET code_kernels = false; ", "SET memoise_partials = true; "]
 
 @pytest.fixture(scope="module")
 def truth():
-    with reference() as engine:
-        yield engine
+    with reference() as made:
+        yield made
 
 
 @pytest.fixture(scope="module")
@@ -141,6 +143,14 @@ def test_a_first_aggregation_is_one_scan(work_of, sql):
     assert [scan.engine for scan in work.scans] == [leaf_pb2.FRAGMENT_ENGINE_DUCKDB]
     assert set(work.values.values()) == {ROWS}
     assert set(work.pages.values()) == {PAGES}
+
+
+@pytest.mark.parametrize("sql", ["{}", "SELECT max(n), count(*) FROM ({})"])
+def test_one_leaf_aggregates_nothing_twice(work_of, sql, monkeypatch):
+    statements = calls_of(monkeypatch, engine, "with_tables")
+    work_of(sql.format("SELECT sum(id) AS n FROM events GROUP BY owner ORDER BY n LIMIT 5"))
+    assert [text.count("GROUP BY") for text, _ in statements if "sum(" in text] == [1]
+    assert not any("EXPORT_STATE" in text for text, _ in statements)
 
 
 def test_a_repeated_aggregation_gets_the_kernels_without_building_their_inputs(work_of):

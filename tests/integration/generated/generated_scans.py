@@ -47,7 +47,7 @@ class Scans:
 
     def statement(self):
         shapes = [self._totals, self._groups, self._top, self._top, self._top_groups]
-        return self._pick([*shapes, self._limited, self._joined, self._semi_joined])()
+        return self._pick([*shapes, self._limited, self._joined, self._semi_joined, self._nested])()
 
     def _where(self):
         count = self._pick([0, 1, 1, 1, 2, 2, 3])
@@ -111,6 +111,12 @@ class Scans:
     def _limited(self):
         rows = f"SELECT * FROM events WHERE {self._where()}"
         return self._pick([f"SELECT EXISTS ({rows})", f"SELECT count(*) FROM ({rows} LIMIT 500)"])
+
+    def _nested(self):
+        inner = f"SELECT owner, sum(small) AS s FROM events WHERE {self._where()} GROUP BY owner"
+        inner += self._pick(["", " HAVING count(*) > 3", " ORDER BY s, owner LIMIT 40"])
+        join = self._pick(["", f" JOIN owners USING (owner) WHERE {self._some_owners()}"])
+        return f"SELECT count(*), min(s), sum(s * owner) FROM ({inner}){join}"
 
     def _some_owners(self):
         return self._pick(["team = 7", "team < 100", "name LIKE '%99'", "team < 0", "true"])
