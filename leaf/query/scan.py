@@ -65,13 +65,6 @@ class Scan:
         """The number of rows before the row filter."""
 
     @cached_property
-    def size_bytes(self) -> int:
-        """Estimates the memory of all rows before the row filter."""
-        stored = self._plan.needs.stored
-        selections = (one.selected for one in self._parts)
-        return sum(one.rows_count * row_bytes(stored, one.part) for one in selections)
-
-    @cached_property
     def schema(self) -> pa.Schema:
         """The columns, with the names that they have in DuckDB."""
         needs = self._plan.needs
@@ -100,7 +93,7 @@ class Scan:
         self, call: Callable[[ScanPart, Batch], T]
     ) -> Generator[tuple[ScanPart, T], None, None]:
         """Calls a function for every batch, and yields the results in order."""
-        evicts = all(map(self._may_evict, self._parts[:1]))
+        evicts = self.rows_max <= INLINE_ROWS_MAX or self._fits_into_cache()
 
         def run(one: ScanPart, batch: Batch) -> tuple[ScanPart, T, ReadCounts]:
             self._cancellation.check()
@@ -125,11 +118,13 @@ class Scan:
         width = row_bytes(self._plan.needs.stored, selected.part)
         return Part(selected.part, one.shard.view.streams).batches(selected.rows, width)
 
-    def _may_evict(self, one: ScanPart) -> bool:
-        part = one.selected.part
-        if not isinstance(part, Segment) or self.rows_max <= INLINE_ROWS_MAX:
-            return True
-        return self.size_bytes * _CACHE_SHARE_MAX <= part.blocks.cache_bytes
+    def _fits_into_cache(self) -> bool:
+        stored, size_bytes, cache_bytes = self._plan.needs.stored, 0, 0
+        for one in self._parts:
+            if isinstance(part := one.selected.part, Segment):
+                size_bytes += one.selected.rows_count * sum(map(part.cached_row_bytes, stored))
+                cache_bytes = part.blocks.cache_bytes
+        return size_bytes * _CACHE_SHARE_MAX <= cache_bytes
 
     def _columns(self, shard: ShardAtCut, batch: Batch) -> pa.RecordBatch:
         for name in self._plan.watched:

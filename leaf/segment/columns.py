@@ -20,7 +20,7 @@ from leaf.format.buffers import converted, numbers_of, short_decimal, strings_at
 from leaf.format.frame import unframed
 from leaf.format.page_lookup import PageLookup, Value
 from leaf.format.page_runs import decode_pages
-from leaf.format.pages import UNDECODABLE, decoding, undecodable
+from leaf.format.pages import UNDECODABLE, decoding, is_integral, undecodable
 from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
 from leaf.format.zonemap import joined_zone
 from leaf.rows.pushed_rows import column_type
@@ -35,6 +35,8 @@ _TOUCHED_SHARE: Final = 4
 """If at least 1/N of a span's pages are needed, all of them are decoded and cached."""
 _DENSE_SHARE: Final = 32
 """If at least 1/N of the rows of some pages are needed, these pages are decoded and cached."""
+_CODE_BYTES: Final = 2
+"""The usual size of a code. The real one is known only after reading the dictionary."""
 _INTEGER_TYPES: Final = (pa.int8(), pa.int16(), pa.int32())
 Rows = NDArray[np.int64]
 
@@ -157,6 +159,13 @@ class ColumnPages:
             if codes.min() < 0 or codes.max() >= len(self._blocks.terms(name, meta)):
                 raise undecodable(self._what(name), ValueError("a code is not in the dictionary"))
         return compact
+
+    def compact_bytes(self, name: str) -> int | None:
+        """The size of one value in the compact form; None for values of varying size."""
+        if self._columns[name].coded:
+            return _CODE_BYTES
+        kind = self._compact_type(name)
+        return int(kind.byte_width) if is_integral(kind) else None
 
     def _compact_type(self, name: str) -> pa.DataType:
         kind = self._compact_types.get(name)

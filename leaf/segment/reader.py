@@ -284,6 +284,11 @@ class Segment:
         """The sorted distinct values of a dictionary-encoded column. Raises AlderError(CORRUPT)."""
         return self.blocks.terms(name, self._meta.columns[name])
 
+    def cached_row_bytes(self, name: str) -> int:
+        """Estimates, from the metadata, the room that one value of a column takes in the cache."""
+        is_stored = name != DOCUMENTS and name in self._meta.columns
+        return (is_stored and self._pages.compact_bytes(name)) or self.row_bytes(name)
+
     def row_bytes(self, name: str) -> int:
         """Estimates, from the metadata, the memory that a scan needs for one value of a column."""
         meta = self._meta.columns.get(name)
