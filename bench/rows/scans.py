@@ -33,7 +33,7 @@ from bench.world import World
 
 SHIFT_MS: Final = 10.0
 """Added to each time before it is compared, so that the fastest statements don't dominate."""
-HOT_RUNS: Final = 2
+HOT_RUNS: Final = 3
 WORST_MAX: Final = 8.0
 RARE_MAX: Final = 0.2
 EQUALITIES: Final = 100
@@ -143,7 +143,7 @@ def measure(
             runs = []
             for number in range(1 + hot_runs):
                 runs.append(figures.timed_s(lambda run=run: run(sql)))
-                if number and system == "alder":
+                if system == "alder" and number in {1, hot_runs} - {0}:
                     measured.await_idle()
         except Exception as error:  # noqa: BLE001 - each system has its own errors
             row.errors.append(f"{system}: {name} failed: {error!s:.300}")
@@ -244,8 +244,8 @@ def _compare(
     row.notes.append(
         f"all systems are started anew before {'each' if options.restart_each else 'the first'} "
         f"statement, with their files in the operating system's cache; hot is the best of the "
-        f"next {HOT_RUNS} runs; Alder: partials off, and each hot run waits for what the last one "
-        f"builds in the background; peers: in process, on their own tables"
+        f"next {HOT_RUNS} runs; Alder: partials off, with a pause after its second run for what "
+        f"it builds in the background; peers: in process, on their own tables"
     )
     return measured
 
