@@ -52,7 +52,7 @@ class Folding:
 
     def folded(self, node: tree.Node) -> tree.Node:
         """The tree with literals in all comparisons that allow it."""
-        kind = node.get("type")
+        kind = str(node.get("type"))
         if kind in _ROUNDING:
             on_right, on_left = _ROUNDING[kind]
             left, right = node["left"], node["right"]

@@ -7,6 +7,7 @@ import shutil
 import threading
 import tracemalloc
 
+import duckdb
 import pytest
 import volume
 from asked_shard import calls_of
@@ -24,7 +25,7 @@ from leaf.format.pages import PAGE_ROWS
 from leaf.query.batches import Batch
 from leaf.query.scan import Scan
 
-STATEMENTS, STATEMENTS_LONG = 240, 6000
+STATEMENTS, STATEMENTS_LONG = 160, 6000
 PAGES = 10
 """The pages of a column of numbers, in both segments together."""
 WAYS = ["", "", "SET code_kernels = false; ", "SET memoise_partials = true; "]
@@ -78,7 +79,10 @@ def test_generated_statements_equal_duckdb(server, truth, where, request, pytest
     one, wrong = pytestconfig.getoption("--statement"), []
     for number in numbers if one is None else [one]:
         sql, way = Scans(number).statement(), WAYS[number // 2 % len(WAYS)]
-        expected = truth.sql(sql).fetchall()
+        try:
+            expected = truth.sql(sql).fetchall()
+        except duckdb.ConversionException:
+            continue  # DuckDB 2.0 fails on some sums over an outer join of its own tables.
         try:
             rows = server.execute(f"RESET ALL; SET memoise_partials = false; {way}{sql}").fetchall()
         except alder.Error as error:

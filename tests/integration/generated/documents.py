@@ -5,7 +5,7 @@ import random
 
 from reference import Field, field
 
-FIELDS: tuple[Field, ...] = (
+OWN_FIELDS: tuple[Field, ...] = (
     field("id", "VARCHAR"),
     field("kind", "VARCHAR"),
     field("size", "BIGINT"),
@@ -18,6 +18,9 @@ FIELDS: tuple[Field, ...] = (
     field("user.name", "VARCHAR"),
     field("user.age", "BIGINT"),
     field("user.address.city", "VARCHAR"),
+)
+FIELDS: tuple[Field, ...] = (
+    *OWN_FIELDS,
     field("type", "VARCHAR"),
     field("public", "BOOLEAN"),
     field("created_at", "VARCHAR"),

@@ -14,7 +14,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import duckdb
-from documents import FIELDS, REF_FIELDS, generated, generated_refs
+from documents import OWN_FIELDS, REF_FIELDS, generated, generated_refs
 from generated_expressions import Fields
 from generated_statements import StatementGenerator
 from reference import for_alder, for_reference, samples
@@ -30,7 +30,7 @@ PEER_S_MAX = 0.5
 RESULT_ROWS_MAX = 100_000
 """A larger result would measure its transfer."""
 _CHUNK = 100_000
-_TABLES = {"docs": FIELDS[: [one.name for one in FIELDS].index("type")], "refs": REF_FIELDS}
+_TABLES = {"docs": OWN_FIELDS, "refs": REF_FIELDS}
 
 
 def load(folder, rows):

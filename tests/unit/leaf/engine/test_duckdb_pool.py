@@ -75,7 +75,7 @@ class _Numbers:
 
     def batches(self):
         for begin in range(0, self.rows_max, 100_000):
-            yield pa.RecordBatch.from_arrays([np.arange(begin, begin + 100_000)], self.schema)
+            yield pa.RecordBatch.from_arrays([np.arange(begin, begin + 100_000)], ["c0"])
 
 
 def test_a_query_over_a_stream_spills_up_to_a_limit(tmp_path) -> None:
