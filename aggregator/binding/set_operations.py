@@ -82,9 +82,7 @@ class _Union:
         ):
             # DuckDB turns any other type into a string here.
             nodes = [time_zones.text(context, one).node for one in values]
-            common = types.common_type(
-                one.type if one.kind is Kind.TEXT else types.TEXT for one in known
-            )
+            common = types.common_type(map(_as_string, known))
         elif all(one.type.made or not one.type.has_dynamic for one in known) and any(
             one.type.made for one in known
         ):
@@ -111,6 +109,13 @@ class _Union:
         for select, node in zip(self.selects, nodes, strict=True):
             select["select_list"].append(tree.named(node, name))
         return tree.column(self.alias, name)
+
+
+def _as_string(value: Value) -> types.Type:
+    """The type of a value that is converted to a string. A time is still ordered as a time."""
+    if value.kind is Kind.TIME:
+        return types.TEXT.with_origins(types.UNKNOWN_ORIGIN)
+    return value.type if value.kind is Kind.TEXT else types.TEXT
 
 
 def _aligned_by_name(inputs: list[list[Column]]) -> list[list[Column]]:

@@ -338,6 +338,9 @@ class Expressions:
                 made.append(self.rng.choice(_LITERALS[kind]))
             else:
                 made.append(self.value(scope, kind, depth))
+        if function.name.endswith("_resize") and function.parameters[2:] in {(FLOAT,), (MIXED,)}:
+            # DuckDB rounds the padding if the list has integers there, as it does not in Alder.
+            made[0] = f"list_concat({made[0]}, []::DOUBLE[])"
         return made
 
     def _small(self, scope, function):

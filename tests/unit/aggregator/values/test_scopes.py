@@ -93,6 +93,8 @@ RESULTS = {
     "SELECT time_bucket(INTERVAL 1 DAY, stops[1].due, back) FROM {} t WHERE id = 1": [
         (datetime(2026, 5, 4, 8, 30),)
     ],
+    "SELECT max(x) FROM (SELECT back AS x FROM {} t WHERE id = 2 "
+    "UNION SELECT TIMESTAMP '2026-05-04 10:00:00')": [("2026-05-04 10:00:00",)],
     "SELECT count(DISTINCT line COLLATE NOCASE) FROM {} t": [(1,)],
     "SELECT (driver->'name')::VARCHAR, driver->>'name' FROM {} t WHERE id = 1": [('"ida"', "ida")],
     "WITH RECURSIVE r(n) AS (SELECT seats FROM {} t WHERE id = 1 UNION ALL SELECT n + 0.5 FROM r "
