@@ -71,7 +71,12 @@ async def gathered_in_stages(
     costs = costs if forced in join_strategy.AUTO else join_order.FORCED
     large = {one.table for one in plan.reads if bounds[one.collection] > costs.stage_rows}
     narrowed = {one.target for one in plan.reductions} & large
-    if forced == "gather" or not (narrowed or (large and (plan.broadcasts or plan.colocated))):
+    pays = any(
+        bounds[one.collection] > costs.stage_rows * costs.stages_min
+        for one in plan.reads
+        if one.table in narrowed
+    )
+    if forced == "gather" or not (pays or (large and (plan.broadcasts or plan.colocated))):
         answers = await gather([call(read, None, True) for read in plan.reads])
         return StagedAnswers(plan, tuple(answers))
     sizes = {read.table: guessed(read, bounds[read.collection]) for read in plan.reads}

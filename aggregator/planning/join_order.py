@@ -24,15 +24,20 @@ GUESSED_SHARE: Final = 0.1
 class Costs:
     """``stage_rows``: the fixed cost of a source. ``source_row``: the added cost of each of its
     rows. ``share_max``: keys are sent only if they leave at most this share of a table's rows.
+    ``stages_min``: stages are considered only if reading some table costs more than this many.
     """
 
     stage_rows: float
     source_row: float
     share_max: float
+    stages_min: int = 1
 
 
-SHARED_MEMORY: Final = Costs(200_000, 16, 0.3)
-"""Leaves in this process stream a table into the join, unless it is a source."""
+SHARED_MEMORY: Final = Costs(200_000, 16, 0.3, 5)
+"""Leaves in this process stream a table into the join, unless it is a source.
+
+Tables of up to a million rows join faster as the engine's cached copies, which can't be narrowed.
+"""
 NETWORK: Final = Costs(15_000, 0, 0.5)
 """Other leaves send every table, which makes each row about ten times as costly."""
 FORCED: Final = Costs(-inf, 0, 1)

@@ -152,7 +152,7 @@ class CandidateRows:
         return None if self._found is None else self._found().rows()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _ConditionMatch:
     """What indexes say of one condition.
 
@@ -177,27 +177,37 @@ def filter_by_indexes(
         in_zones.append(zoned := _match_condition(segment, condition, scope.zones_only))
         if zoned is not None and not zoned.count:
             return CandidateRows(zoned.paths, 0, True, no_rows)
-    found = [one for one in in_zones if one is not None]
-    rows = _intersection(segment, found)
+    found = [one for one in in_zones if one is not None and one.count < segment.rows]
+    # None stands for all rows, which most segments of a selective query never need as a set.
+    rows = reduce(RowSet.intersected, (one.rows() for one in found)) if found else None
+    if rows is not None and not rows.count:
+        return CandidateRows(_paths(found), 0, True, no_rows)
     pairs = sorted(zip(wanted, in_zones, strict=True), key=lambda one: one[0].operator not in _IN)
-    found, exact = [one for one in found if one.count < segment.rows], True
+    exact = True
     indexed: list[_ConditionMatch] = []
     # Equality comes first: where it leaves nothing, no other index is read.
-    for condition, zoned in pairs if rows.count else ():
+    for condition, zoned in pairs:
         one = zoned if zoned and zoned.exact else _match_condition(segment, condition, scope)
         if one is not None and not one.count:
             return CandidateRows(one.paths, 0, True, no_rows)
         exact = exact and one is not None and one.exact
         indexed += [] if one is None else [one]
     for one in sorted(indexed, key=lambda one: one.count):
-        if one.count >= segment.rows or not rows.count:
+        rows_left = segment.rows if rows is None else rows.count
+        if one.count >= segment.rows or not rows_left:
             continue
-        if _is_worth_reading(one, rows.count):
-            rows = one.rows() if rows.count == segment.rows else rows.intersected(one.rows())
+        if _is_worth_reading(one, rows_left):
+            rows = one.rows() if rows is None else rows.intersected(one.rows())
         else:
             exact = False
-    paths = tuple(dict.fromkeys(path for one in indexed or found for path in one.paths))
-    return _candidate_rows(segment, paths, rows.count, exact or not rows.count, lambda: rows)
+    left = rows or all_rows(segment.rows)
+    return _candidate_rows(
+        segment, _paths(indexed), left.count, exact or not left.count, lambda: left
+    )
+
+
+def _paths(matches: Sequence[_ConditionMatch]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(path for one in matches for path in one.paths))
 
 
 def _of_one_condition(segment: Segment, condition: Condition, scope: IndexScope) -> CandidateRows:
@@ -215,11 +225,6 @@ def _of_one_condition(segment: Segment, condition: Condition, scope: IndexScope)
 def _is_worth_reading(match: _ConditionMatch, rows_left: int) -> bool:
     """True if reading an index's entries is cheaper than checking the rows that are left."""
     return match.unread <= max(ENTRIES_FEW, rows_left // _ROWS_PER_ENTRY)
-
-
-def _intersection(segment: Segment, matches: Sequence[_ConditionMatch]) -> RowSet:
-    narrowing = (one.rows() for one in matches if one.count < segment.rows)
-    return reduce(RowSet.intersected, narrowing, next(narrowing, all_rows(segment.rows)))
 
 
 def _candidate_rows(
@@ -307,6 +312,9 @@ def _match_any_column(
     path: str, found: Sequence[Candidates | None], scope: IndexScope
 ) -> _ConditionMatch | None:
     """The rows that match in any column of a path. Each row has a value in at most one of them."""
+    if len(found) == 1 and (only := found[0]) is not None:
+        paths = (f"{only.path}({path})",)
+        return _ConditionMatch(paths, only.count, only.exact, only.unread, only.rows)
     known = [one for one in found if one is not None]
     if len(known) < len(found) or (not found and zones.KIND in scope.excluded_indexes):
         return None
@@ -316,7 +324,7 @@ def _match_any_column(
         sum(one.count for one in known),
         all(one.exact for one in known),
         sum(one.unread for one in known),
-        known[0].rows if len(known) == 1 else lambda: union([one.rows() for one in known]),
+        lambda: union([one.rows() for one in known]),
     )
 
 

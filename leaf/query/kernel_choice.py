@@ -17,8 +17,10 @@ BUILT_ROWS_MAX: Final = 1 << 18
 """A query may always build the inputs for this many rows, such as those of new segments."""
 _BUILT_SHARE: Final = 8
 """It may also build them for 1/N of the rows that DuckDB would have to scan."""
+_DISTINCT_FACTOR: Final = 8
+"""DuckDB is this much slower at DISTINCT than at other aggregates, so more rows may be built."""
 _SELECTIVE_SHARE: Final = 32
-_PASS_ROWS_MAX: Final = 1 << 21
+_PASS_ROWS_MAX: Final = 1 << 23
 """Above this many rows, a scan of the 1/N that indexes leave beats a pass over cached columns."""
 
 
@@ -48,9 +50,11 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
         return Choice.KERNELS
     if candidates is None:
         candidates = _candidates(shards)
-    if missing.rows <= max(
-        min(BUILT_ROWS_MAX, candidates * _SELECTIVE_SHARE), candidates // _BUILT_SHARE
-    ):
+    is_distinct = any(call.distinct for call in job.fragment.aggregation.aggregates)
+    built_max = min(BUILT_ROWS_MAX, candidates * _SELECTIVE_SHARE)
+    if is_distinct:
+        built_max = max(built_max, min(BUILT_ROWS_MAX * _DISTINCT_FACTOR, 2 * candidates))
+    if missing.rows <= max(built_max, candidates // _BUILT_SHARE):
         return Choice.KERNELS
     return Choice.ENGINE_FOR_NOW if job.is_worth_building(missing) else Choice.ENGINE
 
