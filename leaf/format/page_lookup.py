@@ -64,7 +64,7 @@ class PageLookup:
         OverflowError, struct.error or ArrowException.
         """
         many = _CHOSEN_SHARE * len(rows) > HEADER.unpack_from(self._payload)[1]
-        if many or not _is_plain(self._kind):
+        if many or not is_plain(self._kind):
             whole = decode_values(memoryview(self._payload), self._kind, PAGE_ROWS)
             return whole.take(pa.array(rows))
         values = pa.array(self.values(rows), self._kind)
@@ -108,7 +108,7 @@ class PageLookup:
         if rows > PAGE_ROWS or presence > NONE:
             raise ValueError(f"invalid page header: too many rows ({rows}) or an unknown encoding")
         begin, count, bitmap = HEADER.size, rows, None
-        if presence == SOME and _is_plain(kind):
+        if presence == SOME and is_plain(kind):
             begin += (rows + 7) // 8
             bitmap = payload[HEADER.size : begin]
             count = (int.from_bytes(bitmap, "little") & (1 << rows) - 1).bit_count()
@@ -116,7 +116,7 @@ class PageLookup:
                 raise ValueError("the null bitmap is truncated")
         if presence == NONE:
             values: _ValueLookup = _Nothing()
-        elif not _is_plain(kind):
+        elif not is_plain(kind):
             values = _Decoded(decode_values(memoryview(payload), kind, PAGE_ROWS))
         elif is_text(kind):
             values = StringLookup(payload, begin, count)
@@ -184,7 +184,7 @@ class _Bits:
         return bool(self._body[self._begin + (number >> 3)] >> (number & 7) & 1)
 
 
-def _is_plain(kind: pa.DataType) -> bool:
+def is_plain(kind: pa.DataType) -> bool:
     """True if one value of this type can be read from a page without decoding the whole page."""
     return (
         is_text(kind) or is_integral(kind) or pa.types.is_float64(kind) or pa.types.is_boolean(kind)

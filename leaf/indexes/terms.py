@@ -40,8 +40,6 @@ from leaf.indexes.search_values import SearchValues
 PATH: Final = "postings"
 _REPEATS_MIN: Final = 2
 """How often values must repeat on average, if the index needs a dictionary of its own."""
-_BITS_PER_ROW: Final = 32
-"""Reading the bits of this many rows costs as much as reading one row number."""
 _TERMS_PER_SEARCH: Final = 512
 """Testing this many strings of a dictionary in one call costs as much as one binary search."""
 _SEARCHES_MIN: Final = 4
@@ -122,8 +120,8 @@ class _TermIndex:
         one = len(firsts) == 1 and lasts.item() - firsts.item() == 1
         if one and postings.is_dense(count, self._blocks.rows):
             place = bisect_left(self._dense(offsets), firsts.item())
-            unread = self._blocks.rows // _BITS_PER_ROW
-            return Candidates(PATH, count, True, unread, lambda: of_bits(self._bits(place)))
+            # The bitmap is one block, which is always cheaper to read than the column.
+            return Candidates(PATH, count, True, 0, lambda: of_bits(self._bits(place)))
         return Candidates(PATH, count, True, count, lambda: self._rows(begins, ends, one))
 
     def check(self, column: pa.Array) -> Checked:

@@ -40,7 +40,8 @@ class EngineScan:
     """A fragment, and how DuckDB is to run it.
 
     ``name``: if not empty, the partials of segments are cached under this name. ``unfinished``: the
-    rows themselves may be the result.
+    rows themselves may be the result. ``repeats``: if the query comes again, DuckDB runs it again,
+    so a copy of a small collection may pay.
     """
 
     fragment: leaf_pb2.Fragment
@@ -51,6 +52,7 @@ class EngineScan:
     cancellation: Cancellation
     name: bytes = b""
     unfinished: bool = False
+    repeats: bool = True
 
     def scan(self, parts: Sequence[ScanPart]) -> Scan:
         """Prepares to read the fragment's columns from these rows."""
@@ -75,7 +77,8 @@ def engine_result(shards: Sequence[ShardAtCut], context: EngineScan) -> Fragment
         shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
     partials, rest = _partials_and_rest(shards, context)
     unfinished = context.unfinished and not partials and not context.plan.watched
-    if unfinished and handover.is_small(shards, context.plan.needs, context.fragment):
+    copies = unfinished and context.repeats
+    if copies and handover.is_small(shards, context.plan.needs, context.fragment):
         return handover.as_table(shards, context.plan, context.cancellation)
     scan = context.scan(_candidates(rest, context))
     if unfinished:

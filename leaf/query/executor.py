@@ -148,7 +148,7 @@ def _result(job: _Job) -> FragmentResult:
         # A group may be in several of these tables.
         tables = [other.table, *(table.cast(other.table.schema) for table in kept)]
         return FragmentResult(pa.concat_tables(tables))
-    build = None
+    build, choice = None, Choice.ENGINE
     if mode.kernels and not inputs and fragment.HasField("aggregation") and not plan.watched:
         kernels = _kernel_job(job, name, plan)
         choice = choose(shards, kernels) if mode.hurried else Choice.KERNELS
@@ -160,6 +160,8 @@ def _result(job: _Job) -> FragmentResult:
     name = name if memoise else b""
     tools, cancellation = job.tools, context.cancellation
     scan = EngineScan(fragment, inputs, plan, job.row_filter, tools, cancellation, name, unfinished)
+    if choice in {Choice.ENGINE_THIS_TIME, Choice.ENGINE_FOR_NOW}:
+        scan = replace(scan, repeats=False)
     return replace(engine_result(shards, scan), build=build)
 
 

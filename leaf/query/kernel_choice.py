@@ -29,6 +29,7 @@ class Choice(Enum):
 
     KERNELS = "kernels"
     ENGINE = "engine"
+    ENGINE_THIS_TIME = "engine, because the kernels' inputs are missing"
     ENGINE_FOR_NOW = "engine, while the kernels' inputs are built"
 
 
@@ -56,7 +57,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
         built_max = max(built_max, min(BUILT_ROWS_MAX * _DISTINCT_FACTOR, 2 * candidates))
     if missing.rows <= max(built_max, candidates // _BUILT_SHARE):
         return Choice.KERNELS
-    return Choice.ENGINE_FOR_NOW if job.is_worth_building(missing) else Choice.ENGINE
+    return Choice.ENGINE_FOR_NOW if job.is_worth_building(missing) else Choice.ENGINE_THIS_TIME
 
 
 def is_selective(shards: Sequence[ShardAtCut]) -> bool:

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from leaf.format.buffers import converted, numbers_of, short_decimal, strings_at, taken
 from leaf.format.frame import unframed
-from leaf.format.page_lookup import PageLookup, Value
+from leaf.format.page_lookup import PageLookup, Value, is_plain
 from leaf.format.page_runs import decode_pages
 from leaf.format.pages import UNDECODABLE, decoding, is_integral, undecodable
 from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
@@ -31,6 +31,8 @@ _SPAN_PAGES_MAX: Final = 512
 """Bounds the memory of a span of long values."""
 _LOOKUP_ROWS_MAX: Final = 48
 """Up to this many rows are always read one by one."""
+_ROWS_PER_PAGE_FEW: Final = 16
+"""Up to this many rows of each page, one array for all pages is faster than one for each."""
 _TOUCHED_SHARE: Final = 4
 """If at least 1/N of a span's pages are needed, all of them are decoded and cached."""
 _DENSE_SHARE: Final = 32
@@ -195,6 +197,10 @@ class ColumnPages:
         for name, pages in zip(names, self._pages_of([(one, rows) for one in names]), strict=True):
             kind = _stored_type(name, self._columns[name])
             with decoding(self._what(name)):
+                if is_plain(kind) and len(rows) <= _ROWS_PER_PAGE_FEW * len(pages):
+                    found.append(pa.array(_values(pages), kind))
+                    found[-1].validate(full=True)
+                    continue
                 parts = [one.array(at) if one else pa.nulls(len(at), kind) for one, at in pages]
                 found.append(pa.concat_arrays(parts or [pa.array([], kind)]))
         return found
