@@ -145,7 +145,7 @@ class Template:
         self._plan = plan
         self._sql, self._whole_sql = _Text(plan.sql), _Text(plan.whole_sql)
         self._reads = [
-            (read, _Fragment(read.fragment), None if read.count is None else _Fragment(read.count))
+            (read, _with_placeholders(read.fragment), _with_placeholders(read.count))
             for read in plan.reads
         ]
         self._broadcasts = [(table, Template(other)) for table, other in plan.broadcasts]
@@ -156,14 +156,17 @@ class Template:
 
         Each value must be of the same kind as its placeholder, such as string or integer.
         """
-        quoted = [_in_sql(value) for value in values]
-        in_json = [_in_json(value) for value in values]
+        return self._filled([*map(_in_sql, values)], [*map(_in_json, values)])
+
+    def _filled(self, quoted: Sequence[str], in_json: Sequence[str]) -> Plan:
         reads = tuple(
             replace(
                 read,
-                fragment=fragment.filled(quoted, in_json),
-                count=None if count is None else count.filled(quoted, in_json),
+                fragment=fragment.filled(quoted, in_json) if fragment else read.fragment,
+                count=count.filled(quoted, in_json) if count else read.count,
             )
+            if fragment or count
+            else read
             for read, fragment, count in self._reads
         )
         return replace(
@@ -171,8 +174,10 @@ class Template:
             reads=reads,
             sql=self._sql.filled(quoted),
             whole_sql=self._whole_sql.filled(quoted),
-            broadcasts=tuple((table, other.filled(values)) for table, other in self._broadcasts),
-            colocated=tuple((table, other.filled(values)) for table, other in self._colocated),
+            broadcasts=tuple(
+                (name, one._filled(quoted, in_json)) for name, one in self._broadcasts
+            ),
+            colocated=tuple((name, one._filled(quoted, in_json)) for name, one in self._colocated),
         )
 
 
@@ -195,6 +200,8 @@ class _Text:
         return self._slots[0] if self._parts == ["", "", ""] else None
 
     def filled(self, values: Sequence[str]) -> str:
+        if not self._slots:
+            return self._parts[0]
         parts = list(self._parts)
         parts[1::2] = [values[slot] for slot in self._slots]
         return "".join(parts)
@@ -238,6 +245,13 @@ class _Fragment:
                 condition.value.sql = sql.filled(quoted)
                 terms.fill(condition.terms, in_json)
         return fragment
+
+
+def _with_placeholders(fragment: leaf_pb2.Fragment | None) -> _Fragment | None:
+    """None for a fragment without placeholders, which all queries can share."""
+    if fragment is None or not holds_placeholder(fragment.SerializeToString().decode("latin-1")):
+        return None
+    return _Fragment(fragment)
 
 
 def _conditions_of(fragment: leaf_pb2.Fragment) -> list[leaf_pb2.RowCondition]:
