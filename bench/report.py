@@ -7,6 +7,7 @@ rows, peers that could not run, and wrong results.
 import json
 import os
 import platform
+import shlex
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -123,7 +124,7 @@ def save(folder: Path, row: Row, about: Mapping[str, object], seconds: float) ->
         **asdict(row),
         "finished": datetime.now(UTC).isoformat(timespec="seconds"),
         "seconds": round(seconds),
-        "command": " ".join(["python -m bench.run", *sys.argv[1:]]),
+        "command": f"python -m bench.run {shlex.join(sys.argv[1:])}".strip(),
         "machine": about,
     }
     path = folder / f"{row.name.lower()}.json"
