@@ -1,6 +1,6 @@
 """Parquet tables loaded into Alder, DuckDB and chDB, each in a folder that later runs reuse.
 
-Opening a system starts it anew, with empty caches. If its folder does not hold a finished load, it
+Opening a system starts it with empty caches. If its folder does not hold a finished load, it
 is loaded first.
 """
 

@@ -242,7 +242,7 @@ def _compare(
     if options.each_statement:
         world.console.print(_table(measured))
     row.notes.append(
-        f"all systems are started anew before {'each' if options.restart_each else 'the first'} "
+        f"all systems are restarted before {'each' if options.restart_each else 'the first'} "
         f"statement, with their files in the operating system's cache; hot is the best of the "
         f"next {HOT_RUNS} runs; Alder: partials off, with a pause after its second run for what "
         f"it builds in the background; peers: in process, on their own tables"

@@ -162,7 +162,9 @@ class Batch:
 
         def of_terms() -> pa.Array:
             key = b"views:" + name.encode()
-            return blocks.cached(key, lambda: terms.cast(pa.string_view()), _size_bytes)
+            return blocks.cached(
+                key, lambda: terms.cast(pa.string_view()), pa.Array.get_total_buffer_size
+            )
 
         _, views, *data = self.part.once(("views", name), of_terms).buffers()
         picked = np.frombuffer(views, _VIEW, len(terms)).take(numbers_of(codes), mode="clip")
@@ -198,7 +200,3 @@ def row_bytes(columns: Sequence[str], part: Segment | MemtableChunk) -> int:
 
 def _rows(segments: Sequence[Segment]) -> int:
     return sum(one.rows for one in segments)
-
-
-def _size_bytes(values: pa.Array) -> int:
-    return int(values.get_total_buffer_size())

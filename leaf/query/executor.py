@@ -155,12 +155,12 @@ def _result(job: _Job) -> FragmentResult:
         aggregated = _by_kernels(job, kernels) if choice is Choice.KERNELS else None
         if aggregated is not None:
             return aggregated
-        build = partial(_build_inputs, kernels) if choice is Choice.ENGINE_FOR_NOW else None
+        build = partial(_build_inputs, kernels) if choice is Choice.BUILD_INPUTS else None
     memoise = mode.memoise and fragment.partial_aggregate and not plan.watched
     name = name if memoise else b""
     tools, cancellation = job.tools, context.cancellation
     scan = EngineScan(fragment, inputs, plan, job.row_filter, tools, cancellation, name, unfinished)
-    if choice in {Choice.ENGINE_THIS_TIME, Choice.ENGINE_FOR_NOW}:
+    if choice in {Choice.INPUTS_MISSING, Choice.BUILD_INPUTS}:
         scan = replace(scan, repeats=False)
     return replace(engine_result(shards, scan), build=build)
 

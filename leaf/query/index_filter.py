@@ -152,7 +152,7 @@ class CandidateRows:
         return None if self._found is None else self._found().rows()
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class _ConditionMatch:
     """What indexes say of one condition.
 

@@ -18,7 +18,7 @@ BUILT_ROWS_MAX: Final = 1 << 18
 _BUILT_SHARE: Final = 8
 """It may also build them for 1/N of the rows that DuckDB would have to scan."""
 _DISTINCT_FACTOR: Final = 8
-"""DuckDB is this much slower at DISTINCT than at other aggregates, so more rows may be built."""
+"""With DISTINCT, building beats a scan, so a query may build for this many times more rows."""
 _SELECTIVE_SHARE: Final = 32
 _PASS_ROWS_MAX: Final = 1 << 23
 """Above this many rows, a scan of the 1/N that indexes leave beats a pass over cached columns."""
@@ -29,8 +29,8 @@ class Choice(Enum):
 
     KERNELS = "kernels"
     ENGINE = "engine"
-    ENGINE_THIS_TIME = "engine, because the kernels' inputs are missing"
-    ENGINE_FOR_NOW = "engine, while the kernels' inputs are built"
+    INPUTS_MISSING = "engine, because the kernels' inputs are missing"
+    BUILD_INPUTS = "engine, while the kernels' inputs are built"
 
 
 def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
@@ -57,7 +57,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
         built_max = max(built_max, min(BUILT_ROWS_MAX * _DISTINCT_FACTOR, 2 * candidates))
     if missing.rows <= max(built_max, candidates // _BUILT_SHARE):
         return Choice.KERNELS
-    return Choice.ENGINE_FOR_NOW if job.is_worth_building(missing) else Choice.ENGINE_THIS_TIME
+    return Choice.BUILD_INPUTS if job.is_worth_building(missing) else Choice.INPUTS_MISSING
 
 
 def is_selective(shards: Sequence[ShardAtCut]) -> bool:

@@ -127,7 +127,9 @@ class ColumnPages:
                 elif len(pages) > 2 * len(touched):
                     return self._of_pages(name, touched, rows)
             load = partial(self._decoded, name, pages)
-            values = self._blocks.cached(_span_key(meta, pages), load, _size_bytes)
+            values = self._blocks.cached(
+                _span_key(meta, pages), load, pa.Array.get_total_buffer_size
+            )
         offset, span = pages.start * meta.page_rows, cast(pa.Array, values)
         if end - first == len(rows):
             return span if len(rows) == len(span) else span.slice(first - offset, len(rows))
@@ -350,10 +352,6 @@ def _pages_between(meta: ColumnMeta, begin: int, end: int) -> range:
 def _narrowest(low: int, high: int) -> pa.DataType:
     bits = max(high, ~low, 0).bit_length() + 1
     return next((kind for kind in _INTEGER_TYPES if kind.bit_width >= bits), pa.int64())
-
-
-def _size_bytes(values: pa.Array) -> int:
-    return int(values.get_total_buffer_size())
 
 
 def _stored_type(name: str, meta: ColumnMeta) -> pa.DataType:
