@@ -14,6 +14,7 @@ import volume
 from fork_server import FRESH_VARIABLE, fork_workers
 from hypothesis import HealthCheck, settings
 from shared_duckdb import shared_databases
+from watchdog import Watchdog
 from xdist.scheduler import LoadScopeScheduling
 
 _PLACE: Final = re.compile(
@@ -35,20 +36,23 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=("quick", "slow"), help="run only the tests of this tier")
-    parser.addoption("--long", action="store_true", help="use large volumes, and fork no process")
+    parser.addoption("--long", action="store_true", help="large volumes, no forks, no time limit")
     parser.addoption("--forbid-skips", action="store_true", help="fail tests that are skipped")
     parser.addoption("--rewrite", action="store_true", help="regenerate golden files")
     parser.addoption("--seed", type=int, help="repeat a randomized test with this seed")
     parser.addoption("--statement", type=int, help="run one generated statement, by its number")
 
 
+@pytest.hookimpl(tryfirst=True)  # Before pytest-timeout reads its option.
 def pytest_configure(config: pytest.Config) -> None:
     volume.IS_LONG = config.getoption("--long")
     # An example may take as long as the machine needs.
     patient = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
     settings.register_profile("alder", patient, max_examples=volume.cases(100))
     settings.load_profile("alder")
+    config.pluginmanager.register(Watchdog())
     if volume.IS_LONG:
+        config.option.timeout = config.option.timeout or 0
         os.environ[FRESH_VARIABLE] = "1"
     elif sys.platform == "linux":
         fork_workers()

@@ -56,7 +56,6 @@ def failing(rules: Rules, seeds: range) -> list[int]:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(3_600)
 def test_every_seed_keeps_the_invariants(pytestconfig: pytest.Config) -> None:
     answered = 0
     seeds = SEEDS_LONG if pytestconfig.getoption("--long") else SEEDS

@@ -36,7 +36,6 @@ def finish(cluster: Replicated, load: CheckedLoad) -> None:
     cluster.connection.drop_collection(load.collection)
 
 
-@pytest.mark.timeout(7_200)  # On a slow machine the full size takes an hour.
 def test_moves_and_splits(cluster: Replicated, pytestconfig: pytest.Config) -> None:
     """Each job is followed by an equally long period without a job, as a latency baseline."""
     long, rng = pytestconfig.getoption("--long"), random.Random(0)

@@ -9,7 +9,6 @@ from collections import Counter
 from functools import partial
 from pathlib import Path
 
-import pytest
 from click.testing import CliRunner
 from log_records import records_of
 from log_scenario import read
@@ -131,7 +130,6 @@ def outcome(data: Path, place: str, keyed: bool, collections: object) -> str:
     return "named, repaired with a loss" if lost else "named, repaired"
 
 
-@pytest.mark.timeout(7_200)
 def test_no_result_is_wrong_and_damage_is_repaired_or_reported(tmp_path, request) -> None:
     chosen = request.config.getoption("--seed")
     runs = 2_000 if request.config.getoption("--long") else 30

@@ -11,7 +11,6 @@ import pytest
 HERE = Path(__file__).parent
 
 
-@pytest.mark.timeout(0)
 @pytest.mark.skipif(sys.platform != "linux", reason="needs LD_PRELOAD and /proc")
 def test_nothing_is_lost_or_duplicated_and_the_server_recovers(tmp_path, request) -> None:
     seed = request.config.getoption("--seed")

@@ -98,7 +98,6 @@ class Load:
         return self.acknowledged / (time.monotonic() - begun_s)
 
 
-@pytest.mark.timeout(3_600)
 def test_each_backup_under_load_has_all_acknowledged_appends(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:

@@ -87,7 +87,6 @@ def _visible(deployment: Deployment) -> list[int]:
         return [row[0] for row in eventually(rows, "reading everything", Error)]
 
 
-@pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("kind", [pytest.param("standalone", marks=pytest.mark.quick), "cluster"])
 def test_acknowledged_events_survive_kills(
     kind: str, tmp_path: Path, pytestconfig: pytest.Config

@@ -134,7 +134,6 @@ def _verdict(asked: Asked, reference: Reference) -> str:
     return "partial, named"
 
 
-@pytest.mark.timeout(7_200)
 def test_a_leaf_killed_in_the_middle_of_a_query(
     deployment: Deployment, request: pytest.FixtureRequest
 ) -> None:

@@ -128,7 +128,6 @@ def test_an_ingest_that_is_killed_partway_through_its_files(
         assert in_log(connection, "files") == 180_000
 
 
-@pytest.mark.timeout(3_600)
 def test_servers_that_are_killed_during_appends(
     servers: Deployment, pytestconfig: pytest.Config
 ) -> None:

@@ -129,7 +129,6 @@ def last_of(log: pa.Table) -> pa.Table:
     return log.take(pa.array(sorted(last.values())))
 
 
-@pytest.mark.timeout(7_200)
 def test_killed_tailers_leaves_and_brokers_lose_and_repeat_nothing(
     kafka: KafkaCluster,
     kafka_broker: Broker,

@@ -264,7 +264,6 @@ def reading_on(connection: Connection, collection: str) -> None:
     eventually(is_further, "reading on in every partition", AlderError)
 
 
-@pytest.mark.timeout(3_600)
 def test_tailers_come_and_go_while_records_flow(
     kafka: KafkaCluster, deployment: Deployment, group: Group, request: pytest.FixtureRequest
 ) -> None:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-WAIT_S_MAX: Final = 300.0
+WAIT_S_MAX: Final = 240.0
 """Beyond what the slowest machine needs, and below the limit of a whole test."""
 Found = TypeVar("Found")
 
