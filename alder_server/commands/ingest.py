@@ -106,7 +106,7 @@ def send_files(
     ``wait_s`` is the longest time to wait until queries see all documents; 0 means don't wait.
     Raises CommandError if a file is damaged or all its records are rejected.
     """
-    before = Before.of(connection, name) if wait_s else None
+    before = Before.of(connection, name, wait_s) if wait_s else None
     with closing(Uploads(connection, name, resumable)) as uploads:
         if start_over:
             uploads.start_over(inputs)

@@ -7,16 +7,19 @@ JSON object. All other problems are detected by the server when it decodes the r
 
 from bisect import bisect_right
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 import click
 
+from alder.catalog.field_types import quote
 from alder.catalog.positions import PositionVector
 from alder.client import Connection, RecordPosition, TruncatedDocument
 from alder.client.documents import Document
 from alder.errors import AlderError, Reason
 
+_BACKLOG_WAIT_S_MAX: Final = 10.0
 _BRACES: Final = (ord("{"), ord("}"))
 _FORMATS: Final = (
     "a file must contain JSON documents or a table; use --dry-run to see how it is read, and "
@@ -86,9 +89,22 @@ class Before:
     quarantined: int
 
     @classmethod
-    def of(cls, connection: Connection, collection: str) -> "Before":
-        """Fetches the current end positions of the log and the number of quarantined records."""
-        end = connection.log_end(collection).positions[collection]
+    def of(cls, connection: Connection, collection: str, wait_s: float) -> "Before":
+        """Fetches the current end positions of the log and the number of quarantined records.
+
+        It first waits briefly for the records that are already in the log. If they went to
+        quarantine later, they would count as ours for a user who may not list the quarantine.
+        """
+        token = connection.log_end(collection)
+        end = token.positions[collection]
+        if any(end.offsets.values()):
+            # A failure must not prevent the appends. If it persists, the final wait reports it.
+            with suppress(AlderError):
+                connection.execute(
+                    f"SELECT count(*) FROM {quote(collection)}",
+                    min_positions=token,
+                    timeout_s=min(wait_s, _BACKLOG_WAIT_S_MAX),
+                ).fetchall()
         return cls(end, connection.status().quarantined(collection))
 
 
@@ -99,8 +115,9 @@ def count_refused(
 
     Call this after the server has processed all records. The client has already counted the records
     that are not JSON objects. The quarantined records are fetched only if the quarantine has grown
-    by more than that count. If other clients append at the same time, some of their records may be
-    counted too. The count for a file never exceeds the file's number of records.
+    by more than that count. If other clients append at the same time, or the log had a long
+    backlog, some of those records may be counted too. The count for a file never exceeds the file's
+    number of records.
     """
     refused = connection.status().quarantined(collection) - before.quarantined
     if refused <= sum(file.no_objects for file in files):

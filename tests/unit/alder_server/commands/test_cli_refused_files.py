@@ -7,7 +7,9 @@ from click.testing import CliRunner, Result
 from client_fakes import Model
 
 from alder.cli.main import cli
+from alder.client import Connection
 from alder.client.documents import DOCUMENT_BYTES_MAX, MESSAGE_RECORDS_MAX
+from alder.errors import AlderError, Reason
 
 NOT_TAKEN = {
     "numbers.json": (b"[1,\n 2]\n", 2, "--dry-run"),
@@ -130,3 +132,37 @@ def test_the_quarantine_is_not_listed_if_all_rejections_are_already_known(
     assert run(server, path, "--wait").exit_code == 1
     assert len(model.quarantined) == MESSAGE_RECORDS_MAX
     assert model.requests == []
+
+
+def test_earlier_records_are_not_blamed_on_a_user_who_may_not_list_the_quarantine(
+    server: tuple[str, Model], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def forbidden(*_, **__):
+        raise AlderError(Reason.FORBIDDEN, "the user lacks the privilege")
+
+    def catch_up():
+        model.quarantined += backlog
+        backlog.clear()
+
+    monkeypatch.setattr(Connection, "quarantine", forbidden)
+    model = server[1]
+    model.refuses = b"bad"
+    [path] = written(tmp_path, part=b'{"bad": 1}\n{"a": 1}\n')
+    assert run(server, path).exit_code == 0
+    # The server has not yet processed these records when the next command starts.
+    backlog, model.quarantined, model.after_message = model.quarantined, [], catch_up
+    result = run(server, path, "--wait")
+    assert result.exit_code == 0, result.output
+    assert f"1 of 2 records of {path} is in quarantine" in result.stderr
+
+
+def test_wait_stores_the_documents_although_earlier_records_are_stalled(
+    server: tuple[str, Model], tmp_path: Path
+) -> None:
+    model = server[1]
+    [path] = written(tmp_path, good=b'{"a": 1}\n')
+    assert run(server, path).exit_code == 0
+    model.invisible_answers = 10**9
+    result = run(server, path, "--wait", "--timeout", "0.05")
+    assert "the events are stored, but" in result.stderr
+    assert len(model.documents("gh")) == 2
