@@ -13,8 +13,8 @@ WORKERS ?= 4
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadscope --no-loadscope-reorder
 
-.PHONY: setup renew demo compiled test test-all test-long check lint types imports protos-check protos \
-	release-data release-surface bench fix clean
+.PHONY: setup renew demo compiled test test-smoke test-all test-long check lint types imports \
+	protos-check protos release-data release-surface bench fix clean
 
 setup: $(VENV)/.installed
 
@@ -50,6 +50,9 @@ compiled: setup
 
 test: compiled
 	$(PYTEST) --tier quick $(PYTEST_ARGS)
+
+test-smoke: compiled
+	$(PYTEST) --tier smoke $(PYTEST_ARGS)
 
 test-all: compiled
 	$(PYTEST) $(PYTEST_ARGS)

@@ -35,7 +35,7 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=("quick", "slow"), help="run only the tests of this tier")
+    parser.addoption("--tier", choices=("quick", "smoke", "slow"), help="run only this tier")
     parser.addoption("--long", action="store_true", help="large volumes, no forks, no time limit")
     parser.addoption("--forbid-skips", action="store_true", help="fail tests that are skipped")
     parser.addoption("--rewrite", action="store_true", help="regenerate golden files")
@@ -84,24 +84,32 @@ def _is_in_slow_folder(path: Path) -> bool:
     return any(map(path.is_relative_to, _SLOW_FOLDERS))
 
 
+def _needs_marker(path: Path, tier: str | None) -> bool:
+    """Whether tests at this path are in the tier only if they have the marker of that name."""
+    return tier == "smoke" or (tier == "quick" and _is_in_slow_folder(path))
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """The quick tier does not import files without a quick test, which would take seconds."""
-    is_candidate = collection_path.match("test_*.py") and _is_in_slow_folder(collection_path)
-    if is_candidate and config.getoption("--tier") == "quick":
-        return "pytest.mark.quick" not in collection_path.read_text() or None
+    """Importing the files that have no test of the tier would take seconds."""
+    tier = config.getoption("--tier")
+    if collection_path.match("test_*.py") and _needs_marker(collection_path, tier):
+        return f"pytest.mark.{tier}" not in collection_path.read_text() or None
     return None
 
 
-def tier_of(item: pytest.Item) -> str:
-    if _is_in_slow_folder(item.path):
-        return "quick" if item.get_closest_marker("quick") else "slow"
-    return "slow" if item.get_closest_marker("slow") else "quick"
+def _is_in_tier(item: pytest.Item, tier: str) -> bool:
+    """Every test is either quick or slow. The smoke tests are a sample of the slow ones."""
+    if tier == "slow":
+        return not _is_in_tier(item, "quick")
+    if _needs_marker(item.path, tier):
+        return item.get_closest_marker(tier) is not None
+    return item.get_closest_marker("slow") is None
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if tier := config.getoption("--tier"):
-        config.hook.pytest_deselected(items=[item for item in items if tier_of(item) != tier])
-        items[:] = [item for item in items if tier_of(item) == tier]
+        config.hook.pytest_deselected(items=[item for item in items if not _is_in_tier(item, tier)])
+        items[:] = [item for item in items if _is_in_tier(item, tier)]
     # The tests that share the broker run one after the other and take longest, so they go first.
     items.sort(key=lambda item: not _BROKER.search(item.nodeid))
 

@@ -93,7 +93,7 @@ def install(target, repository, folder, source, download):
     return target / "bin"
 
 
-@pytest.mark.parametrize("source", ["wheel", "git"])
+@pytest.mark.parametrize("source", [pytest.param("wheel", marks=pytest.mark.smoke), "git"])
 def test_the_client_queries_the_full_distribution(source, repository, tmp_path, pytestconfig):
     download = pytestconfig.getoption("--long")
     full = install(tmp_path / "full", repository, ".", source, download)

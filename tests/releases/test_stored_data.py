@@ -53,6 +53,7 @@ def test_stored_data_opens_completely(folder: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("folder", DISTINCT, ids=lambda folder: folder.name)
+@pytest.mark.smoke
 def test_stored_data_can_be_sealed_and_merged(folder: Path, tmp_path: Path) -> None:
     unpack(folder, tmp_path)
     before = read_answers(folder)["before"]
@@ -64,6 +65,7 @@ def test_stored_data_can_be_sealed_and_merged(folder: Path, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("path", sorted(FOLDERS.glob(f"*/{SHARED}")), ids=lambda p: p.parent.name)
+@pytest.mark.smoke
 def test_a_shared_catalog_opens_completely(path: Path, tmp_path: Path) -> None:
     unpack(path.parent, tmp_path)
     state = decode_state(path.read_bytes(), "here")
@@ -72,6 +74,7 @@ def test_a_shared_catalog_opens_completely(path: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", sorted(FOLDERS.glob(f"*/{TOKEN}")), ids=lambda p: p.parent.name)
+@pytest.mark.smoke
 def test_stored_users_keep_their_tokens_privileges_and_views(path: Path, tmp_path: Path) -> None:
     unpack(path.parent, tmp_path)
     snapshot = catalog_of(tmp_path).snapshot
@@ -88,6 +91,7 @@ def check_indexes(connection: Connection) -> None:
         assert [row for row in rows if row[4] != "equal"] == [], collection.name
 
 
+@pytest.mark.smoke
 def test_the_current_formats_have_a_data_folder() -> None:
     name = formats_of_today()
     assert (FOLDERS / name / ANSWERS).is_file(), (

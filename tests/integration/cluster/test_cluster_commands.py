@@ -57,6 +57,7 @@ def placed() -> dict[int, set[str]]:
     return {one["shard"]: {r["leaf"] for r in one["replicas"]} for one in told("shards events")}
 
 
+@pytest.mark.smoke
 def test_a_saved_plan_runs_as_printed_and_only_once() -> None:
     before = placed()
     (old, kept), (new,) = before[0], LEAVES - before[0]

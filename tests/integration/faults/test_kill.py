@@ -87,7 +87,13 @@ def _visible(deployment: Deployment) -> list[int]:
         return [row[0] for row in eventually(rows, "reading everything", Error)]
 
 
-@pytest.mark.parametrize("kind", [pytest.param("standalone", marks=pytest.mark.quick), "cluster"])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param("standalone", marks=pytest.mark.quick),
+        pytest.param("cluster", marks=pytest.mark.smoke),
+    ],
+)
 def test_acknowledged_events_survive_kills(
     kind: str, tmp_path: Path, pytestconfig: pytest.Config
 ) -> None:

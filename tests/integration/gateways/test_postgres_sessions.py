@@ -72,6 +72,7 @@ def by_asyncpg(server, work):
 
 
 @pytest.mark.parametrize("binary", [False, True])
+@pytest.mark.smoke
 def test_values_come_back_as_they_were_sent(pg, binary):
     places = ["%b" if binary else "%t"] * len(VALUES)
     places[len(STORABLE) - 1] += "::text[]"
@@ -193,6 +194,7 @@ def test_cursors_run_concurrently_and_end_with_their_transaction(pg):
     assert len(pg.execute("SHOW QUERIES").fetchall()) == 1
 
 
+@pytest.mark.smoke
 def test_asyncpg_learns_types_and_follows_new_fields(server):
     name = filled(server, [{"a": 1}])
 
@@ -230,6 +232,7 @@ def test_copy_reads_its_own_output(server, pg, options):
     assert rows == [tuple(values)] * 2 + [(None,) * len(values)] * 2
 
 
+@pytest.mark.smoke
 def test_psql_copies_both_ways(server, pg, tmp_path):
     if shutil.which("psql") is None:
         pytest.skip("PSQL TESTS SKIPPED: there is no psql. Install postgresql-client.")

@@ -46,6 +46,7 @@ def connection(deployment: Deployment) -> Iterator[Connection]:
         yield opened
 
 
+@pytest.mark.smoke
 def test_records_come_with_their_offsets_and_times(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
@@ -74,6 +75,7 @@ def test_a_topic_can_be_read_starting_at_its_end(
     assert values(connection, "latest") == [5, 6, 7]
 
 
+@pytest.mark.smoke
 def test_tombstones_delete_and_poison_records_are_quarantined(
     kafka: KafkaCluster, connection: Connection
 ) -> None:

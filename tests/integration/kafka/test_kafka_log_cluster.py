@@ -57,6 +57,7 @@ def rows(connection: Connection, sql: str, **options: object) -> list[tuple]:
     return eventually(lambda: connection.execute(sql, **options).fetchall(), sql, Error)
 
 
+@pytest.mark.smoke
 def test_a_collection_from_its_creation_to_its_drop(
     cluster: Deployment, kafka: KafkaCluster, root: Path
 ) -> None:

@@ -82,6 +82,7 @@ def mistakes(
     return found
 
 
+@pytest.mark.smoke
 def test_everything_has_a_rule() -> None:
     assert METHODS.keys() == table.RPCS.keys() | table.NOT_SERVED
     own = {name.replace("/", ".") for name, one in METHODS.items() if "alder" in one.path}

@@ -29,6 +29,7 @@ def reason_of(call) -> Reason:
     return refused.value.reason
 
 
+@pytest.mark.smoke
 def test_a_cluster_with_mutual_tls_appends_queries_moves_and_backs_up(
     tmp_path, monkeypatch, request
 ):

@@ -242,6 +242,7 @@ def test_leaves_still_aggregate(reader: Connection) -> None:
         "SELECT n FROM v_plain AS __t0",
     ],
 )
+@pytest.mark.smoke
 def test_ways_around_a_view_are_refused_though_cached(
     admin: Connection, reader: Connection, sql: str
 ) -> None:
@@ -266,6 +267,7 @@ def test_ways_around_a_view_are_refused_though_cached(
         ("SELECT 1 UNION SELECT 2 LIMIT (SELECT count(*) FROM (SHOW TABLES))", Reason.UNSUPPORTED),
     ],
 )
+@pytest.mark.smoke
 def test_errors_reveal_no_hidden_data(reader: Connection, sql: str, reason: Reason) -> None:
     refusal(reader, sql, reason)
 

@@ -81,6 +81,7 @@ def callers(server) -> dict[str, Http]:
 
 
 @pytest.mark.parametrize("route", [f"{one.method} {one.path}" for one in API])
+@pytest.mark.smoke
 def test_each_caller_is_allowed_or_denied_as_declared(callers, route, caplog) -> None:
     body, allowed, status = ROUTES[route]
     for name, http in callers.items():

@@ -75,6 +75,7 @@ def exported(page, form: str) -> bytes:
     return download.value.path().read_bytes()
 
 
+@pytest.mark.smoke
 def test_one_click_gives_a_chart_that_suits_the_columns(page) -> None:
     first, second = 1772323200000, 1772409600000
     cities = [[one["km"] for one in TRIPS if one["city"] == city] for city in "ab"]
@@ -199,6 +200,7 @@ def test_a_view_gets_suggested_queries_for_its_zoned_timestamps(page, server) ->
     assert [point["y"] for point in drawn(page, "Time series")[0]] == [30, 30]
 
 
+@pytest.mark.smoke
 def test_markup_stays_text_everywhere(page, server) -> None:
     def shows(selector: str, text: str = MARKUP) -> None:
         expect(page.locator(selector).filter(has_text=text).first).to_be_visible()
