@@ -19,7 +19,7 @@ from aggregator.binding.query import Outputs, Query
 from aggregator.binding.scope import Scope
 from aggregator.binding.select import Select
 from aggregator.functions.text_statistics import Statistics
-from aggregator.statement import barriers, tree
+from aggregator.statement import barriers, instants, tree
 from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.names import Names
 from aggregator.statement.scope import Bindings
@@ -40,7 +40,7 @@ class Bound:
     bindings: Bindings
     columns: list[str]
     instants: tuple[int, ...] = ()
-    """Under a time zone, the positions of the columns whose timestamps are instants."""
+    """The positions of the columns that are TIMESTAMP in UTC, but stand for a TIMESTAMPTZ."""
 
 
 def bind(
@@ -51,20 +51,18 @@ def bind(
     statistics: Statistics = MappingProxyType({}),
     assumptions: Assumptions | None = None,
     inline_ctes: bool = True,
-    zone: str = "",
-    now_us: int = 0,
 ) -> Bound:
-    """Binds a statement. ``collections`` are by name as written.
+    """Binds a statement in the parser's time zone. ``collections`` are by name as written.
 
     Raises AlderError: UNKNOWN_COLUMN, WRONG_TYPE, UNSUPPORTED, LIMIT, and the errors of Alder's own
     functions.
     """
     bindings = Bindings(sql, collections, statistics, assumptions)
-    outputs = Outputs(bindings, Context(parser, bindings, zone, now_us))
+    outputs = Outputs(bindings, Context(parser, bindings))
     bound = Binder(outputs, inline_ctes).query(query, None, {}, closed=True)
     outputs.remove_unused(bound.node)
-    instants = [at for at, one in enumerate(bound.columns) if zone and not one.value.type.has_wall]
-    return Bound(bound.node, bindings, [column.name for column in bound.columns], tuple(instants))
+    in_utc = [at for at, one in enumerate(bound.columns) if instants.is_conversion(one.value.node)]
+    return Bound(bound.node, bindings, [column.name for column in bound.columns], tuple(in_utc))
 
 
 class Binder:
@@ -79,7 +77,10 @@ class Binder:
     def query(
         self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, Cte], closed: bool = False
     ) -> Query:
-        """Binds a query. The select list of a ``closed`` one has exactly its columns."""
+        """Binds a query. The select list of a ``closed`` one has exactly its columns.
+
+        Stored timestamps are not converted there (:mod:`aggregator.statement.instants`).
+        """
         self.outputs.context.spend(_QUERY_NODES)
         entries = node["cte_map"]["map"]
         uses = common_tables.table_names(node) if entries else {}

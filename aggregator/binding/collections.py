@@ -9,7 +9,7 @@ from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement import tree
 from aggregator.statement.names import Field, Names
 from aggregator.statement.scope import Bindings, Reference
-from aggregator.values import types
+from aggregator.values import time_zones, types
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
 from alder.catalog import paths
@@ -25,8 +25,12 @@ _FROM_JSON: Final = frozenset(
 class CollectionTable(Table):
     """One occurrence of a collection in a FROM clause."""
 
-    def __init__(self, alias: str, names: Names, reference: Reference, bindings: Bindings) -> None:
+    def __init__(
+        self, alias: str, names: Names, reference: Reference, bindings: Bindings, zoned: bool
+    ) -> None:
+        """``zoned``: the statement has a time zone, so timestamps are read as TIMESTAMPTZ."""
         super().__init__(alias)
+        self._zoned = zoned
         self._names = names
         self._reference = reference
         self._bindings = bindings
@@ -64,9 +68,10 @@ class CollectionTable(Table):
         if len(entry.types) > 1 and not entry.overflow and known.sql != "JSON":
             parts = self._parts(entry) if known.kind in {Kind.MIXED, Kind.NUMBER} else {}
         has_members = known.is_dynamic or known.kind is Kind.NULL
-        return Value(
+        found = Value(
             node, known, parts, (lambda key: self._member(entry, key)) if has_members else None
         )
+        return time_zones.from_utc(found) if self._zoned else found
 
     def _member(self, entry: Field, key: str) -> Value:
         return self._value(self._names.member(entry, key))
@@ -124,7 +129,10 @@ class CollectionTable(Table):
 
         @cache
         def fields() -> Mapping[str, Type]:
-            return {key: self._type(self._names.member(entry, key)) for key in members}
+            found = {key: self._type(self._names.member(entry, key)) for key in members}
+            if self._zoned:
+                return {key: time_zones.zoned_type(one) for key, one in found.items()}
+            return found
 
         if not (tags or self._names.overflow):
             return Type(Kind.OBJECT, "JSON", fields=fields)

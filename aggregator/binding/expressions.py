@@ -8,7 +8,7 @@ from aggregator.binding import functions
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import Outputs, Query
 from aggregator.binding.scope import BOUND, Column, Found, Scope, unknown_column
-from aggregator.statement import tree
+from aggregator.statement import instants, tree
 from aggregator.statement.access import key_of, steps
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.security import CLOCK, is_volatile
@@ -132,7 +132,8 @@ class Expressions:
             case "OPERATOR_TRY":
                 return Value(plain, operands[0].type)
             case "GROUPING_FUNCTION":
-                return Value(plain, types.NUMBER)
+                keys = [instants.unconverted(one.node) for one in operands]
+                return Value({**node, "children": keys}, types.NUMBER)
         if any(one.type.has_dynamic for one in operands):
             raise unsupported(
                 f"{node['type']} is not supported over JSON or mixed values; cast them, as in "
@@ -149,12 +150,8 @@ class Expressions:
 
     def _cast(self, node: tree.Node, scope: Scope) -> Value:
         value, target = self.value(node["child"], scope), casts.type_of(self.context, node)
-        if self.context.zone and target.sql:
-            if zoned := time_zones.cast(self.context, value, target, node["try_cast"]):
-                return zoned
-            is_nested = time_zones.holds_instants(value.type)
-            if not (is_nested or time_zones.has_instants(self.context, value)):
-                target = target.as_wall()
+        if instants.is_conversion(value.node) and target.sql == value.type.sql:
+            return value
         is_plain = value.type.is_plain and not value.parts
         if is_plain or value.literal is not None or not target.sql:
             return Value({**node, "child": value.node}, target)
@@ -193,17 +190,20 @@ class Expressions:
             example = query.columns[0].value
         elif not exists:
             made["child"], made["subquery"]["node"] = self._any(node, query, scope)
-        made["typed_as"] = self.outputs.add("", example)
-        return Value(made, example.type)
+        made["typed_as"] = self.outputs.add("", time_zones.unconverted(example))
+        return Value(instants.converted_like(example.node, made), example.type)
 
     def _any(self, node: tree.Node, query: Query, scope: Scope) -> tuple[tree.Node, tree.Node]:
         """The two sides of ``value IN (query)`` or ``value > ANY (query)``, in a common type."""
         context, child = self.context, self.value(node["child"], scope)
         alias = self.outputs.bindings.generated_name("t", "subquery")
-        names = [self.outputs.add(one.name, one.value) for one in query.columns]
+        names = [
+            self.outputs.add(one.name, time_zones.unconverted(one.value)) for one in query.columns
+        ]
+        columns = [tree.column(alias, name) for name in names]
         inner = [
-            Value(tree.column(alias, name), one.value.type)
-            for name, one in zip(names, query.columns, strict=True)
+            Value(instants.converted_like(one.value.node, column), one.value.type)
+            for column, one in zip(columns, query.columns, strict=True)
         ]
         outer = list(nested.members(context, child).values()) if len(inner) > 1 else [child]
         if len(outer) != len(inner):
@@ -211,12 +211,13 @@ class Expressions:
         equality = comparisons.is_equality(node["comparison_type"])
         left, right = [], []
         for pair in zip(outer, inner, strict=True):
-            one, other = time_zones.aligned(context, pair)
-            target = comparisons.comparison_type(context, one.type, other.type, equality)
-            left.append(comparisons.key(context, one, target, equality).node)
-            right.append(comparisons.key(context, other, target, equality).node)
+            target = comparisons.comparison_type(context, pair[0].type, pair[1].type, equality)
+            keys = (comparisons.key(context, one, target, equality) for one in pair)
+            one, other = time_zones.operands(context, *keys)
+            left.append(one)
+            right.append(other)
         made = left[0] if len(left) == 1 else tree.function("row", *left)
-        if right == [one.node for one in inner]:
+        if right == columns:
             return made, query.node
         table = {**tree.subquery_table(query.node, alias), "column_name_alias": names}
         return made, tree.select(right, table)
@@ -285,14 +286,14 @@ class Expressions:
             for table in named or level.tables:
                 if table.is_open and (found := table.assume(parts[bool(named) :])):
                     return found
-        if is_bare and first in CLOCK_COLUMNS and self.context.zone:
-            return Column("", time_zones.clock(self.context, first)), ()
         tables = [table for level in chain for table in level.tables]
         # Beside a collection, `user` is far more likely a field that is missing.
         has_fields = any(isinstance(table, CollectionTable) for table in tables)
         if is_bare and first in (CLOCK_COLUMNS if has_fields else _KEYWORDS):
             call = tree.column(first) if first in CLOCK_COLUMNS else tree.function(first)
-            return Column("", Value(call, types.named_type(_KEYWORDS[first]))), ()
+            is_instant = self.context.zone and first == "current_timestamp"
+            known = types.TIMESTAMPTZ if is_instant else types.named_type(_KEYWORDS[first])
+            return Column("", Value(call, known)), ()
         named = [table for table in tables if table.alias.lower() == first]
         assumed = [one for table in named or tables if (one := table.assume(parts[bool(named) :]))]
         return assumed[0] if len(assumed) == 1 else None

@@ -85,7 +85,8 @@ class FromClause:
             names = names.restricted(published.binding_of(node))
         if node["column_name_alias"]:
             names = names.renamed(alias, node["column_name_alias"])
-        scope.tables.append(CollectionTable(alias, names, reference, bindings))
+        zoned = bool(self.expressions.context.zone)
+        scope.tables.append(CollectionTable(alias, names, reference, bindings, zoned))
         return {**tree.table(reference.table, reference.alias), "sample": node["sample"]}
 
     def _subquery(
@@ -166,7 +167,7 @@ class FromClause:
             )
         references = self.expressions.outputs.bindings.references
         begin = len(references)
-        inner = self.expressions.query(node["query"], scope, scope.ctes, closed=True).node
+        inner = self.expressions.query(node["query"], scope, scope.ctes, closed=True).converted()
         describes = node["show_type"] == "DESCRIBE"
         if describes:
             empty = [self._empty(reference) for reference in references[begin:]]

@@ -10,8 +10,8 @@ from aggregator.binding.scope import BOUND, Scope
 from aggregator.functions.allowed import GEO, MATCH, SCORE
 from aggregator.statement import tree
 from aggregator.statement.access import key_of
-from aggregator.statement.security import CLOCK, Catalog
-from aggregator.values import coercions, generic_calls, ordering, time_zones, types
+from aggregator.statement.security import Catalog
+from aggregator.values import coercions, generic_calls, ordering, types
 from aggregator.values.calls import Call
 from aggregator.values.context import element_example
 from aggregator.values.signatures import overloads
@@ -35,8 +35,6 @@ def called(expressions: "Expressions", node: tree.Node, scope: Scope) -> Value:
     written = str(node["function_name"]).lower()
     if written in GEO or written in {MATCH, SCORE}:
         return _own(expressions, written, node, scope)
-    if expressions.context.zone and written in CLOCK and not node["arguments"]:
-        return time_zones.clock(expressions.context, written)
     name = generic_calls.canonical_name(written)
     arguments = tree.arguments(node)
     if name in _LAMBDA_FUNCTIONS and len(arguments) > 1 and arguments[1]["type"] == "LAMBDA":

@@ -10,7 +10,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from aggregator.binding.scope import Column
-from aggregator.statement import tree
+from aggregator.statement import instants, tree
 from aggregator.statement.scope import Bindings
 from aggregator.values import types
 from aggregator.values.context import Context
@@ -80,7 +80,11 @@ class Query:
     _exported: dict[Hashable, tuple[str, tree.Node]] = field(default_factory=dict)
 
     def export(self, node: tree.Node, label: str, optional: bool = True) -> str:
-        """Adds an expression to the select list unless it is there already; returns its name."""
+        """Adds an expression to the select list unless it is there already; returns its name.
+
+        A stored timestamp is added without its conversion (:mod:`aggregator.statement.instants`).
+        """
+        node = instants.unconverted(node)
         key = tuple(node["column_names"]) if node["type"] == "COLUMN_REF" else id(node)
         if key not in self._exported:
             name = self.outputs.add(label, Value(node, types.OTHER))
@@ -100,10 +104,28 @@ class Query:
             if value.node["type"] != "COLUMN_REF":
                 # Evaluating one member again could give another value, as with random().
                 value = replace(value, member=None)
-            moved = value.moved(lambda node: tree.column(alias, self.export(node, column.name)))
+
+            def move(node: tree.Node) -> tree.Node:
+                exported = tree.column(alias, self.export(node, column.name))
+                return instants.converted_like(node, exported)
+
+            moved = value.moved(move)
             return replace(column, value=moved)
 
         return [outside(column) for column in self.columns]
+
+    def converted(self) -> tree.Node:
+        """A closed query as a SELECT in which stored timestamps are converted, too."""
+        if not any(instants.is_conversion(one.value.node) for one in self.columns):
+            return self.node
+        alias = self.outputs.bindings.generated_name("t", "subquery")
+        names = [self.outputs.bindings.generated_name("v", one.name) for one in self.columns]
+        items = [
+            tree.named(instants.converted_like(one.value.node, tree.column(alias, name)), one.name)
+            for one, name in zip(self.columns, names, strict=True)
+        ]
+        table = {**tree.subquery_table(self.node, alias), "column_name_alias": names}
+        return tree.select(items, table)
 
     def as_table(self) -> tuple[tree.Node, list[Column]]:
         """The query as a subquery in a FROM clause, and its columns."""

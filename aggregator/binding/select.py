@@ -10,9 +10,9 @@ from aggregator.binding.query import Query
 from aggregator.binding.scope import BOUND, Column, Scope
 from aggregator.binding.select_list import Item, default_name, expand, unnested
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
-from aggregator.statement import tree
+from aggregator.statement import instants, tree
 from aggregator.statement.security import Catalog, is_volatile
-from aggregator.values import coercions, ordering
+from aggregator.values import coercions, ordering, time_zones
 from aggregator.values.value import Value
 from alder.errors import AlderError, Reason
 
@@ -136,7 +136,7 @@ class Select:
             self._bound.clear()
             groups = self._bind_groups(terms, positions)
         self._query.node["group_expressions"] = [
-            value.node if position is None else self._reference(position)
+            instants.unconverted(value.node) if position is None else self._reference(position)
             for value, position in zip(groups, positions, strict=True)
         ]
         if len(terms) != len(self._node["group_expressions"]):
@@ -205,7 +205,7 @@ class Select:
     def _term(self, term: tree.Node) -> tuple[Value, int | None]:
         position = self._position(term)
         if position is None:
-            return self._expressions.value(term, self._scope), None
+            return time_zones.unconverted(self._expressions.value(term, self._scope)), None
         return self._bound[position].value, position
 
     def _distinct_target(self, term: tree.Node) -> tree.Node:
@@ -235,7 +235,7 @@ class Select:
         node, query = self._query.node, self._query
         if self._closed:
             query.node["select_list"] = [
-                tree.named(one.value.node, one.name) for one in query.columns
+                tree.named(instants.unconverted(one.value.node), one.name) for one in query.columns
             ]
             return
         is_grouped = (

@@ -11,7 +11,7 @@ from aggregator.binding.ctes import Cte
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Outputs, renamed
 from aggregator.binding.scope import Column, Scope, Table
-from aggregator.statement import barriers, tree
+from aggregator.statement import barriers, instants, tree
 from aggregator.values import casts, coercions, nested, ordering, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
@@ -68,7 +68,10 @@ class _Union:
         """The column that combines one value of each input."""
         context = self._outputs.context
         known = [one for one in values if one.kind is not Kind.NULL]
-        has_parts = all(one.parts for one in known) and len({one.type.sql for one in known}) == 1
+        has_one_type = len({one.type.sql for one in known}) == 1
+        if has_one_type and all(instants.is_conversion(one.node) for one in values):
+            return time_zones.from_utc(self.value(label, [*map(time_zones.unconverted, values)]))
+        has_parts = has_one_type and all(one.parts for one in known)
         if self._keeps_all and has_parts:
             origins = frozenset[types.Origin]().union(*(one.type.origins for one in known))
             parts = {
@@ -81,8 +84,11 @@ class _Union:
             one.type.is_dynamic for one in known
         ):
             # DuckDB turns any other type into a string here.
-            nodes = [time_zones.text(context, one).node for one in values]
-            common = types.common_type(map(_as_string, known))
+            values = time_zones.beside_stored(context, values)
+            nodes = [one.node for one in values]
+            common = types.common_type(
+                _as_string(one) for one in values if one.kind is not Kind.NULL
+            )
         elif all(one.type.made or not one.type.has_dynamic for one in known) and any(
             one.type.made for one in known
         ):

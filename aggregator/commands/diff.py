@@ -129,7 +129,7 @@ class _QueryRunner:
     async def rows(self, node: tree.Node) -> pa.Table:
         """Runs the query in this syntax tree and returns its result."""
         sql = await self.server.queries.with_parser(lambda parser: parser.to_sql(node))
-        request = query_pb2.ExecuteRequest()
+        request = query_pb2.ExecuteRequest(time_zone=self.run.zone)
         copy_switches(self.run.request, request)
         inner = dataclasses.replace(
             self.run, request=request, sql=sql, plan_us=0, scatter_us=0, finish_us=0
@@ -162,7 +162,7 @@ class _QueryRunner:
             _input("earlier", earlier, columns, keys),
             *([] if causes is None else [_input("changes", causes, 0, keys)]),
         ]
-        result = await self.server.queries.combined(sql, inputs)
+        result = await self.server.queries.combined(sql, inputs, self.run.zone)
         own = [later.schema.field(place).name for place in range(columns)]
         fields = [
             entry.with_name(name)

@@ -151,8 +151,8 @@ class Engine:
             self.directory.mkdir(parents=True)
 
     @contextmanager
-    def session(self) -> Iterator[Session]:
-        """Reserves a database for one query, and yields a session on it.
+    def session(self, zone: str = "") -> Iterator[Session]:
+        """Reserves a database for one query, and yields a session on it in a time zone.
 
         Another thread may interrupt the session.
         """
@@ -161,6 +161,8 @@ class Engine:
         cursor = database.connection.cursor()
         healthy = False
         try:
+            if zone:
+                duckdb_engine.set_zone(cursor, zone)
             yield Session(cursor, database.copies)
             healthy = True
         except AlderError as error:
@@ -189,6 +191,7 @@ class Engine:
             settings.threads,
             settings.memory_bytes_max,
             duckdb_engine.spilling(spill, settings.spill_bytes_max),
+            zones=True,
         )
         return _Database(connection, Copies(settings.memory_bytes_max // _COPIES_SHARE))
 

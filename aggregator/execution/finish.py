@@ -50,7 +50,7 @@ class _Interruptible:
 
 
 async def finish(
-    engine: Engine, workers: Workers, plan: Plan, answers: Sequence[Gathered]
+    engine: Engine, workers: Workers, plan: Plan, answers: Sequence[Gathered], zone: str
 ) -> pa.Table:
     """Runs the last step of a plan over the tables gathered for it; see :func:`combine`."""
     sql, inputs = plan.sql, []
@@ -63,7 +63,7 @@ async def finish(
             inputs.append(Input(name, (), None, (rows,)))
         else:
             inputs.append(Input(read.table, read.columns, answer.finished, answer.pending))
-    return await combine(engine, workers, sql, inputs, plan.user_names)
+    return await combine(engine, workers, sql, inputs, plan.user_names, zone)
 
 
 def _aggregates_in_one_step(plan: Plan, answers: Sequence[Gathered]) -> bool:
@@ -81,6 +81,7 @@ async def combine(
     sql: str,
     inputs: Sequence[Input],
     user_names: Mapping[str, str],
+    zone: str,
     only_columns: bool = False,
 ) -> pa.Table:
     """Runs a statement over input tables; see :func:`aggregator.engine.engine.run`.
@@ -91,7 +92,7 @@ async def combine(
     runs = _Interruptible()
 
     def finished_rows() -> pa.Table:
-        with engine.session() as session, runs.on(session):
+        with engine.session(zone) as session, runs.on(session):
             return run(engine, session, sql, inputs, user_names, only_columns)
 
     async def attempt() -> pa.Table:

@@ -85,6 +85,11 @@ class Run:
     unbound: Sequence[tuple[str, Version]] = ()
     """The views and saved query in this query whose names are not all bound to fields yet."""
 
+    @property
+    def zone(self) -> str:
+        """The query's time zone; "" for UTC. Raises AlderError(INVALID_ARGUMENT) if unknown."""
+        return checked_zone(self.request.time_zone)
+
     def borrow_from(self, name: str) -> None:
         """Marks the query as reading a view or saved query with the publisher's privileges.
 
@@ -95,7 +100,7 @@ class Run:
         self.progress.concealed = True
         if self.request.as_of:
             raise needs_own_privileges("as_of", self.lent_by)
-        if checked_zone(self.request.time_zone):
+        if self.zone:
             # Another zone would move the times in the conditions that hide rows.
             raise needs_own_privileges("a time zone other than UTC", self.lent_by)
         if Policy.from_proto(self.request.policy).tolerant:

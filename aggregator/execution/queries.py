@@ -53,12 +53,10 @@ from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
 from alder.cluster.membership import CatalogFollower
-from alder.common_errors import unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError, Reason
 from alder.runtime.lanes import Workers
-from alder.sql.zone_names import checked_zone
 from alder.v1 import catalog_pb2, query_pb2
 
 T = TypeVar("T")
@@ -200,9 +198,9 @@ class Queries:
             for read in plan.reads
         ]
         result = await combine(
-            self._engine, self._finishing, plan.sql, inputs, plan.user_names, only_columns=True
+            self._engine, self._finishing, plan.sql, inputs, plan.user_names, run.zone, True
         )
-        return prepared.at, in_zone(result, plan.instants, request.time_zone).schema
+        return prepared.at, in_zone(result, plan.instants, run.zone).schema
 
     async def with_parser(self, call: Callable[[Parser], T]) -> T:
         """Calls a function with the parser, which only one thread may use at a time."""
@@ -218,14 +216,14 @@ class Queries:
 
         Raises AlderError if the statement is invalid or the caller may not run it.
         """
-        if checked_zone(run.request.time_zone):
-            raise unsupported("DIFF works only in UTC; run RESET TimeZone first")
         allowed = await authorized(run, self._plans, self._metadata)
-        return self._plans.literal_tree(allowed.statement, run.request.parameters)
+        return self._plans.literal_tree(allowed.statement, run.request)
 
-    async def combined(self, sql: str, inputs: Sequence[Input]) -> pa.Table:
+    async def combined(self, sql: str, inputs: Sequence[Input], zone: str) -> pa.Table:
         """Runs a generated SELECT over tables in the aggregator's memory. Raises AlderError."""
-        return await combine(self._engine, self._finishing, sql, inputs, {})
+        return in_zone(
+            await combine(self._engine, self._finishing, sql, inputs, {}, zone), (), zone
+        )
 
     def knows(self, sql: str) -> bool:
         """True if this text was parsed as a SELECT before, which means that it is not a command."""
@@ -288,9 +286,9 @@ class Queries:
                 f"may read that data only through {run.lent_by}; wrap the expression in try(...) "
                 "to get NULL instead of this error",
             ) from None
-        if not prepared.plan.instants:
+        if not run.zone:
             return answered
-        result = in_zone(answered.result, prepared.plan.instants, run.request.time_zone)
+        result = in_zone(answered.result, prepared.plan.instants, run.zone)
         return replace(answered, result=result)
 
     async def _with_retries(

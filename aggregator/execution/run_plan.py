@@ -29,6 +29,7 @@ from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
 from aggregator.protection.gather_pool import GatherPool
 from aggregator.protection.running import Stage
+from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import TableName
 from alder.catalog.positions import vectors_of_text
@@ -59,7 +60,7 @@ class PlanRunner:
         self._sealed_values = SealedValuesCache(settings.known_values_bytes)
         self._pool = GatherPool(settings.gathered_total_bytes_max)
         self._estimates = Estimates()
-        self._constants: LruCache[str, pa.Table] = LruCache(PLANS_MAX)
+        self._constants: LruCache[tuple[str, str], pa.Table] = LruCache(PLANS_MAX)
         self._instant: LruCache[str, None] = LruCache(PLANS_MAX)
 
     def is_cached(self, sql: str) -> bool:
@@ -94,7 +95,13 @@ class PlanRunner:
                 lambda read, colocated, to_finish: self._read(
                     run, prepared.at, read, colocated, budget, unfinished and to_finish
                 ),
-                partial(combine, self._engine, self._finishing, user_names=plan.user_names),
+                partial(
+                    combine,
+                    self._engine,
+                    self._finishing,
+                    user_names=plan.user_names,
+                    zone=run.zone,
+                ),
                 self._estimates,
                 prepared.at.rows_stored(),
                 self._settings.joins,
@@ -132,15 +139,15 @@ class PlanRunner:
     async def _finished(self, run: Run, plan: Plan, answers: Sequence[Gathered]) -> pa.Table:
         """Runs the last step of a plan. Caches small results of constant statements."""
         if plan.constant:
-            kept = self._constants.get(plan.sql)
+            kept = self._constants.get((plan.sql, run.zone))
             if kept is not None:
                 return kept
         direct = not run.request.no_direct_lookup
         result = finished_directly(plan, answers) if direct else None
         if result is None:
-            result = await finish(self._engine, self._finishing, plan, answers)
+            result = await finish(self._engine, self._finishing, plan, answers, run.zone)
         if plan.constant and result.nbytes <= SMALL_BYTES:
-            self._constants.put(plan.sql, result)
+            self._constants.put((plan.sql, run.zone), result)
             if not run.request.parameters:
                 self._instant.put(run.sql, None)
         return result
@@ -168,7 +175,7 @@ class PlanRunner:
             )
 
         if read.distinct_column:
-            fragment = read.fragment.SerializeToString(deterministic=True)
+            fragment = request.fragment.SerializeToString(deterministic=True)
             keeps = not run.request.no_memoised_partials
             return await count_distinct(
                 lambda groups: call(groups, None),
@@ -207,6 +214,8 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
         traceparent=TRACEPARENT.get(),
     )
     copy_switches(run.request, request)
+    if run.zone and may_depend_on_zone(read.fragment):
+        request.fragment.time_zone = run.zone
     if not request.latest:
         request.at.CopyFrom(at.positions[read.collection].to_proto())
     as_of = TableName.decode(read.collection).as_of

@@ -38,7 +38,7 @@ async def warm_up(plans: PlanCache, engine: Engine, finishing: Workers) -> tuple
         )
         for read in plan.reads
     ]
-    await combine(engine, finishing, plan.sql, nothing, plan.user_names)
+    await combine(engine, finishing, plan.sql, nothing, plan.user_names, zone="")
     return aggregate, plan
 
 

@@ -1,36 +1,55 @@
 """Labels the instants of a result with the connection's time zone. The values stay in UTC."""
 
 import zoneinfo
-from collections.abc import Sequence
+from collections.abc import Container
+from functools import cache
 
 import pyarrow as pa
 
-from alder.sql.zone_names import checked_zone
+from aggregator.statement import instants
+from alder.contract.arrow_ipc import SQL_TYPE_KEY
 
 
-def in_zone(result: pa.Table, positions: Sequence[int], name: str) -> pa.Table:
-    """The result in which the timestamps of the columns at ``positions`` have a time zone."""
-    if not positions:
+def in_zone(result: pa.Table, in_utc: Container[int], zone: str) -> pa.Table:
+    """The result in which all instants have a time zone that clients can look up.
+
+    The columns at the positions ``in_utc`` are still TIMESTAMP, as they are stored.
+    """
+    if not zone:
         return result
-    zone = checked_zone(name)
-    try:
-        zoneinfo.ZoneInfo(zone)
-    except zoneinfo.ZoneInfoNotFoundError:
-        zone = "UTC"  # DuckDB has some names, such as PST, that clients could not look up.
-    for at in positions:
-        field = result.field(at)
-        labelled = _labelled(field, zone)
+    for at, field in enumerate(result.schema):
+        labelled = field
+        if at in in_utc:
+            sql_type = instants.TYPES[field.metadata[SQL_TYPE_KEY].decode()]
+            labelled = field.with_type(pa.timestamp(field.type.unit, zone))
+            labelled = labelled.with_metadata({SQL_TYPE_KEY: sql_type.encode()})
+        if not _is_known(zone):
+            labelled = _labelled_utc(labelled)
         if labelled != field:
             result = result.set_column(at, labelled, result.column(at).cast(labelled.type))
     return result
 
 
-def _labelled(field: pa.Field, zone: str) -> pa.Field:
+@cache
+def _is_known(zone: str) -> bool:
+    """DuckDB also has some names, such as PST, that are not in the time zone database."""
+    try:
+        zoneinfo.ZoneInfo(zone)
+    except zoneinfo.ZoneInfoNotFoundError:
+        return False
+    return True
+
+
+def _labelled_utc(field: pa.Field) -> pa.Field:
     kind = field.type
-    if pa.types.is_timestamp(kind):
-        return field.with_type(pa.timestamp(kind.unit, zone))
+    if pa.types.is_timestamp(kind) and kind.tz:
+        return field.with_type(pa.timestamp(kind.unit, "UTC"))
     if pa.types.is_list(kind):
-        return field.with_type(pa.list_(_labelled(kind.value_field, zone)))
+        return field.with_type(pa.list_(_labelled_utc(kind.value_field)))
+    if pa.types.is_fixed_size_list(kind):
+        return field.with_type(pa.list_(_labelled_utc(kind.value_field), kind.list_size))
+    if pa.types.is_map(kind):
+        return field.with_type(pa.map_(*map(_labelled_utc, (kind.key_field, kind.item_field))))
     if pa.types.is_struct(kind):
-        return field.with_type(pa.struct([_labelled(one, zone) for one in kind]))
+        return field.with_type(pa.struct([_labelled_utc(one) for one in kind]))
     return field

@@ -264,6 +264,12 @@ class Scatter:
                     Reason.UNAVAILABLE if hedge else Reason.SCHEMA_CHANGED,
                     f"{leaf_of(leaf)} runs an older release than the plan needs; try again",
                 )
+            if answer.trailer.time_zone != request.fragment.time_zone:
+                raise AlderError(
+                    Reason.UNAVAILABLE if hedge else Reason.UNSUPPORTED,
+                    f"{leaf_of(leaf)} runs an older release, which can't compute in the time zone "
+                    f"{request.fragment.time_zone}; finish the upgrade, or run RESET TimeZone",
+                )
             if hedge and request.latest:
                 _check_freshness(answer.trailer.shards, route.reported)
             budget.progress.rows_gathered += answer.rows.num_rows

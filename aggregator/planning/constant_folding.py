@@ -11,7 +11,7 @@ from fractions import Fraction
 from math import ceil, floor, isfinite
 from typing import Final
 
-from aggregator.statement import tree
+from aggregator.statement import instants, tree
 from aggregator.statement.names import Field
 from aggregator.statement.parameters import timestamp_literal
 from aggregator.statement.syntax import Parser
@@ -19,9 +19,9 @@ from aggregator.statement.templates import filled
 from alder.errors import AlderError
 
 FOLDED_MAX: Final = 32
-"""Each value costs a call to DuckDB, so a statement's further values stay as they are."""
+"""Each value costs a call to DuckDB, so a statement's further distinct values stay as they are."""
 _CHEAP: Final = re.compile(
-    r"[-+*/%]|//|to_[a-z]+s|to_timestamp|epoch(_[mu]s)?|make_(date|timestamp(_ms)?)|date_?trunc"
+    r"[-+*/%]|//|to_[a-z]+s|to_timestamp|epoch(_[mu]s)?|make_(date|timestamp(_ms|tz)?)|date_?trunc"
     r"|time_bucket|date_add|add|subtract|timezone|strptime|trunc|floor|ceil|round|least|greatest"
 )
 """The functions that planning may evaluate, because it has no deadline."""
@@ -39,6 +39,14 @@ _TIME_TYPE: Final = re.compile(r"DATE|TIMESTAMP(_S|_MS| WITH TIME ZONE)?")
 _NUMBER_TYPE: Final = re.compile(r"(TINY|SMALL|BIG)INT|INTEGER|DOUBLE|DECIMAL\(\d+,1?\d\)")
 _EXACT_IN_DOUBLE: Final = 1 << 53
 _TYPED_TIME: Final = "typeof(a0) || ':' || epoch_us(a0)"
+_TYPED_LOCAL_DAY: Final = (
+    "typeof(a0) || ':' || CASE WHEN typeof(a0) LIKE '%ZONE' THEN epoch_us(a0::DATE) + "
+    "sign(epoch_us(a0) - epoch_us(a0::DATE::TIMESTAMPTZ)) ELSE epoch_us(a0) END"
+)
+"""Under a time zone, only dates are compared with an instant as they are stored.
+
+For them it only matters whether the instant is at, before or after the midnight of its local date.
+"""
 _TYPED_NUMBER: Final = "typeof(a0) || ':' || CAST(a0 AS VARCHAR)"
 
 
@@ -48,7 +56,8 @@ class Folding:
     def __init__(self, field_of: Callable[[str], Field | None], parser: Parser) -> None:
         self._field_of = field_of
         self._parser = parser
-        self._left = FOLDED_MAX
+        self._values: dict[tuple[str, str], Fraction | None] = {}
+        """Equal expressions must stay equal, or a select list would not match its GROUP BY."""
 
     def folded(self, node: tree.Node) -> tree.Node:
         """The tree with literals in all comparisons that allow it."""
@@ -72,11 +81,14 @@ class Folding:
     ) -> tree.Node:
         """The literal for a value that is compared with a column, or else the value itself."""
         sql_type = self._type_of(column)
-        if not (sql_type and self._left) or _is_literal(node, sql_type) or not _is_cheap(node):
+        if not sql_type or _is_literal(node, sql_type) or not _is_cheap(node):
             return node
-        self._left -= 1
+        key = tree.identity(node), sql_type
         try:
-            value = self._value(node, sql_type)
+            if key not in self._values and len(self._values) < FOLDED_MAX:
+                self._values[key] = None  # It stays so if the evaluation fails.
+                self._values[key] = self._value(node, sql_type)
+            value = self._values.get(key)
             is_exact = rounded is round or sql_type == "DOUBLE"
             if value is None or (is_exact and value.denominator > 1):
                 return node
@@ -97,7 +109,8 @@ class Folding:
     def _value(self, node: tree.Node, sql_type: str) -> Fraction | None:
         """The value in the units of the column; None if they can't be compared exactly."""
         is_time = sql_type in _MICROSECONDS
-        found = self._parser.constant_text(filled(_TYPED_TIME if is_time else _TYPED_NUMBER, node))
+        typed_time = _TYPED_LOCAL_DAY if self._parser.zone else _TYPED_TIME
+        found = self._parser.constant_text(filled(typed_time if is_time else _TYPED_NUMBER, node))
         kind, _, text = (found or "").partition(":")
         if is_time:
             unit = _MICROSECONDS[sql_type]
@@ -121,5 +134,5 @@ def _is_cheap(node: tree.Node) -> bool:
     return all(
         part["class"] in {"CONSTANT", "CAST", "TYPE"} or _CHEAP.fullmatch(tree.function_name(part))
         for part in tree.walk(node)
-        if "class" in part
+        if "class" in part and not instants.is_conversion(part)
     )

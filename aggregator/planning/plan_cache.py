@@ -203,9 +203,7 @@ class PlanCache:
         """The names of all aggregate functions."""
         return self._functions.aggregates
 
-    def literal_tree(
-        self, parsed: ParsedStatement, values: Sequence[query_pb2.Parameter]
-    ) -> tree.Node:
+    def literal_tree(self, parsed: ParsedStatement, request: query_pb2.ExecuteRequest) -> tree.Node:
         """Returns the statement's tree with parameters and the current time replaced by literals.
 
         Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, UNSUPPORTED for a
@@ -215,9 +213,10 @@ class PlanCache:
             raise unsupported(
                 "PIVOT without IN is not supported in DIFF; list the values with ON … IN (…)"
             )
-        given = parameters.literals(parsed.statement, values)
+        zone = checked_zone(request.time_zone)
+        given = parameters.literals(parsed.statement, request.parameters, bool(zone))
         nodes = {name: parameters.as_node(value) for name, value in given.items()}
-        fixed = security.with_fixed_clock(parsed.statement.node, self._wall_clock_us())
+        fixed = security.with_fixed_clock(parsed.statement.node, self._wall_clock_us(), bool(zone))
         return parameters.bound(fixed, nodes)
 
     async def values_query(self, pivot: OpenPivot, parsed: ParsedStatement) -> ParsedStatement:
@@ -247,9 +246,7 @@ class PlanCache:
         this process.
         """
         zone = checked_zone(request.time_zone)
-        given = parameters.literals(parsed.statement, request.parameters)
-        if zone:
-            given = {name: parameters.with_utc_offsets(one) for name, one in given.items()}
+        given = parameters.literals(parsed.statement, request.parameters, bool(zone))
         if any(isinstance(value, dict) and memberships.is_list(value) for value in given.values()):
             # List parameters change the structure of conditions, so the shape can't be shared.
             statement = parsed.statement
@@ -277,9 +274,7 @@ class PlanCache:
             zone,
             join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
         )
-        # Under a zone, the binder replaces now(), so the bound statement does not show it.
-        reads_clock = zone and security.reads_clock(parsed.statement.node)
-        if reads_clock or sum(one.ByteSize() for one in request.parameters) > VALUES_BYTES_MAX:
+        if sum(one.ByteSize() for one in request.parameters) > VALUES_BYTES_MAX:
             plan, _ = await self._in_thread(lambda: self._uncached_plan(spec))
             return plan
         left = json.dumps(others) if others else ""
@@ -376,11 +371,12 @@ class PlanCache:
         """Binds a statement and calls ``build``, unless something must be fetched first."""
         assumptions = Assumptions(spec.known_spellings())
         try:
-            bound = self._bound(spec, node, assumptions)
-            statistics = tuple(dict.fromkeys(bound.bindings.missing_statistics))
-            if statistics or assumptions.missing:
-                return Missing(statistics, frozenset(assumptions.missing))
-            return build(bound)
+            with self._parser.in_zone(spec.zone):
+                bound = self._bound(spec, node, assumptions)
+                statistics = tuple(dict.fromkeys(bound.bindings.missing_statistics))
+                if statistics or assumptions.missing:
+                    return Missing(statistics, frozenset(assumptions.missing))
+                return build(bound)
         except AlderError as error:
             if paths := frozenset({*assumptions.used, *assumptions.missing}):
                 return Missing(spellings=paths, error=error)
@@ -394,22 +390,8 @@ class PlanCache:
             for name, one in spec.collections.items()
         }
         as_written = spec.plan_class == PlanClass.GATHER
-        bound = bind(
-            node,
-            sql,
-            names,
-            self._parser,
-            spec.texts,
-            assumptions,
-            not as_written,
-            spec.zone,
-            self._wall_clock_us() if spec.zone else 0,
-        )
-        if as_written:
-            return bound
-        return replace(
-            inlined(bound, below_groups=not spec.parsed.accelerated), instants=bound.instants
-        )
+        bound = bind(node, sql, names, self._parser, spec.texts, assumptions, not as_written)
+        return bound if as_written else inlined(bound, below_groups=not spec.parsed.accelerated)
 
     def _names_of(self, schema: Schema, changes: bool) -> Names:
         """Returns the column names of a schema, cached by the schema's ``id()``.
@@ -424,7 +406,7 @@ class PlanCache:
         return found[1]
 
     def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
-        fixed = security.with_fixed_clock(bound.node, self._wall_clock_us())
+        fixed = security.with_fixed_clock(bound.node, self._wall_clock_us(), bool(spec.zone))
         fixed = Folding(bound.bindings.field_of, self._parser).folded(fixed)
         fixed = with_bounds(fixed, self._parser)
         plan = self._planner.plan(

@@ -310,11 +310,7 @@ class Planner:
 
 
 def _is_constant(node: tree.Node) -> bool:
-    """True for a SELECT of literals and operators.
-
-    Function calls don't count as constant, because some implicitly use the current time, such as
-    ``age(TIMESTAMP '2000-01-01')``.
-    """
+    """True for a SELECT of literals and operators."""
     return (
         node["type"] == "SELECT_NODE"
         and node["from_table"]["type"] == "EMPTY"

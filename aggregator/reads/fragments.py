@@ -5,7 +5,9 @@ that leaves can look up in indexes. A fragment that is simple enough also has a 
 run without DuckDB.
 """
 
+import re
 from collections.abc import Container, Sequence
+from typing import Final
 
 from aggregator.binding import geo_functions, text_functions
 from aggregator.reads import pushdown, string_time_terms
@@ -22,6 +24,9 @@ from alder.contract.plan_classes import PlanClass
 from alder.sql.inner_strings import key_for, split_key
 from alder.sql.spellings import ANY, Spellings
 from alder.v1 import leaf_pb2
+
+_MAKES_ZONED_VALUES: Final = re.compile("time|from_json|json_transform", re.IGNORECASE)
+"""Occurs in the name of every type with a time zone, and of every function that can create one."""
 
 
 def rows(
@@ -117,6 +122,12 @@ def fragment(
         ],
         terms_exact=all(exact(one, bindings.field_of) for one in conditions),
     )
+
+
+def may_depend_on_zone(made: leaf_pb2.Fragment) -> bool:
+    """False if a fragment has the same result in all time zones, which then share its partials."""
+    texts = made.sql, made.aggregation.top.sql
+    return bool(made.inputs) or any(map(_MAKES_ZONED_VALUES.search, texts))
 
 
 def describe_conditions(

@@ -76,7 +76,7 @@ class Plan:
     ``reductions``: the possible semi-joins. ``broadcasts`` and ``colocated``: alternative plans,
     keyed by the table whose leaves run the join. In a colocated plan those leaves also read a
     second collection locally. ``assumed``: the paths on whose spellings the plan depends.
-    ``instants``: under a time zone, the positions of the result columns that get this zone.
+    ``instants``: the positions of result columns in UTC that stand for a TIMESTAMPTZ.
     ``whole_sql``: the statement with its aggregates in one step, for use if their tables have rows
     instead of partials. In a plan of the class `partials`, that table is named `rows`.
     """

@@ -22,8 +22,10 @@ Value = tree.Node | tuple[str, str]
 """An expression, or the kind and text of a literal as from :func:`tree.literal`."""
 
 
-def literals(statement: Statement, parameters: Sequence[query_pb2.Parameter]) -> dict[str, Value]:
-    """The value of each parameter of a statement, by name.
+def literals(
+    statement: Statement, parameters: Sequence[query_pb2.Parameter], zoned: bool = False
+) -> dict[str, Value]:
+    """The value of each parameter of a statement, by name. ``zoned``: it has a time zone.
 
     Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, LIMIT if a list is too
     long.
@@ -41,7 +43,7 @@ def literals(statement: Statement, parameters: Sequence[query_pb2.Parameter]) ->
             f"the statement has {_count(len(statement.parameters))}, so the value given for "
             f"{', '.join('$' + name for name in unused)} is not used"
         )
-    return {name: _literal(parameter) for name, parameter in values.items()}
+    return {name: _literal(parameter, zoned) for name, parameter in values.items()}
 
 
 def in_order(names: Collection[str]) -> list[str]:
@@ -68,16 +70,10 @@ def as_node(value: Value) -> tree.Node:
     return tree.constant(*value) if isinstance(value, tuple) else value
 
 
-def with_utc_offsets(value: Value) -> Value:
-    """The value in which timestamps say that they are in UTC, so that no time zone shifts them."""
-
-    def marked(cast: tree.Node) -> tree.Node:
-        found = tree.literal(cast["child"])
-        if found is None or cast["type_expr"]["type_name"] != "TIMESTAMP":
-            return {**cast, "child": tree.replaced(cast["child"], "OPERATOR_CAST", marked)}
-        return {**cast, "child": tree.constant("STRING", f"{found[1]}+00")}
-
-    return value if isinstance(value, tuple) else tree.replaced(value, "OPERATOR_CAST", marked)
+def as_instant(timestamp: tree.Node) -> tree.Node:
+    """The TIMESTAMPTZ literal for a TIMESTAMP from :func:`timestamp_literal`."""
+    text = timestamp["child"]["literal"]["text"]
+    return tree.cast(tree.constant("STRING", f"{text}+00"), "TIMESTAMPTZ")
 
 
 def bound(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
@@ -140,7 +136,7 @@ def _count(number: int) -> str:
     return {0: "no parameters", 1: "one parameter"}.get(number, f"{number} parameters")
 
 
-def _literal(parameter: query_pb2.Parameter) -> Value:
+def _literal(parameter: query_pb2.Parameter, zoned: bool) -> Value:
     match parameter.WhichOneof("value"):
         case "string_value":
             return "STRING", parameter.string_value
@@ -156,7 +152,8 @@ def _literal(parameter: query_pb2.Parameter) -> Value:
             hexes = "".join(f"\\x{byte:02X}" for byte in parameter.bytes_value)
             return tree.cast(tree.constant("STRING", hexes), "BLOB")
         case "timestamp_us_value":
-            return timestamp_literal(parameter.timestamp_us_value)
+            timestamp = timestamp_literal(parameter.timestamp_us_value)
+            return as_instant(timestamp) if zoned else timestamp
         case "date_value":
             return timestamp_literal(parameter.date_value * 86_400_000_000, "DATE")
         case "time_us_value":
@@ -169,7 +166,7 @@ def _literal(parameter: query_pb2.Parameter) -> Value:
                     f"a list parameter is longer than {SQL_BYTES_MAX} bytes; append its values to "
                     "a collection and join with that collection"
                 )
-            elements = map(_literal, parameter.list_value.elements)
+            elements = (_literal(one, zoned) for one in parameter.list_value.elements)
             return tree.function(memberships.LIST, *map(as_node, elements))
         case _:
             raise invalid("a parameter has no value; set null_value for NULL")

@@ -14,7 +14,7 @@ from typing import Final
 from aggregator.functions.allowed import CHANGING_ROWS, OWN, VOLATILE
 from aggregator.functions.engine_functions import engine_functions
 from aggregator.statement import tree
-from aggregator.statement.parameters import timestamp_literal
+from aggregator.statement.parameters import as_instant, timestamp_literal
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.table_name import is_default_schema
 from alder.common_errors import forbidden, unsupported
@@ -91,33 +91,52 @@ class Catalog:
         raise unsupported(f"there is no function {name} here; check the spelling")
 
 
-def with_fixed_clock(node: tree.Node, now_us: int) -> tree.Node:
+def with_fixed_clock(node: tree.Node, now_us: int, zoned: bool = False) -> tree.Node:
     """Replaces now(), today() and similar calls with literals, so that all leaves use one time.
 
-    The literal is a TIMESTAMP in UTC without a time zone, like all timestamps in a collection.
+    Like the timestamps in a collection, now() is a TIMESTAMP in UTC, or a TIMESTAMPTZ if the
+    statement is ``zoned``.
     """
 
+    def clock(name: str) -> tree.Node:
+        if not zoned:
+            return timestamp_literal(now_us, CLOCK[name])
+        now = as_instant(timestamp_literal(now_us))
+        if CLOCK[name] == "TIMESTAMP" and "local" not in name:
+            return now
+        return tree.cast(tree.cast(now, "TIMESTAMP"), CLOCK[name])
+
     def replace(part: tree.Node) -> tree.Node:
-        name = ""
-        if part.get("type") == "FUNCTION" and not part["arguments"]:
-            name = str(part["function_name"]).lower()
-        elif part.get("type") == "COLUMN_REF" and len(part["column_names"]) == 1:
-            column = str(part["column_names"][0]).lower()
-            name = column if column in CLOCK_COLUMNS else ""
-        if name in CLOCK:
-            return tree.named(timestamp_literal(now_us, CLOCK[name]), part["alias"])
-        return tree.mapped(part, replace)
+        name, part = _clock_call(part), tree.mapped(part, replace)
+        if not name:
+            return part
+        if name == "age":
+            found = tree.function(
+                name, tree.cast(clock("today"), "TIMESTAMP"), *tree.arguments(part)
+            )
+        elif name == "ago":
+            found = tree.operator("-", clock("now"), tree.cast(tree.arguments(part)[0], "INTERVAL"))
+        else:
+            found = clock(name)
+        return tree.named(found, part["alias"])
 
     return replace(node) if reads_clock(node) else node
 
 
 def reads_clock(node: tree.Node) -> bool:
     """True if the result depends on the current time."""
-    return any(
-        tree.function_name(part) in CLOCK
-        or (part.get("type") == "COLUMN_REF" and part["column_names"][0].lower() in CLOCK_COLUMNS)
-        for part in tree.walk(node)
-    )
+    return any(map(_clock_call, tree.walk(node)))
+
+
+def _clock_call(node: tree.Node) -> str:
+    """The name of the function if a node itself reads the current time; else ""."""
+    if node.get("type") == "COLUMN_REF" and len(node["column_names"]) == 1:
+        name = str(node["column_names"][0]).lower()
+        return name if name in CLOCK_COLUMNS else ""
+    name = tree.function_name(node)
+    if name in CLOCK:
+        return "" if node["arguments"] else name
+    return name if name in {"age", "ago"} and len(node["arguments"]) == 1 else ""
 
 
 def is_volatile(node: tree.Node) -> bool:

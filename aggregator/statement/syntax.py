@@ -6,7 +6,8 @@ Size and depth are limited here, so that no later step recurses too deeply.
 
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -46,8 +47,10 @@ class Parser:
 
     def __init__(self) -> None:
         self._connection = duckdb_engine.connect(
-            settings={"max_expression_depth": EXPRESSION_DEPTH_MAX}
+            settings={"max_expression_depth": EXPRESSION_DEPTH_MAX}, zones=True
         )
+        self.zone = ""
+        """The time zone in which constants are evaluated; "" is UTC."""
         self._printed: LruCache[str, str] = LruCache(_PRINTED_MAX)
         self.templates = Templates(lambda sql: self.parse(sql).node)
         self._types: LruCache[str, DuckDBPyType] = LruCache(_PRINTED_MAX)
@@ -55,6 +58,20 @@ class Parser:
     def close(self) -> None:
         """Closes the DuckDB connection."""
         self._connection.close()
+
+    @contextmanager
+    def in_zone(self, zone: str) -> Iterator[None]:
+        """Sets the time zone while one statement is planned."""
+        if not zone:
+            yield
+            return
+        duckdb_engine.set_zone(self._connection, zone)
+        self.zone = zone
+        try:
+            yield
+        finally:
+            self.zone = ""
+            duckdb_engine.set_zone(self._connection, "")
 
     def parse(self, sql: str) -> Statement:
         """Parses one SELECT. Raises AlderError: SYNTAX, UNSUPPORTED (not one SELECT), LIMIT."""

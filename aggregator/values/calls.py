@@ -11,7 +11,7 @@ from typing import Final
 
 from aggregator.statement import tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, comparisons, nested, time_zones, types, zoned_calls
+from aggregator.values import coercions, comparisons, nested, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.signatures import Argument, Choice, choose, is_generic
 from aggregator.values.types import Kind, Type
@@ -85,13 +85,11 @@ def _chosen(
     parameters = (None,) * len(call.arguments) if choice is None else choice.parameters
     is_coerced = any(map(coercions.is_flexible, call.arguments))
     made = []
-    arguments = _in_zone(context, call, parameters) if context.zone else call.arguments
-    for value, parameter in zip(arguments, parameters, strict=True):
+    for value, parameter in zip(call.arguments, parameters, strict=True):
         passed = value if parameter is None else _passed(context, call, value, parameter)
         is_time = is_coerced and parameter is not None and parameter.kind is Kind.TIME
         if is_time and value.literal and (moment := text_times.key_of(value.literal)):
-            literal = comparisons.time_literal(value.literal, moment)
-            passed = Value(tree.cast(literal, "TIMESTAMP"), types.TIMESTAMP)
+            passed = _time_argument(context, value.literal, moment)
         is_meant = parameter is not None and not is_generic(parameter) and parameter.has_dynamic
         if passed.type.has_dynamic and not (checked or is_meant or _CARRIERS.fullmatch(call.name)):
             raise refusal(call)
@@ -102,27 +100,13 @@ def _chosen(
         result = context.engine_type(node).made_from(one.type for one in made)
     if call.name in _KEEP_INTEGERS and result.kind is Kind.NUMBER:
         result = replace(result, coerced=any(one.type.coerced for one in made))
-    if context.zone:
-        return zoned_calls.called(context, call.name, made, call.build, result)
     return Value(node, result)
 
 
-def _in_zone(context: Context, call: Call, parameters: Sequence[Type | None]) -> list[Value]:
-    """The arguments, of which the times are either all instants or all wall times."""
-    made = list(call.arguments)
-    if call.name in {"timezone", "strptime", "try_strptime"}:
-        return made
-    positions = [at for at, one in enumerate(parameters) if one and one.kind is Kind.TIME]
-    has_instants = any(time_zones.has_instants(context, made[at]) for at in positions)
-    for at in positions:
-        value = time_zones.instant(context, made[at]) if has_instants else made[at]
-        if value.literal is not None:
-            kind = "TIMESTAMPTZ" if has_instants else "TIMESTAMP"
-            value = Value(tree.cast(tree.cast(value.node, kind), "TIMESTAMP"), types.TIMESTAMP)
-        elif coercions.is_flexible(value):
-            value = _passed(context, call, value, types.TIMESTAMP)
-        made[at] = value if has_instants else replace(value, type=value.type.as_wall())
-    return made
+def _time_argument(context: Context, text: str, moment: str) -> Value:
+    if context.zone and text_times.has_offset(text):
+        return time_zones.instant_literal(text, moment)
+    return Value(tree.cast(comparisons.time_literal(text, moment), "TIMESTAMP"), types.TIMESTAMP)
 
 
 def _passed(context: Context, call: Call, value: Value, parameter: Type) -> Value:

@@ -1,8 +1,7 @@
 """Casts that the user wrote. Unlike a coercion, a CAST fails for a value that does not fit."""
 
 from aggregator.statement import templates, tree
-from aggregator.statement.templates import filled
-from aggregator.values import coercions, nested, types
+from aggregator.values import coercions, nested, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
@@ -30,6 +29,8 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> tree.No
             Value(one, types.named_type(sql).with_origins(value.type.origins))
             for sql, one in value.parts.items()
         ]
+        if context.zone:
+            parts = [time_zones.from_utc(one) for one in parts]
         return tree.first_of([cast(context, one, target, attempt) for one in parts])
     if value.kind is Kind.LIST and value.type.has_dynamic and (inner := target.element):
         value = context.mapped(value, lambda one: Value(cast(context, one, inner, attempt), inner))
@@ -53,8 +54,5 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> tree.No
     if not text_times.has_times(context.spellings(value.type.origins)):
         return plain
     # DuckDB's cast ignores an offset, and knows fewer formats.
-    is_exact = target.sql.endswith("_NS")
-    time = (coercions.nanosecond_time if is_exact else coercions.time)(context, value)
-    if target.sql in types.WITH_ZONE:
-        time = filled("timezone('UTC', a0)", time)
+    time = coercions.time(context, value, exact=target.sql.endswith("_NS")).node
     return tree.first_of([templates.cast(time, target.sql, attempt), plain])

@@ -10,9 +10,9 @@ from dataclasses import replace
 from math import isfinite
 from typing import Final
 
-from aggregator.statement import tree
+from aggregator.statement import instants, tree
 from aggregator.statement.templates import filled
-from aggregator.values import types
+from aggregator.values import time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, named_type, position_of
 from aggregator.values.value import Value
@@ -154,31 +154,38 @@ def integer(value: Value, sql_type: str = "BIGINT") -> tree.Node:
     return tree.first_of([tree.cast(exact_integer(value), sql_type, attempt=True), whole])
 
 
-def time(context: Context, value: Value) -> tree.Node:
-    """The value as a TIMESTAMP in UTC, if it is a time or parses as one."""
+def time(context: Context, value: Value, exact: bool = False) -> Value:
+    """The value as a timestamp, if it is a time or parses as one. ``exact``: in nanoseconds.
+
+    Under a time zone it is a TIMESTAMPTZ, unless all its times are dates.
+    """
+    if not is_flexible(value):
+        return value
+    is_zoned = bool(context.zone) and time_zones.has_instants(context, value)
+    sql_type = "TIMESTAMP_NS" if exact else "TIMESTAMP"
+    local = time_zones.local_condition(context, value.type.origins) if is_zoned else ""
+    if is_zoned and "DATE" in value.parts:
+        midnight = time_zones.in_utc(value.parts["DATE"])
+        value = replace(value, parts={**value.parts, "DATE": midnight})
 
     def template(origins: frozenset[types.Origin]) -> str:
         spellings = context.spellings(origins)
+        # The column must be read even if it has no times, so that leaves check that.
+        if exact:
+            key = text_times.key_sql("a0", spellings, local)
+            return f"CASE WHEN a0 IS NOT NULL THEN try_cast(rtrim({key}, 'Z') AS TIMESTAMP_NS) END"
         if not text_times.has_times(spellings):
-            # The column must still be read, so that leaves check that it has no times.
             return "CASE WHEN a0 IS NULL THEN NULL::TIMESTAMP END"
-        return text_times.timestamp_sql("a0", spellings)
+        return text_times.timestamp_sql("a0", spellings, local)
 
-    node = _parsed(value, Kind.TIME, "TIMESTAMP", template)
-    # The mark lets the planner derive a range of strings from a range of times.
-    is_parsed = value.kind is Kind.TEXT and node is not value.node
-    return {**node, "is_time": True} if is_parsed else node
-
-
-def nanosecond_time(context: Context, value: Value) -> tree.Node:
-    """The value as a TIMESTAMP_NS in UTC, if it is a time within the range of that type."""
-
-    def template(origins: frozenset[types.Origin]) -> str:
-        spellings = context.spellings(origins)
-        key = text_times.key_sql("a0", spellings)
-        return f"CASE WHEN a0 IS NOT NULL THEN try_cast(rtrim({key}, 'Z') AS TIMESTAMP_NS) END"
-
-    return _parsed(value, Kind.TIME, "TIMESTAMP_NS", template)
+    node, known = _parsed(value, Kind.TIME, sql_type, template), named_type(sql_type)
+    if value.kind is Kind.TEXT and not exact:
+        # The mark lets the planner derive a range of strings from a range of times.
+        node = {**node, "is_time": True}
+    if not is_zoned:
+        return Value(node, known)
+    is_finite = not (exact or parts_of(value, Kind.TIME))
+    return Value(instants.from_utc(node, sql_type, is_finite), time_zones.zoned_type(known))
 
 
 def boolean(value: Value) -> tree.Node:
@@ -229,10 +236,8 @@ def to(context: Context, value: Value, target: Type) -> Value:
         case Kind.NUMBER:
             coerced = Type(Kind.NUMBER, "DOUBLE", coerced="DOUBLE" not in value.parts)
             return Value(number(value), coerced)
-        case Kind.TIME if target.sql == "TIMESTAMP_NS":
-            return Value(nanosecond_time(context, value), target)
         case Kind.TIME:
-            return Value(time(context, value), types.TIMESTAMP)
+            return time(context, value, exact=target.sql.endswith("_NS"))
         case Kind.BOOLEAN if value.type.is_dynamic:
             return Value(boolean(value), target)
     return value

@@ -32,6 +32,7 @@ _EQUAL_JSON: Final = (
     "CASE json_type(a0) WHEN 'DOUBLE' THEN "
     f"{ordering.EQUAL_DOUBLE.replace('a0', 'CAST(a0 AS DOUBLE)')} ELSE a0 ->> '$' END"
 )
+_USUAL_TYPES: Final = {Kind.INTERVAL: "INTERVAL", Kind.TIME_OF_DAY: "TIME"}
 _MICROSECONDS: Final = len("2026-03-01T08:00:00.000000")
 
 
@@ -42,7 +43,6 @@ def is_equality(operator: str) -> bool:
 
 def compared(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
     """``left operator right``, where the operator is DuckDB's name of a comparison."""
-    left, right = time_zones.aligned(context, [left, right])
     if left.literal is not None and right.literal is not None:
         return tree.comparison(operator, left.node, right.node)
     if left.literal is not None:
@@ -63,14 +63,13 @@ def compared(context: Context, operator: str, left: Value, right: Value) -> tree
 
 def by_keys(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
     """A comparison of one expression of each side, so that DuckDB can join by it."""
-    left, right = time_zones.aligned(context, [left, right])
     if Kind.INTERVAL in (left.kind, right.kind):
         interval = types.named_type("INTERVAL")
         left, right = (coercions.to(context, one, interval) for one in (left, right))
     equality = is_equality(operator)
     target = comparison_type(context, left.type, right.type, equality)
-    sides = [key(context, one, target, equality).node for one in (left, right)]
-    return tree.comparison(operator, *sides)
+    left, right = (key(context, one, target, equality) for one in (left, right))
+    return tree.comparison(operator, *time_zones.operands(context, left, right))
 
 
 def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Value]) -> tree.Node:
@@ -84,7 +83,6 @@ def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Va
 
 def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
     """``value IN (others)``."""
-    value, *others = time_zones.aligned(context, [value, *others])
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
@@ -108,7 +106,6 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
     def combine(pair: list[Type]) -> Type:
         return comparison_type(context, pair[0], pair[-1], equality)
 
-    time_zones.check_alike(context, both)
     if Kind.LIST in kinds and kinds <= {Kind.LIST, Kind.MIXED}:
         return types.list_of(combine([one.element or types.JSON for one in both]))
     if kinds <= _CONTAINERS:
@@ -155,9 +152,9 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
     if target.kind is Kind.NUMBER:
         return coercions.to(context, value, types.NUMBER)
     found = coercions.to(context, value, target)
-    if found.type.is_dynamic:
+    if found.type.is_dynamic or (target.kind is Kind.TIME_OF_DAY and coercions.is_flexible(found)):
         string = coercions.text(value)
-        sql = target.sql or ("INTERVAL" if target.kind is Kind.INTERVAL else "VARCHAR")
+        sql = target.sql or _USUAL_TYPES.get(target.kind, "VARCHAR")
         return Value(templates.cast(string, sql, attempt=True), target)
     return found
 
@@ -218,6 +215,8 @@ def _among_literals(
         return tree.one_of(value.node, options)
     if value.type.explicit:
         return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
+    texts = time_zones.literals_for(context, value, texts)
+    options = [tree.constant("STRING", one) for one in texts]
     found = []
     if numbers and value.kind is Kind.MIXED:
         found += [tree.one_of(one, numbers) for one in coercions.sent_numbers(value)]
@@ -238,10 +237,12 @@ def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
     with_times = context.spellings(origins.union(map(text_times.spellings_of_text, times)))
     if not text_times.has_times(spellings) or text_times.sorts_as_bytes(with_times):
         return ""
-    return text_times.key_sql("a0", spellings)
+    local = time_zones.local_condition(context, value.type.origins)
+    return text_times.key_sql("a0", spellings, local)
 
 
 def _with_literal(context: Context, operator: str, value: Value, text: str) -> tree.Node:
+    [text] = time_zones.literals_for(context, value, [text])
     literal = tree.constant("STRING", text)
     number, moment = spelled_number(text), text_times.key_of(text)
     if value.as_interval is not None and number is None:
@@ -249,6 +250,10 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
     if value.kind is Kind.NUMBER and number is not None:
         return compared(context, operator, value, Value(_number(number), types.NUMBER))
     if value.kind is Kind.TIME and moment is not None:
+        if context.zone and (
+            text_times.has_offset(text) or context.sql_type(value) in types.WITH_ZONE
+        ):
+            return by_keys(context, operator, value, time_zones.instant_literal(text, moment))
         return tree.comparison(operator, value.node, time_literal(text, moment))
     if value.type.explicit and _is_json(text):
         return tree.comparison(operator, tree.cast(value.node, "VARCHAR"), literal)

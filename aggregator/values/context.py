@@ -22,10 +22,8 @@ GROWN_NODES_MAX: Final = 20 * NODES_MAX
 class Context:
     """Templates, the spellings of stored strings, and DuckDB's types, for one statement."""
 
-    def __init__(self, parser: Parser, bindings: Bindings, zone: str = "", now_us: int = 0) -> None:
-        """``zone``: a checked time zone, or "" for UTC. Only a zone needs the time ``now_us``."""
-        self.zone = zone
-        self.now_us = now_us
+    def __init__(self, parser: Parser, bindings: Bindings) -> None:
+        self.zone = parser.zone
         self.parser = parser
         self._bindings = bindings
         self._definitions: dict[str, Value] = {}

@@ -9,9 +9,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from aggregator.statement import tree
+from aggregator.statement import instants, tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, comparisons, nested, ordering, types
+from aggregator.values import (
+    coercions,
+    comparisons,
+    nested,
+    ordering,
+    time_calls,
+    time_zones,
+    types,
+)
 from aggregator.values.calls import Call, by_signature, refusal, unless_null
 from aggregator.values.context import Context, element_example
 from aggregator.values.signatures import overloads
@@ -36,7 +44,7 @@ def canonical_name(name: str) -> str:
 
 def called(context: Context, call: Call) -> Value:
     """The call with coerced arguments, and its type. Raises AlderError(WRONG_TYPE)."""
-    rule, arguments_min = _RULES.get(call.name, (by_signature, 0))
+    rule, arguments_min = _RULES.get(call.name, (time_calls.called, 0))
     return (rule if len(call.arguments) >= arguments_min else by_signature)(context, call)
 
 
@@ -75,6 +83,7 @@ def _collects(context: Context, call: Call) -> Value:
 def _shifts(context: Context, call: Call) -> Value:
     value, *others = call.arguments
     result = value.type
+    others[1:] = time_zones.beside_stored(context, [value, *others[1:]])[1:]
     if len(others) == 2 and result.has_dynamic:
         nodes, result = nested.unified(context, [value, others[1]])
         value, others[1] = (Value(one, result) for one in nodes)
@@ -118,7 +127,8 @@ def _extreme(context: Context, call: Call) -> Value:
     if value.kind is Kind.MIXED:
         return ordering.extreme(context, value, lambda one: Value(call.build([one]), one.type))
     key, unpack = ordering.packed(context, value)
-    return unpack(Value(call.build([key]), key.type))
+    node = instants.converted_like(key.node, call.build([time_zones.unconverted(key)]))
+    return unpack(Value(node, key.type))
 
 
 @_rule("arg_min arg_min_null arg_min_nulls_last arg_max arg_max_null arg_max_nulls_last", 2)
@@ -153,12 +163,12 @@ def _median_time(context: Context, call: Call, lower: Value) -> Value:
     value = call.arguments[0]
     if not text_times.has_times(context.spellings(value.type.origins)):
         return lower
-    time = coercions.to(context, value, types.TIMESTAMP)
+    time, least = (time_zones.unconverted(coercions.time(context, one)) for one in (value, lower))
     no_time = Value(
         filled("CASE WHEN a0 IS NULL THEN strlen(a1) END", time.node, value.node), types.BIGINT
     )
     middle, others = (call.build([one]) for one in (time, no_time))
-    node = filled(_BETWEEN, lower.node, coercions.time(context, lower), middle, others)
+    node = filled(_BETWEEN, lower.node, least.node, middle, others)
     return Value(node, lower.type.with_origins(types.UNKNOWN_ORIGIN))
 
 
@@ -306,27 +316,6 @@ def _divides(context: Context, call: Call) -> Value:
     context.measure(found.node)
     whole = "CASE WHEN a0 = trunc(a0) AND a1 = trunc(a1) THEN trunc(a0 // a1) ELSE a0 // a1 END"
     return Value(filled(whole, *(one.node for one in numbers)), found.type)
-
-
-@_rule("timezone", 2)
-def _at_time_zone(context: Context, call: Call) -> Value:
-    """A time in a string is an instant, so AT TIME ZONE gives the local time there."""
-    zone, value = call.arguments[:2]
-    if coercions.is_flexible(value):
-        instant = filled("timezone('UTC', a0)", coercions.time(context, value))
-        value = Value(instant, types.named_type("TIMESTAMP WITH TIME ZONE"))
-    return by_signature(context, call.having(zone, value))
-
-
-@_rule("time_bucket", 3)
-def _buckets(context: Context, call: Call) -> Value:
-    """The third argument is a zone's name, or the origin if its field is known to have times."""
-    width, value, third = call.arguments[:3]
-    if coercions.is_flexible(third):
-        spellings = context.spellings(third.type.origins)
-        if text_times.has_times(spellings) and spellings != text_times.ANY:
-            call = call.having(width, value, coercions.to(context, third, types.TIMESTAMP))
-    return by_signature(context, call)
 
 
 @_rule("list_value array_value")

@@ -67,8 +67,11 @@ def _extracted(value: Value, key: str, known: Type | None) -> Value:
         node = tree.function("json_extract", document, pointer)
     else:
         node = tree.function("json_extract_string", document, pointer)
-    is_text = known.kind is Kind.TEXT
-    return Value(node if is_text else templates.cast(node, known.sql, attempt=True), known)
+    if known.kind is Kind.TEXT:
+        return Value(node, known)
+    stored = time_zones.stored_type(known)
+    found = Value(templates.cast(node, stored.sql, attempt=True), stored)
+    return found if stored is known else time_zones.from_utc(found)
 
 
 def element(context: Context, value: Value, index: Value) -> Value:
@@ -156,13 +159,10 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
 
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
     """
-    values = time_zones.aligned(context, values)
-    time_zones.check_alike(context, [one.type for one in values])
+    values = time_zones.beside_stored(context, values)
     common = types.common_type(one.type for one in values)
-    if context.zone and any(one.type.has_wall for one in values):
-        common = common.as_wall()
     if common.kind is Kind.TIME:
-        return [coercions.time(context, one) for one in values], common
+        return [coercions.time(context, one).node for one in values], common
     filled_types = {
         one.type.sql for one in values if (one.type.element or one.type).kind is not Kind.NULL
     }

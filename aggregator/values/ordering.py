@@ -11,7 +11,7 @@ from typing import Final
 
 from aggregator.statement import tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, nested, types
+from aggregator.values import coercions, nested, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
@@ -47,7 +47,9 @@ _GREATEST_FIRST: Final = "row(a0 IS NOT NULL, a0, a1 IS NOT NULL, a1, a2)"
 def time_key(context: Context, origins: frozenset[Origin]) -> str:
     """The template for the canonical form of a time; "" if these strings sort as their bytes."""
     spellings = context.spellings(origins)
-    return "" if text_times.sorts_as_bytes(spellings) else text_times.key_sql("a0", spellings)
+    if text_times.sorts_as_bytes(spellings):
+        return ""
+    return text_times.key_sql("a0", spellings, time_zones.local_condition(context, origins))
 
 
 def text_key(context: Context, string: tree.Node, origins: frozenset[Origin]) -> tree.Node:

@@ -1,189 +1,180 @@
-"""Times under a connection's time zone. Nothing here is used if the zone is UTC.
+"""What a connection's time zone means for stored timestamps, and for times in strings.
 
-The zone is written into the SQL, and every engine stays in UTC. So leaves and caches need not know
-about it. A timestamp is an *instant*, held in UTC, unless its type says that it is a *wall time*:
-what a clock shows, as in ``TIMESTAMP '2026-03-01 08:00'``. Dates are wall times too. The two behave
-like DuckDB's TIMESTAMPTZ and TIMESTAMP.
+The engines run in that zone, so DuckDB decides what every function and cast returns. Alder decides
+only which values are instants: stored timestamps, and strings with an offset. Stored strings
+without an offset are in UTC. Dates, literals and computed strings without an offset are local.
 """
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from aggregator.statement import templates, tree
-from aggregator.statement.parameters import timestamp_literal
-from aggregator.statement.security import CLOCK
+from aggregator.statement import instants, tree
+from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, types
+from aggregator.values import types
 from aggregator.values.context import Context
-from aggregator.values.types import Kind, Type
+from aggregator.values.types import Kind, Origin, Type, named_type
 from aggregator.values.value import Value
-from alder.common_errors import unsupported
-from alder.errors import AlderError
 from alder.sql import text_times
+from alder.sql.spellings import layout_of
 
-WALL: Final = replace(types.TIMESTAMP, wall=True)
-_OFFSET: Final = re.compile(r"(:\d\d|T\d{4})[\d.,]*\s*([+-]\d|[A-Za-z])")
+_DATE_LENGTH: Final = len("2026-03-01")
+_SECONDS_LENGTH: Final = len("2026-03-01T08:00:00")
 _DATES: Final = text_times.spellings_of_text("2026-03-01")
-_QUICK: Final = re.compile(r"|[-+*]|to_[a-z]+s|trunc|date_?trunc|timezone")
-_CONSTANT_CLASSES: Final = {None, "CONSTANT", "CAST", "TYPE", "FUNCTION", templates.TEMPLATE}
+_IN_MICROSECONDS: Final = frozenset({"DATE", "TIMESTAMP", types.TIMESTAMPTZ.sql})
+_UTC_TEXTS: Final = (
+    "array_to_string(list_transform(string_split(a0, ','), lambda __lz: coalesce(strftime("
+    "timezone('UTC', try_cast(__lz AS TIMESTAMPTZ)), '%Y-%m-%dT%H:%M:%S'), __lz)), ',')"
+)
 
 
-def local_sql(context: Context, instant: str) -> str:
-    """The SQL for the wall time at an instant."""
-    return f"timezone('{context.zone}', timezone('UTC', CAST({instant} AS TIMESTAMP)))"
+def zoned_type(stored: Type) -> Type:
+    """The type that stored values of this type have under a time zone."""
+    if stored.kind is Kind.LIST and stored.element and stored.element.sql in instants.TYPES:
+        return types.list_of(zoned_type(stored.element))
+    return named_type(instants.TYPES[stored.sql]) if stored.sql in instants.TYPES else stored
 
 
-def utc_sql(context: Context, wall: str) -> str:
-    """The SQL for the instant of a wall time."""
-    return f"timezone('UTC', timezone('{context.zone}', CAST({wall} AS TIMESTAMP)))"
+def stored_type(zoned: Type) -> Type:
+    """The inverse of :func:`zoned_type`."""
+    for stored, sql in instants.TYPES.items():
+        if zoned.sql.removesuffix("[]") == sql:
+            return named_type(zoned.sql.replace(sql, stored))
+    return zoned
 
 
-def offset_sql(context: Context) -> str:
-    """The SQL for the zone's offset in seconds at the instant ``a0``."""
-    return f"((epoch_us({local_sql(context, 'a0')}) - epoch_us(a0)) // 1000000)"
-
-
-def local(context: Context, value: Value) -> Value:
-    """The wall time at an instant; any other value as it is."""
-    if not value.type.is_instant:
+def from_utc(value: Value) -> Value:
+    """Timestamps in UTC as TIMESTAMPTZ; any other value as it is."""
+    zoned = zoned_type(value.type)
+    if zoned is value.type:
         return value
-    return Value(folded(context, filled(local_sql(context, "a0"), value.node)), WALL)
+    return Value(instants.from_utc(value.node, value.type.sql), zoned)
 
 
-def text(context: Context, value: Value) -> Value:
-    """An instant as local text with its offset; any other value as it is."""
-    if not (context.zone and value.type.is_instant):
+def unconverted(value: Value) -> Value:
+    """The timestamp in UTC that a value was converted from; any other value as it is."""
+    if not instants.is_conversion(value.node):
         return value
-    offset = offset_sql(context)
-    sql = (
-        f"CASE WHEN isfinite(a0) THEN CAST({local_sql(context, 'a0')} AS VARCHAR) || "
-        f"regexp_replace(printf('%s%02d:%02d', CASE WHEN {offset} < 0 THEN '-' ELSE '+' END, "
-        f"abs({offset}) // 3600, abs({offset}) // 60 % 60), ':00$', '') "
-        "ELSE CAST(a0 AS VARCHAR) END"
+    return Value(instants.unconverted(value.node), stored_type(value.type))
+
+
+def in_utc(local: tree.Node) -> tree.Node:
+    """The TIMESTAMP in UTC for a date, a local time or an instant."""
+    return tree.function(
+        "timezone", tree.constant("STRING", "UTC"), tree.cast(local, "TIMESTAMPTZ")
     )
-    return Value(filled(sql, value.node), types.TEXT)
 
 
-def folded(context: Context, node: tree.Node) -> tree.Node:
-    """A timestamp as a literal, which indexes can serve, if it is a constant and quick to find."""
-    if not all(
-        part.get("class") in _CONSTANT_CLASSES and _QUICK.fullmatch(tree.function_name(part) or "")
-        for part in tree.walk(node)
-    ):
-        return node
-    try:
-        found = context.parser.constant_text(tree.cast(node, "TIMESTAMP"))
-    except AlderError:
-        return node  # The query fails only if it evaluates the expression.
-    return node if found is None else tree.cast(tree.constant("STRING", found), "TIMESTAMP")
+def operands(context: Context, left: Value, right: Value) -> tuple[tree.Node, tree.Node]:
+    """The sides of a comparison. Where possible both are in UTC, so that indexes can serve it."""
+    if not context.zone or Kind.TIME not in (left.kind, right.kind):
+        return left.node, right.node
+    if all(instants.is_conversion(one.node) for one in (left, right)):
+        return instants.unconverted(left.node), instants.unconverted(right.node)
+    if _is_bound_of(context, right, left):
+        return instants.unconverted(left.node), in_utc(right.node)
+    if _is_bound_of(context, left, right):
+        return in_utc(left.node), instants.unconverted(right.node)
+    return _beside(context, left, right), _beside(context, right, left)
 
 
-def clock(context: Context, name: str) -> Value:
-    """The value of now(), today() or a similar function."""
-    now = Value(timestamp_literal(context.now_us, "TIMESTAMP"), types.TIMESTAMP)
-    if CLOCK[name] != "TIMESTAMP":
-        return Value(
-            tree.cast(local(context, now).node, CLOCK[name]), types.named_type(CLOCK[name])
-        )
-    return local(context, now) if "local" in name else now
+def _is_bound_of(context: Context, bound: Value, value: Value) -> bool:
+    """True if a constant time is compared with converted timestamps."""
+    return (
+        instants.is_conversion(value.node)
+        and value.type.sql == types.TIMESTAMPTZ.sql
+        and tree.last_names(bound.node) <= CLOCK_COLUMNS
+        and context.sql_type(bound) in _IN_MICROSECONDS
+    )
+
+
+def _beside(context: Context, value: Value, other: Value) -> tree.Node:
+    """DuckDB 2.0 ignores the zone when it compares a TIMESTAMPTZ_NS with a local time."""
+    if other.type.sql != "TIMESTAMPTZ_NS" or value.kind is not Kind.TIME:
+        return value.node
+    sql = context.sql_type(value)
+    if sql in types.WITH_ZONE:
+        return value.node
+    return tree.cast(value.node, other.type.sql if sql == "TIMESTAMP_NS" else "TIMESTAMPTZ")
+
+
+def instant_literal(text: str, moment: str) -> Value:
+    """The TIMESTAMPTZ for a string whose canonical form is ``moment``."""
+    sql = "TIMESTAMPTZ" if moment.endswith("000Z") else "TIMESTAMPTZ_NS"
+    written = tree.constant("STRING", moment if text_times.has_offset(text) else moment[:-1])
+    return Value(tree.cast(written, sql), named_type(sql) if "NS" in sql else types.TIMESTAMPTZ)
+
+
+def local_condition(context: Context, origins: frozenset[Origin]) -> str:
+    """The template for "this string is a local time"; "" if no string with these origins is."""
+    if not context.zone:
+        return ""
+    if not _are_stored(origins):
+        return f"NOT regexp_matches(a0, '{text_times.OFFSET}')"
+    if len(layout_of(context.spellings(origins))) > _DATE_LENGTH:
+        return ""
+    return f"strlen(trim(a0)) <= {_DATE_LENGTH}"
+
+
+def _are_stored(origins: frozenset[Origin]) -> bool:
+    return any(isinstance(one, tuple) or one == text_times.ANY for one in origins)
 
 
 def has_instants(context: Context, value: Value) -> bool:
-    """True for an instant, and for strings among which are times other than plain dates."""
-    if not coercions.is_flexible(value):
-        return value.type.is_instant
-    if any(sql != "DATE" for sql in coercions.parts_of(value, Kind.TIME)):
+    """True if a string or mixed value may be a time other than a date."""
+    if value.parts.keys() & instants.TYPES.keys():
         return True
-    if value.kind is Kind.OBJECT or (value.parts and "VARCHAR" not in value.parts):
+    if value.kind not in {Kind.TEXT, Kind.MIXED} or (value.parts and "VARCHAR" not in value.parts):
         return False
     return text_times.has_times(context.spellings(value.type.string_origins) - _DATES)
 
 
-def aligned(context: Context, values: Sequence[Value]) -> Sequence[Value]:
-    """Values that meet, as in a comparison. If one has instants, wall times become instants."""
-    if not context.zone or not any(one.kind is Kind.TIME or _moment(one) for one in values):
+def literals_for(context: Context, value: Value, texts: Sequence[str]) -> Sequence[str]:
+    """The literals to compare a string or mixed value with: local times are rewritten in UTC."""
+    if not context.zone or value.kind not in {Kind.TEXT, Kind.MIXED}:
+        return texts
+    times = [one for one in texts if text_times.key_of(one)]
+    if not times:
+        return texts
+    literals = frozenset(map(text_times.spellings_of_text, times))
+    spellings = context.spellings(value.type.string_origins)
+    if not text_times.has_times(spellings) or (spellings == _DATES and literals == {_DATES}):
+        return texts
+    return _in_utc(context, texts)
+
+
+def beside_stored(context: Context, values: Sequence[Value]) -> Sequence[Value]:
+    """Values that become one column. Beside stored strings, a local time gets an offset."""
+    if not context.zone or not any(
+        _are_stored(one.type.origins) and has_instants(context, one) for one in values
+    ):
         return values
-    instants = [one for one in values if has_instants(context, one)]
-    if not instants:
-        return values
-    is_time = any(one.kind is Kind.TIME for one in instants)
-    return [instant(context, one) if is_time or _is_time(one) else one for one in values]
 
-
-def check_alike(context: Context, met: Sequence[Type]) -> None:
-    """Raises AlderError(UNSUPPORTED) if instants meet wall times where they can't be aligned."""
-    if not context.zone:
-        return
-    if any(one.has_wall for one in met) and any(map(holds_instants, met)):
-        raise unsupported(
-            f"in the time zone {context.zone}, a DATE or TIMESTAMP can't be combined with a stored "
-            "time in this place; cast it to TIMESTAMPTZ"
-        )
-
-
-def holds_instants(found: Type) -> bool:
-    """True if the values are or contain instants, and no wall times."""
-    inner = [found.element] if found.element else found.fields().values()
-    if found.is_dynamic or found.has_wall:
-        return False
-    return found.is_instant or any(map(holds_instants, inner))
-
-
-def _moment(value: Value) -> str | None:
-    return text_times.key_of(value.literal) if value.literal else None
-
-
-def _is_time(value: Value) -> bool:
-    return value.kind is Kind.TIME or _moment(value) is not None
-
-
-def instant(context: Context, value: Value) -> Value:
-    """The instant of a wall time, or of a literal without an offset; else the value as it is."""
-    template = utc_sql(context, "a0")
-    if value.literal is not None:
-        if _OFFSET.search(value.literal):
+    def with_offset(value: Value) -> Value:
+        if value.type.sql == "TIMESTAMP":
+            return Value(tree.cast(value.node, "TIMESTAMPTZ"), types.TIMESTAMPTZ)
+        if value.literal is None or len(value.literal) <= _DATE_LENGTH:
             return value
-        written = (_moment(value) or value.literal).removesuffix("Z")
-        wall = tree.cast(tree.constant("STRING", written), "TIMESTAMP", attempt=True)
-        found = context.parser.constant_text(filled(template, wall))
-        if found is None or text_times.key_of(found) is None:
-            return value
-        found = found.replace(" ", "T") + "Z"
-        origins = frozenset({text_times.spellings_of_text(found)})
-        return Value(
-            tree.constant("STRING", found), types.TEXT.with_origins(origins), literal=found
-        )
-    is_dates = value.kind is Kind.TEXT and not has_instants(context, value)
-    if is_dates and text_times.has_times(context.spellings(value.type.string_origins)):
-        value = Value(coercions.time(context, value), WALL)
-    if value.kind is not Kind.TIME or value.type.is_instant:
-        return value
-    return Value(folded(context, filled(template, value.node)), types.TIMESTAMP)
+        [text] = _in_utc(context, [value.literal])
+        origins = frozenset({text_times.spellings_of_text(text)})
+        known = replace(value.type, origins=origins)
+        return Value(tree.constant("STRING", text), known, literal=text)
+
+    return [with_offset(one) for one in values]
 
 
-def cast(context: Context, value: Value, target: Type, attempt: bool) -> Value | None:
-    """A CAST whose result depends on the zone; None for any other."""
-    if target.kind is Kind.TEXT and value.type.is_instant:
-        return text(context, value)
-    if target.kind not in {Kind.TIME, Kind.TIME_OF_DAY}:
-        return None
-    if target.sql in types.WITH_ZONE:
-        moment = instant(context, value)
-        if moment is value and value.literal is None:
-            return None
-        node = folded(context, tree.cast(moment.node, "TIMESTAMPTZ", attempt))
-        return Value(
-            node, types.TIMESTAMP if node["type_expr"]["type_name"] == "TIMESTAMP" else target
-        )
-    if value.literal is not None and target.is_instant and _OFFSET.search(value.literal):
-        return cast(context, value, types.named_type("TIMESTAMP WITH TIME ZONE"), attempt)
-    if value.type.is_instant:
-        node = templates.cast(local(context, value).node, target.sql, attempt)
-        return Value(node, target.as_wall())
-    if target.is_instant or not has_instants(context, value):
-        return None
-    found = local(context, Value(coercions.time(context, value), types.TIMESTAMP)).node
-    plain = templates.cast(coercions.text(value), target.sql, attempt)
-    return Value(tree.first_of([templates.cast(found, target.sql, attempt), plain]), target)
+def _in_utc(context: Context, texts: Sequence[str]) -> list[str]:
+    """The strings, in which each local time is replaced by its ISO form in UTC."""
+    keys = {one: text_times.key_of(one) for one in texts if not text_times.has_offset(one)}
+    local = {one: key for one, key in keys.items() if key}
+    if not local:
+        return list(texts)
+    # One call for all, because a list may have thousands of times.
+    joined = tree.constant("STRING", ",".join(key[:_SECONDS_LENGTH] for key in local.values()))
+    seconds = str(context.parser.constant_text(filled(_UTC_TEXTS, joined))).split(",")
+    found = {
+        text: f"{utc}{key[_SECONDS_LENGTH:-1].rstrip('0').rstrip('.')}Z"
+        for (text, key), utc in zip(local.items(), seconds, strict=True)
+    }
+    return [found.get(one, one) for one in texts]

@@ -62,8 +62,6 @@ class Type:
     function, whose subscripts are DuckDB's. ``explicit``: such JSON from ``->`` or a subscript,
     whose text and equality are also those of the JSON text. ``inner_origins``: the origins of the
     strings at any depth inside a dynamic value. ``members``: the number of types inside a struct.
-    ``wall``: a timestamp that is no instant; set only under a time zone
-    (:mod:`aggregator.values.time_zones`).
     """
 
     kind: Kind
@@ -76,23 +74,6 @@ class Type:
     explicit: bool = False
     inner_origins: frozenset[Origin] = UNKNOWN_ORIGIN
     members: int = 0
-    wall: bool = False
-
-    @property
-    def is_instant(self) -> bool:
-        """True for a timestamp that a connection's time zone applies to."""
-        return self.kind is Kind.TIME and self.sql != "DATE" and not self.wall
-
-    @property
-    def has_wall(self) -> bool:
-        """True if the values are or contain dates or wall times."""
-        return self.wall or self.sql == "DATE" or any(one.has_wall for one in self._inner())
-
-    def as_wall(self) -> "Type":
-        """The type in which timestamps without a zone, also those of a list, are wall times."""
-        if self.kind is Kind.LIST and self.element is not None:
-            return replace(self, element=self.element.as_wall())
-        return replace(self, wall=True) if self.is_instant and self.sql not in WITH_ZONE else self
 
     @property
     def is_dynamic(self) -> bool:
@@ -194,6 +175,7 @@ NUMBER: Final = Type(Kind.NUMBER)
 BIGINT: Final = Type(Kind.NUMBER, "BIGINT")
 TEXT: Final = Type(Kind.TEXT, "VARCHAR")
 TIMESTAMP: Final = Type(Kind.TIME, "TIMESTAMP")
+TIMESTAMPTZ: Final = Type(Kind.TIME, "TIMESTAMP WITH TIME ZONE")
 BOOLEAN: Final = Type(Kind.BOOLEAN, "BOOLEAN")
 OTHER: Final = Type(Kind.OTHER)
 
@@ -298,8 +280,7 @@ def common_type(types: Iterable[Type]) -> Type:
     if len(kinds) == 1:
         origins = origins if all(one.origins for one in known) else frozenset()
         coerced = any(one.coerced for one in known)
-        wall = any(one.wall for one in known)
-        return replace(known[0], sql=sql, origins=origins, coerced=coerced, wall=wall)
+        return replace(known[0], sql=sql, origins=origins, coerced=coerced)
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]
     return replace(others[0], sql="").made_from(others) if others else OTHER

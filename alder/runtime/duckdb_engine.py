@@ -1,8 +1,8 @@
 """Opens DuckDB with safe settings, for every part of the server that runs SQL.
 
 Statements contain expressions from users. So a connection can't use files, the network, extensions
-or Python variables, and can't change its settings. The time zone is always UTC, so that stored data
-and query results don't depend on the machine.
+or Python variables, and can't change its settings. The time zone is UTC unless a query names
+another one, so that stored data and query results don't depend on the machine.
 """
 
 from collections.abc import Mapping
@@ -18,6 +18,7 @@ _SHUT_OFF: Final = (
     "SET GLOBAL TimeZone = 'UTC'; "
     "SET lock_configuration = true"
 )
+_ALLOW_ZONES: Final = "SET allowed_configs = ['TimeZone']; "
 
 
 def spilling(directory: Path | None, bytes_max: int) -> dict[str, str]:
@@ -33,12 +34,13 @@ def connect(
     threads: int = 1,
     memory_bytes: int | None = None,
     settings: Mapping[str, str | int] = MappingProxyType({}),
+    zones: bool = False,
 ) -> duckdb.DuckDBPyConnection:
     """Opens a connection to a new in-memory DuckDB database.
 
     ``memory_bytes`` is the memory limit; None means DuckDB's default, which is most of the
     machine's memory. ``settings`` are additional DuckDB settings. DuckDB writes nothing to disk
-    unless they include ``temp_directory``.
+    unless they include ``temp_directory``. ``zones``: :func:`set_zone` may be used.
     """
     config: dict[str, str | bool | int | float | list[str]] = {
         "threads": threads,
@@ -51,5 +53,11 @@ def connect(
     if memory_bytes is not None:
         config["memory_limit"] = f"{memory_bytes >> 20}MiB"
     connection = duckdb.connect(":memory:", config=config)
-    connection.execute(_SHUT_OFF).fetchall()
+    connection.execute(_ALLOW_ZONES + _SHUT_OFF if zones else _SHUT_OFF).fetchall()
     return connection
+
+
+def set_zone(connection: duckdb.DuckDBPyConnection, zone: str) -> None:
+    """Sets the time zone of one connection or cursor; "" is UTC. Raises duckdb.Error."""
+    name = (zone or "UTC").replace("'", "''")
+    connection.execute(f"SET SESSION TimeZone = '{name}'").fetchall()

@@ -5,7 +5,6 @@ from typing import Final
 
 REFUSED: Final = frozenset(
     {
-        "ago",
         "cast_to_type",
         "combine",
         "combine_aggr",

@@ -84,6 +84,11 @@ def has_numbers(spellings: Spellings) -> bool:
     return NUMBER in spellings
 
 
+def may_begin_with_digit(spellings: Spellings) -> bool:
+    """True if some string that is not a time may begin with a digit."""
+    return bool(spellings & {DIGIT, DATED, ANY_TIME})
+
+
 def sorts_as_bytes(spellings: Spellings) -> bool:
     """True if comparing the strings' bytes gives the same result as comparing their sort keys."""
     return not has_times(spellings) or (bool(layout_of(spellings)) and DIGIT not in spellings)

@@ -5,8 +5,8 @@ its canonical form, YYYY-MM-DDTHH:MM:SS.nnnnnnnnnZ in UTC. The sort key of any o
 string. Keys compare by bytes.
 
 The functions here take a SQL expression, which may occur several times in their result, and the
-spellings of its strings (:mod:`alder.sql.spellings`). Their SQL never fails, and does not depend on
-DuckDB's TimeZone setting.
+spellings of its strings (:mod:`alder.sql.spellings`). Their SQL never fails. It depends on DuckDB's
+TimeZone setting only for the strings that meet the SQL condition ``local``, if there is one.
 """
 
 import re
@@ -16,13 +16,13 @@ from alder.sql.spellings import (
     ANY,
     ANY_TIME,
     DATED,
-    DIGIT,
     Spellings,
     begins_with_date,
     covers,
     has_numbers,
     has_times,
     layout_of,
+    may_begin_with_digit,
     merged,
     sorts_as_bytes,
     spellings_of,
@@ -41,10 +41,12 @@ from alder.sql.time_formats import (
 
 __all__ = [
     "ANY",
+    "OFFSET",
     "Spellings",
     "begins_with_date",
     "covers",
     "has_numbers",
+    "has_offset",
     "has_times",
     "key_of",
     "key_sql",
@@ -59,21 +61,32 @@ __all__ = [
 _ISO: Final = r"\d{4}-\d\d-\d\d" + ISO_CLOCK.replace("?P<zone>", "?:")
 _NANOSECONDS: Final = r"^[^\[]*[.,]\d{6}(\d{1,3})"
 _NANOSECONDS_BYTES_MIN: Final = len("2024-5-2 1:2:3.1234567")
+OFFSET: Final = r"(:\d\d?|\d[T ]\d{2,6})([.,]\d+)? ?([+-]\d|[A-Za-z])"
+"""Finds the offset or the name of a zone in a string that is a time."""
 
 
-def timestamp_sql(text: str, spellings: Spellings) -> str:
+def has_offset(time: str) -> bool:
+    """True if a string that is a time has an offset or the name of a zone."""
+    return re.search(OFFSET, time) is not None
+
+
+def timestamp_sql(text: str, spellings: Spellings, local: str = "") -> str:
     """SQL for the time in a string, as a TIMESTAMP in UTC; NULL if the string is not a time."""
     if not has_times(spellings):
         return "CAST(NULL AS TIMESTAMP)"
+    if local:
+        time = timestamp_sql(text, spellings)
+        shifted = f"make_timestamp(epoch_us(CAST({time} AS TIMESTAMPTZ)))"
+        return f"CASE WHEN {local} THEN {shifted} ELSE {time} END"
     # A cast to TIMESTAMP ignores an offset, and one to TIMESTAMPTZ needs it.
     iso = f"try_cast({text} AS TIMESTAMP)"
     if not layout_of(spellings):
-        has_offset = f"contains({text}, '+') OR {text} LIKE '%:%-%'"
-        iso = f"CASE WHEN {has_offset} THEN {_with_offset(text)} ELSE {iso} END"
+        is_signed = f"contains({text}, '+') OR {text} LIKE '%:%-%'"
+        iso = f"CASE WHEN {is_signed} THEN {_with_offset(text)} ELSE {iso} END"
     elif _may_have_offset(spellings):
         iso = _with_offset(text)
     is_iso = f"{text} >= '0001' AND {text} < ':'"
-    if spellings & {DIGIT, DATED, ANY_TIME}:
+    if may_begin_with_digit(spellings):
         is_iso += f" AND regexp_full_match({text}, '{_ISO}')"
     if not spellings & {DATED, ANY_TIME}:
         return f"CASE WHEN {is_iso} THEN {iso} END"
@@ -85,13 +98,13 @@ def timestamp_sql(text: str, spellings: Spellings) -> str:
     )
 
 
-def key_sql(text: str, spellings: Spellings) -> str:
+def key_sql(text: str, spellings: Spellings, local: str = "") -> str:
     """SQL for the canonical form of the time in a string; NULL if the string is not a time."""
     if not has_times(spellings):
         return "CAST(NULL AS VARCHAR)"
-    time, digits = timestamp_sql(text, spellings), _nanosecond_digits(text, spellings)
+    time, digits = timestamp_sql(text, spellings, local), _nanosecond_digits(text, spellings)
     key = f"strftime({time}, '%Y-%m-%dT%H:%M:%S.%f{'' if digits else '000Z'}')"
-    if _may_have_offset(spellings):
+    if local or _may_have_offset(spellings):
         key = f"replace({key}, '{LAST_DAY[0]}', '{LAST_DAY[1]}')"
     return f"({key} || {digits} || 'Z')" if digits else key
 

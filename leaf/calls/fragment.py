@@ -272,7 +272,9 @@ class FragmentCalls:
         self.activity.note(request)
         response, result = await in_turn(self.workers, answer, timeout_s)
         if result.build is not None:
-            self._builds.add((*shards, fragment.sql), list(shards.items()), result.build)
+            self._builds.add(
+                (*shards, fragment.sql, fragment.time_zone), list(shards.items()), result.build
+            )
         return response
 
 

@@ -55,6 +55,7 @@ def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrail
         elapsed_us=round((time.monotonic() - started_s) * 1e6),
         joined=result.joined,
         knows_spellings=True,
+        time_zone=result.zone,
     )
     if result.omitted is not None:
         trailer.groups_left_out = True

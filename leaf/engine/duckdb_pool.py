@@ -118,13 +118,14 @@ class _Relation(Protocol):
     def to_arrow_reader(self, batch_size: int) -> pa.RecordBatchReader: ...
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Connection:
     """A DuckDB connection with its registered table and its cache of prepared relations."""
 
     duckdb: duckdb.DuckDBPyConnection
     rows: _CurrentTable
-    bound: LruCache[str, tuple[pa.Schema, _Relation]]
+    bound: LruCache[tuple[str, str], tuple[pa.Schema, _Relation]]
+    zone: str = ""
 
     def relation(self, sql: str) -> _Relation | None:
         """Prepares a SELECT statement as a DuckDB relation, and caches the relation for reuse.
@@ -133,13 +134,13 @@ class _Connection:
         table again on every run, so it stays valid for later tables with the same schema. Caching
         pays off because preparing takes a third of the time of a small query.
         """
-        schema, known = self.rows.table.schema, self.bound.get(sql)
+        schema, known = self.rows.table.schema, self.bound.get((sql, self.zone))
         if known is not None and known[0].equals(schema):
             return known[1]
         made = self.duckdb.sql(sql)
         # Any other kind of relation has already run, and would return the same rows again.
         if made is not None and made.type == "QUERY_RELATION":
-            self.bound.put(sql, (schema, made))
+            self.bound.put((sql, self.zone), (schema, made))
         return cast(_Relation | None, made)
 
 
@@ -170,12 +171,13 @@ class Engine:
         cancellation: Cancellation,
         inputs: Sequence[EngineInput] = (),
         result_bytes_max: int = 1 << 62,
+        zone: str = "",
     ) -> pa.Table:
         """Runs a fragment's ``sql`` in DuckDB, and returns the result.
 
         The table ``physical`` holds the stored columns. The query ``projection_sql`` converts these
         columns to the fragment's main input, the table ``rows``. ``inputs`` are any other tables
-        that the fragment reads.
+        that the fragment reads. ``zone`` is the time zone; "" is UTC.
 
         Raises AlderError: WRONG_TYPE if a value can't be converted, LIMIT if the query needs too
         much memory, DEADLINE if it is cancelled, INVALID_ARGUMENT if the statement can't be run,
@@ -189,6 +191,9 @@ class Engine:
         healthy = False
         try:
             with ExitStack() as sources, cancellation.running(connection.duckdb):
+                if zone != connection.zone:
+                    duckdb_engine.set_zone(connection.duckdb, zone)
+                    connection.zone = zone
                 if streams:
                     tables[TABLE] = physical
                 else:
@@ -237,9 +242,10 @@ class Engine:
                 threads=self._threads,
                 memory_bytes=self._memory_bytes,
                 settings=duckdb_engine.spilling(spill, self._spill_bytes_max),
+                zones=True,
             )
         else:
-            connection = duckdb_engine.connect(memory_bytes=self._memory_bytes)
+            connection = duckdb_engine.connect(memory_bytes=self._memory_bytes, zones=True)
             connection.register(TABLE, rows)
         return _Connection(connection, rows, LruCache(_RELATIONS_MAX))
 

@@ -300,7 +300,9 @@ class Aggregation:
     def _ranking(self, partial: CodePartial, top: leaf_pb2.TopGroups) -> Ranking:
         columns = self._aggregates(partial, None)
         try:
-            order = order_of(top, columns, self._engine, self._context.cancellation)
+            order = order_of(
+                top, columns, self._engine, self._context.cancellation, self._plan.zone
+            )
             return ranking_of(order, top.descending)
         except Unsupported:
             return NO_RANKING
@@ -329,6 +331,7 @@ class Aggregation:
                 columns,
                 self._engine,
                 self._context.cancellation,
+                plan.zone,
                 self._requested.threshold,
             )
             if plan.top.result and found.order is not None:

@@ -50,6 +50,7 @@ class KernelPlan:
     schema: pa.Schema
     top: leaf_pb2.TopGroups | None
     searched: tuple[tuple[str, Index], ...] = ()
+    zone: str = ""
 
     @property
     def grouped_by(self) -> tuple[RowValue, ...]:
@@ -84,7 +85,8 @@ def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema) -> KernelPlan:
             raise Unsupported
         if len(message.columns) > 1 and not message.sql:
             raise Unsupported
-        return RowValue(tuple(bindings[name] for name in message.columns), message.sql)
+        read = tuple(bindings[name] for name in message.columns)
+        return RowValue(read, message.sql, fragment.time_zone)
 
     def condition(message: leaf_pb2.RowCondition) -> RowCondition:
         return RowCondition(value(message.value), tuple(message.terms))
@@ -120,4 +122,5 @@ def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema) -> KernelPlan:
             for term in fragment.terms
             for tag, index in _SEARCHED.get(term.operator, ())
         ),
+        zone=fragment.time_zone,
     )

@@ -45,13 +45,19 @@ class ShardPart:
 
 
 class RowValue:
-    """A value per row: bindings, and the SQL over them ("": the only column). Immutable."""
+    """A value per row: bindings, and the SQL over them ("": the only column). Immutable.
 
-    def __init__(self, bindings: tuple[leaf_pb2.ColumnBinding, ...], sql: str) -> None:
+    ``zone`` is the time zone in which the SQL runs.
+    """
+
+    def __init__(
+        self, bindings: tuple[leaf_pb2.ColumnBinding, ...], sql: str, zone: str = ""
+    ) -> None:
         self.bindings: Final = bindings
         self.sql: Final = sql
+        self.zone: Final = zone if sql else ""
         texts = tuple(binding.SerializeToString(deterministic=True) for binding in bindings)
-        self.key: Final = texts, sql
+        self.key: Final = texts, sql, self.zone
         """Equal for values that mean the same."""
         self.stored: Final = _stored_column(bindings[0]) if len(bindings) == 1 else None
         """The one stored column that the only binding's column is; None if there is none."""
@@ -141,7 +147,9 @@ class ValueReader:
     ) -> pa.Array:
         sql = f"SELECT {value.expression} AS {_RESULT} FROM rows"
         try:
-            result = self._engine.run(physical, projection_sql, sql, context.cancellation)
+            result = self._engine.run(
+                physical, projection_sql, sql, context.cancellation, zone=value.zone
+            )
         except AlderError as error:
             if error.reason in {Reason.DEADLINE, Reason.CORRUPT}:
                 raise

@@ -157,7 +157,9 @@ class KernelJob:
             nothing = projected.needs.schema().empty_table()
             nothing = nothing.rename_columns(engine_names(nothing.num_columns))
             cancellation = self.context.cancellation
-            result = self.kernels.engine.run(nothing, projected.sql, fragment.sql, cancellation)
+            result = self.kernels.engine.run(
+                nothing, projected.sql, fragment.sql, cancellation, zone=fragment.time_zone
+            )
             known = kernel_plan(fragment, result.schema)
             plans.put((self.name, self.memoise), known)
         return known

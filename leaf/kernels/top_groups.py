@@ -75,6 +75,7 @@ def top_groups(
     columns: pa.Table,
     engine: Engine,
     cancellation: Cancellation,
+    zone: str,
     threshold: int | None = None,
 ) -> ChosenGroups:
     """The first groups, and those up to a threshold. ``columns`` has the aggregates of all groups.
@@ -85,7 +86,7 @@ def top_groups(
     if not columns.num_rows or (few and not top.result):
         return ChosenGroups()
     try:
-        order = order_of(top, columns, engine, cancellation)
+        order = order_of(top, columns, engine, cancellation, zone)
         if few:
             return ChosenGroups(None, order)
         values = ordering_values(order)
@@ -139,9 +140,13 @@ def _best_groups(
 
 
 def order_of(
-    top: leaf_pb2.TopGroups, columns: pa.Table, engine: Engine, cancellation: Cancellation
+    top: leaf_pb2.TopGroups,
+    columns: pa.Table,
+    engine: Engine,
+    cancellation: Cancellation,
+    zone: str,
 ) -> pa.Array:
-    """The ordering values of groups. An expression is evaluated by the engine.
+    """The ordering values of groups. An expression is evaluated by the engine, in the time zone.
 
     Raises Unsupported, AlderError(DEADLINE).
     """
@@ -158,7 +163,7 @@ def order_of(
     projection_sql = f"SELECT {', '.join(items)} FROM {TABLE}"
     sql = f"SELECT {top.sql} AS {_RESULT} FROM rows"
     try:
-        result = engine.run(physical, projection_sql, sql, cancellation)
+        result = engine.run(physical, projection_sql, sql, cancellation, zone=zone)
     except AlderError as error:
         if error.reason is Reason.DEADLINE:
             raise

@@ -64,7 +64,13 @@ class EngineScan:
         rows = scan if scan.rows_max > INLINE_ROWS_MAX else scan.table(tools.scan_bytes_max)
         projected = filtered_sql(self.plan.sql, fragment.key_filters)
         return tools.engine.run(
-            rows, projected, fragment.sql, self.cancellation, self.inputs, tools.scan_bytes_max
+            rows,
+            projected,
+            fragment.sql,
+            self.cancellation,
+            self.inputs,
+            tools.scan_bytes_max,
+            fragment.time_zone,
         )
 
 

@@ -94,7 +94,9 @@ def run_fragment(
     for shard in shards:
         shard.note_reads(counts)
     scans = partial(_scans, shards)
-    return replace(result, scans=scans(), joined=_scans(others), final_scans=scans)
+    return replace(
+        result, scans=scans(), joined=_scans(others), final_scans=scans, zone=fragment.time_zone
+    )
 
 
 def _scans(shards: Sequence[ShardAtCut]) -> tuple[leaf_pb2.ShardScan, ...]:

@@ -70,6 +70,7 @@ class FragmentResult:
     ``fixed`` names those that never change, so that the caller can keep them. They may come as a
     ``stream`` instead of the table; ``final_scans`` then gives the statistics after it was read.
     ``build`` fills the kernels' caches for the next such fragment; it should run in the background.
+    ``zone`` is the fragment's time zone.
     """
 
     table: pa.Table
@@ -82,6 +83,7 @@ class FragmentResult:
     stream: RowStream | None = None
     build: Callable[[Cancellation], None] | None = None
     final_scans: Callable[[], tuple[leaf_pb2.ShardScan, ...]] | None = None
+    zone: str = ""
 
 
 @dataclass(frozen=True, slots=True)

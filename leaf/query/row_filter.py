@@ -221,6 +221,7 @@ class RowFilter:
         """``keys`` are the values of the fragment's key filters."""
         self._context = context
         self._engine = engine
+        self._zone = fragment.time_zone
         self._bindings = {binding.name: binding for binding in fragment.columns}
         aggregates = fragment.HasField("aggregation")
         described = fragment.aggregation.conditions if aggregates else fragment.conditions
@@ -279,7 +280,9 @@ class RowFilter:
         test = " AND ".join(f"({one.value.expression})" for one in unchecked)
         sql = f"SELECT CASE WHEN {test} THEN true ELSE false END FROM rows"
         try:
-            result = self._engine.run(table, plan.sql, sql, self._context.cancellation)
+            result = self._engine.run(
+                table, plan.sql, sql, self._context.cancellation, zone=self._zone
+            )
         except AlderError as error:
             if error.reason is Reason.DEADLINE:
                 raise
@@ -298,7 +301,9 @@ class RowFilter:
         names = message.value.columns
         if not names or not set(names) <= set(self._bindings):
             raise invalid("a condition of the fragment reads a column that the fragment lacks")
-        value = RowValue(tuple(self._bindings[name] for name in names), message.value.sql)
+        value = RowValue(
+            tuple(self._bindings[name] for name in names), message.value.sql, self._zone
+        )
         column = plain_column(value)
         if column is None:
             return _Condition(value, ())

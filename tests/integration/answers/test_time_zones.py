@@ -44,6 +44,9 @@ STATEMENTS = [
     "SELECT hour(x) FROM (SELECT _time x FROM t UNION ALL SELECT DATE '2026-01-01') ORDER BY 1",
     "SELECT TIMESTAMP '2026-03-29 02:30', TIMESTAMPTZ '2026-07-01', hour(to_timestamp(0)),"
     " hour(make_timestamp(2026, 1, 1, 5, 0, 0)), make_timestamptz(2026, 1, 1, 5, 0, 0)",
+    "SELECT strftime(_time, '%z %Z'), range(_time, _time + INTERVAL 3 DAY, INTERVAL 1 DAY),"
+    " [_time] > [DATE '2026-03-29'], format('{}', _time), to_json(_time)::VARCHAR,"
+    " count(*) OVER (ORDER BY _time RANGE INTERVAL 1 DAY PRECEDING) FROM t ORDER BY n",
 ]  # fmt: skip
 ROWS = [
     {"n": n, "ts": f"{one.isoformat()}Z", "day": str(one.date())} for n, one in enumerate(TIMES)
@@ -133,18 +136,3 @@ def test_an_unknown_zone_is_refused(server):
         connection.execute("SET TimeZone = 'Mars'') --'")
         with pytest.raises(alder.Error, match="there is no time zone"):
             connection.execute("SELECT 1").fetchall()
-
-
-@pytest.mark.parametrize(
-    "sql",
-    [
-        "SELECT strftime(_time, '%z') FROM t",
-        "SELECT range(_time, now(), INTERVAL 1 DAY) FROM t",
-        "SELECT [_time] = [DATE '2026-03-01'] FROM t",
-    ],
-)
-def test_what_would_ignore_the_zone_is_refused(server, sql):
-    with server.connect() as connection:
-        connection.execute("SET TimeZone = 'Europe/Berlin'")
-        with pytest.raises(alder.Error, match="time zone Europe/Berlin"):
-            connection.execute(sql).fetchall()

@@ -1,0 +1,82 @@
+"""Rules for date and time functions whose signatures don't say enough about their arguments."""
+
+import re
+from dataclasses import replace
+from typing import Final
+
+from aggregator.statement import tree
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, time_zones, types
+from aggregator.values.calls import Call, by_signature
+from aggregator.values.context import Context
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
+from alder.sql import text_times
+from alder.sql.spellings import may_begin_with_digit
+
+_WITH_PART: Final = frozenset({"date_part", "date_diff", "date_sub"})
+_CLOCK_PART: Final = re.compile(
+    r"h|hrs?|hours?|m|mins?|minutes?|(micro|milli|m|u)?(s|secs?|seconds?)", re.IGNORECASE
+)
+_CLOCK: Final = r"\d\d?:\d\d(:\d\d(\.\d+)?)?"
+_TIME_OF_DAY: Final = f"CASE WHEN regexp_full_match(a0, '{_CLOCK}') THEN try_cast(a0 AS TIME) END"
+
+
+def called(context: Context, call: Call) -> Value:
+    """The call with coerced arguments, and its type. Other functions go by their signatures."""
+    match call.name, call.arguments:
+        case "timezone", [zone, value] if coercions.is_flexible(value):
+            # A time in a string is an instant, so AT TIME ZONE gives the local time there.
+            instant = tree.cast(coercions.time(context, value).node, "TIMESTAMPTZ")
+            call = call.having(zone, Value(instant, types.TIMESTAMPTZ))
+        case "time_bucket", [width, value, third] if _has_known_times(context, third):
+            # Otherwise a string is the name of a zone.
+            call = call.having(width, value, coercions.time(context, third))
+        case "epoch_ms", [_] if context.zone:
+            return time_zones.from_utc(by_signature(context, call))
+        case name, [part, *_] if name in _WITH_PART and _CLOCK_PART.fullmatch(part.literal or ""):
+            return _of_clock(context, call, 1)
+        case name, [_] if _CLOCK_PART.fullmatch(name):
+            return _of_clock(context, call, 0)
+    return by_signature(context, call)
+
+
+def _has_known_times(context: Context, value: Value) -> bool:
+    if not coercions.is_flexible(value):
+        return False
+    spellings = context.spellings(value.type.origins)
+    return text_times.has_times(spellings) and spellings != text_times.ANY
+
+
+def _of_clock(context: Context, call: Call, first: int) -> Value:
+    """A call that needs only hours or smaller parts of its arguments from position ``first`` on.
+
+    So strings such as ``13:15:00`` count too.
+    """
+    times = call.arguments[first:]
+    strings = [one for one in times if coercions.is_flexible(one)]
+    others = [one for one in times if one not in strings]
+    if not strings or not all(map(_is_time_of_day, others)):
+        return by_signature(context, call)
+    if not others and not all(_may_be_time_of_day(context, one) for one in strings):
+        return by_signature(context, call)
+    clocks = call.having(*call.arguments[:first], *map(_time_of_day, times))
+    of_clocks = by_signature(context, clocks)
+    if others:
+        return of_clocks
+    found = by_signature(context, call)
+    return replace(found, node=tree.first_of([found.node, of_clocks.node]))
+
+
+def _is_time_of_day(value: Value) -> bool:
+    return value.kind is Kind.TIME_OF_DAY or re.fullmatch(_CLOCK, value.literal or "") is not None
+
+
+def _may_be_time_of_day(context: Context, value: Value) -> bool:
+    return may_begin_with_digit(context.spellings(value.type.string_origins))
+
+
+def _time_of_day(value: Value) -> Value:
+    if value.kind is Kind.TIME_OF_DAY:
+        return value
+    return Value(filled(_TIME_OF_DAY, coercions.text(value)), types.named_type("TIME"))
