@@ -14,12 +14,13 @@ from typing import Any, Final
 import duckdb
 from duckdb.sqltypes import DuckDBPyType
 
-from aggregator.statement import tree
+from aggregator.statement import masking, tree
 from aggregator.statement.templates import TEMPLATE, Templates
 from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
+from alder.sql.tokens import Kind, tokens
 
 SQL_BYTES_MAX: Final = 1 << 20
 NODES_MAX: Final = 50_000
@@ -31,6 +32,7 @@ Printing takes a millisecond, and many trees repeat.
 """
 _PRINTED_BYTES_MAX: Final = 4 << 10
 _DEPTH_EXCEEDED: Final = "Max expression depth"
+_ESCAPED_NUL: Final = "Null character not permitted"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,11 +78,13 @@ class Parser:
     def parse(self, sql: str) -> Statement:
         """Parses one SELECT. Raises AlderError: SYNTAX, UNSUPPORTED (not one SELECT), LIMIT."""
         check_size(sql)
-        if "\0" in sql:
+        if "\0" in sql and any("\0" in one.text for one in tokens(sql) if one.kind is Kind.SIGN):
             raise AlderError(Reason.SYNTAX, "the statement contains a NUL character; remove it")
-        parsed = self._serialised(sql)
+        parsed = self._serialised(masking.masked_spaces(sql))
         if parsed["error"]:
-            raise _refusal(sql, parsed)
+            # Masks would shift the position of the error.
+            as_written = self._serialised(sql)
+            raise _refusal(sql, as_written if as_written["error"] else parsed)
         statements = parsed["statements"]
         if len(statements) != 1:
             raise _not_one_statement(len(statements))
@@ -99,7 +103,11 @@ class Parser:
         return tree.replaced(parsed, "COLUMN_REF", lambda one: column(one["column_names"][0]))
 
     def to_sql(self, query: tree.Node) -> str:
-        """Prints a query tree as SQL. Raises AlderError(LIMIT) if it is nested too deeply."""
+        """Prints a query tree as SQL.
+
+        Raises AlderError: LIMIT if it is nested too deeply, UNSUPPORTED for a NUL in the name of a
+        struct's field.
+        """
         try:
             text = json.dumps(query)
             known = self._printed.get(text)
@@ -107,7 +115,10 @@ class Parser:
                 return known
             whole = json.dumps(self.templates.written_out(query)) if TEMPLATE in text else text
             statement = f'{{"error":false,"statements":[{{"node":{whole},"named_param_map":[]}}]}}'
-            sql = str(self._value("SELECT json_deserialize_sql(?::JSON)", statement))
+            masked = masking.masked_nuls(statement)
+            if masked != statement:
+                _check_field_names(json.loads(whole))
+            sql = masking.restored(self._value("SELECT json_deserialize_sql(?::JSON)", masked))
         except (duckdb.ParserException, RecursionError) as error:
             if isinstance(error, RecursionError) or _DEPTH_EXCEEDED in str(error):
                 raise too_deep() from error
@@ -180,9 +191,8 @@ class Parser:
 
     def _serialised(self, sql: str) -> tree.Node:
         try:
-            parsed: tree.Node = json.loads(
-                self._value("SELECT json_serialize_sql(?::VARCHAR)", sql)
-            )
+            text = self._value("SELECT json_serialize_sql(?::VARCHAR)", sql)
+            parsed: tree.Node = json.loads(masking.restored(text))
         except RecursionError as error:
             raise too_deep() from error
         except duckdb.Error as error:
@@ -208,10 +218,30 @@ def too_deep() -> AlderError:
     )
 
 
+def _check_field_names(query: tree.Node) -> None:
+    """Refuses NUL in the field names of structs, because DuckDB cuts them when it exports Arrow."""
+    for part in tree.walk(query):
+        names = [one["name"] for one in part.get("arguments", ())]
+        if part.get("class") == "TYPE":
+            names.append(part["alias"])
+        for name in names:
+            if "\0" in name:
+                raise unsupported(
+                    f"the name {name!r} contains a NUL character, so it can't name a field of a "
+                    "struct; rename it with AS, or select it as a column of its own"
+                )
+
+
 def _refusal(sql: str, parsed: tree.Node) -> AlderError:
     message = str(parsed["error_message"]).splitlines()[0]
     if _DEPTH_EXCEEDED in message:
         return too_deep()
+    if message.startswith(_ESCAPED_NUL):
+        return AlderError(
+            Reason.SYNTAX,
+            "an E'…' string can't contain a NUL character; write chr(0), or pass the string as a "
+            "parameter",
+        )
     if "Only SELECT" in message:
         try:
             statements = duckdb.extract_statements(sql)
