@@ -82,8 +82,7 @@ def with_values(query: tree.Node, pivot: OpenPivot, values: Sequence[str | None]
     pivots = list(pivot.node["pivots"])
     (expression,) = pivots[pivot.place]["pivot_expressions"]
     entries = [
-        {"values": [], "star_expr": tree.constant("STRING", value), "alias": ""}
-        for value in found or [_NOTHING]
+        {"values": [], "star_expr": _literal(value), "alias": ""} for value in found or [_NOTHING]
     ]
     pivots[pivot.place] = {
         **pivots[pivot.place],
@@ -100,14 +99,20 @@ def with_values(query: tree.Node, pivot: OpenPivot, values: Sequence[str | None]
     return change(query)
 
 
+def _literal(value: str) -> tree.Node:
+    """A value for the IN list. The cast distinguishes a stored string from the placeholder."""
+    constant = tree.constant("STRING", value)
+    return tree.cast(constant, "VARCHAR") if value == PLACEHOLDER else constant
+
+
 def _without_values(pivot: tree.Node) -> tree.Node:
     """Rewrites a PIVOT that has no values to a subquery that returns only its group columns.
 
     DuckDB's PIVOT needs at least one value, so it gets a dummy value whose columns are then
     removed.
     """
-    plain = tree.constant("STRING", f"[^{_NOTHING[0]}]*")
-    is_group = tree.function("regexp_full_match", tree.column("name"), plain)
+    is_dummy = tree.function("contains", tree.column("name"), tree.constant("STRING", _NOTHING))
+    is_group = tree.operation("OPERATOR_NOT", is_dummy)
     groups = tree.function("list_filter", tree.star(), tree.lambda_of("name", is_group))
     source = {**pivot, "alias": "", "column_name_alias": []}
     query = tree.select([{**tree.star(), "columns": True, "expr": groups}], source)
