@@ -33,6 +33,7 @@ ANY_KEY: Final = "\\*"
 
 It can't collide with a real key, because no real key is escaped in this way.
 """
+_RESERVED: Final = frozenset((*paths.SYSTEM_FIELDS, *paths.RECORD_FIELDS))
 _NEAREST_MAX: Final = 3
 Keys = tuple[str, ...]
 """A path, split into its keys."""
@@ -359,16 +360,17 @@ def _user_key(key: str) -> str:
 
 
 def _is_escaped_system(name: str) -> bool:
-    return name.startswith("\\") and paths.join([name[1:]]) == name
+    return name.startswith("\\") and name.lstrip("\\") in _RESERVED
 
 
 def _tree_keys(path: str) -> list[str]:
     """Splits a path into its keys, and escapes the first key if it is a system field's name.
 
-    So a document's own `_id` stays distinct from the system field `_id`.
+    So a document's own `_id` stays distinct from the system field `_id`. A key that already looks
+    like such an escaped name is escaped too, so that it stays distinct from both.
     """
     keys = paths.split(path)
-    if keys[0] in paths.SYSTEM_FIELDS or path.startswith("\\_"):
+    if keys[0] in paths.SYSTEM_FIELDS or path.startswith("\\_") or _is_escaped_system(keys[0]):
         keys[0] = "\\" + keys[0]
     return keys
 
