@@ -15,7 +15,7 @@ import pyarrow as pa
 from alder.catalog.definitions import unpinned
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder.client import parameters
-from alder.client.conversion import frames
+from alder.client.conversion import frames, tables
 from alder.client.errors import (
     InterfaceError,
     NotSupportedError,
@@ -234,7 +234,11 @@ class Cursor:
         return pa.Table.from_batches(list(result), schema=result.schema)
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        """The result as an Arrow C stream (PyCapsule)."""
+        """The result as an Arrow C stream (PyCapsule).
+
+        Raises ProgrammingError if a column name contains NUL, at which the stream would cut it.
+        """
+        tables.check_exportable(column[0] for column in self.description or ())
         return self.fetch_record_batch().__arrow_c_stream__(requested_schema)
 
     def df(self) -> "pandas.DataFrame":

@@ -41,9 +41,13 @@ def to_polars(table: pa.Table) -> "polars.DataFrame":
     import polars
 
     table = table.rename_columns(values.unique_names(table.column_names))
-    huge = [field.name for field in table.schema if values.is_hugeint(field.type)]
-    frame = polars.DataFrame(_for_polars(_without_extensions(table)))
-    return frame.with_columns(polars.col(name).cast(polars.Int128) for name in huge)
+    # Arrow's C interface would cut a name at a NUL, so the columns cross it under numbers.
+    numbers = [str(index) for index in range(table.num_columns)]
+    huge = [str(index) for index, kind in enumerate(table.schema.types) if values.is_hugeint(kind)]
+    frame = polars.DataFrame(_for_polars(_without_extensions(table)).rename_columns(numbers))
+    frame = frame.with_columns(polars.col(number).cast(polars.Int128) for number in huge)
+    frame.columns = table.column_names
+    return frame
 
 
 def _needs_objects(column: pa.ChunkedArray) -> bool:

@@ -49,13 +49,35 @@ def batches_of(value: Any) -> Iterator[pa.RecordBatch] | None:
     if _is(value, "pandas", "Series") or not hasattr(value, "__arrow_c_stream__"):
         return None
     if _is(value, "polars", "DataFrame"):
+        check_exportable(value.columns)
         value = _for_arrow(value)
     try:
-        reader = pa.RecordBatchReader.from_stream(value)
+        reader = _reader(value)
     except pa.ArrowInvalid:  # a single column, such as a Series of Polars
         return None
     _check_names(reader.schema.names)
     return _pieces(reader)
+
+
+def check_exportable(names: Iterable[str]) -> None:
+    """Raises ProgrammingError for a column name that Arrow's C interface would cut at a NUL."""
+    for name in names:
+        if "\0" in name:
+            raise invalid_argument(
+                f"the column name {name!r} contains a NUL character, which an Arrow C stream "
+                "can't carry; rename the column, or use a pyarrow table"
+            )
+
+
+def _reader(value: Any) -> pa.RecordBatchReader:
+    """Reads pyarrow's own objects directly, because the C interface cuts names at a NUL."""
+    if isinstance(value, pa.RecordBatchReader):
+        return value
+    if isinstance(value, pa.RecordBatch):
+        return pa.RecordBatchReader.from_batches(value.schema, [value])
+    if isinstance(value, pa.Table):
+        return value.to_reader()
+    return pa.RecordBatchReader.from_stream(value)
 
 
 def _is(value: object, module: str, name: str) -> bool:
