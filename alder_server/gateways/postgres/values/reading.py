@@ -38,10 +38,11 @@ def read(data: bytes | None, oid: int, binary: bool) -> Value:
         return _from_binary(data, oid) if binary else _from_text(data.decode(), oid)
     except (ValueError, LookupError, ArithmeticError, struct.error) as error:
         name = "one-dimensional array" if oid in ELEMENTS else _NAMES.get(oid, f"type {oid}")
-        if binary:
-            raise PgError(State.INVALID_BINARY, f"a binary value is not a valid {name}") from error
-        shown = data[:80].decode(errors="replace")
-        raise PgError(State.INVALID_TEXT, f"{shown!r} is not a valid {name}") from error
+        shown = "a binary value" if binary else repr(data[:80].decode(errors="replace"))
+        message = f"{shown} is not a valid {name}"
+        if isinstance(error, UnicodeDecodeError):
+            message += ": it is not valid UTF-8; send text as UTF-8, without unpaired surrogates"
+        raise PgError(State.INVALID_BINARY if binary else State.INVALID_TEXT, message) from error
 
 
 def _from_text(text: str, oid: int) -> Value:
