@@ -29,10 +29,13 @@ def warnings_of(connection: psycopg.Connection) -> list[str]:
 
 
 class RawClient:
-    """``rows``: all that it has got. With ``options``, libpq logs in for it."""
+    """``rows``: all that it has got. With ``options``, libpq logs in for it.
+
+    ``names`` and ``error``: the last column names and the last error message that it has got.
+    """
 
     def __init__(self, port: int, **options) -> None:
-        self.rows, self.key = [], None
+        self.rows, self.key, self.names, self.error = [], None, [], ""
         self._login = connected(port, sslmode="disable", **options) if options else None
         if self._login:
             self.socket = socket.socket(fileno=socket.dup(self._login.fileno()))
@@ -77,4 +80,10 @@ class RawClient:
             self.rows.append(messages.DataRow.decode(payload).columns)
         elif kind == "K":
             self.key = messages.BackendKeyData.decode(payload)
-        return messages.ErrorResponse.decode(payload).fields["C"] if kind == "E" else kind
+        elif kind == "T":
+            self.names = [one.name for one in messages.RowDescription.decode(payload).fields]
+        elif kind == "E":
+            fields = messages.ErrorResponse.decode(payload).fields
+            self.error = fields["M"]
+            return fields["C"]
+        return kind
