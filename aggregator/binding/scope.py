@@ -5,8 +5,9 @@ means the column. It means the alias if it is a whole ORDER BY term, or if it is
 column is not a group key.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import compress
 from typing import TYPE_CHECKING, Final
 
 from aggregator.statement import tree
@@ -81,7 +82,7 @@ class Table:
         return self.alias, nearest_of(parts[0], (one.name for one in self.listed)), False
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Joined:
     """A column of USING, which stands for the columns of that name in several tables."""
 
@@ -131,18 +132,27 @@ class Scope:
 
     def star(self) -> list[tuple[Table, Column]]:
         """The columns of `*`, in which a column of USING occurs once."""
-        found: list[tuple[Table, Column]] = []
-        seen: list[Joined] = []
+        found = self.occurrences()
+        first = first_occurrences(joined for _, _, joined in found)
+        return [(table, column) for table, column, _ in compress(found, first)]
+
+    def occurrences(self) -> list[tuple[Table, Column, Joined | None]]:
+        """The columns of all tables. A column of USING occurs in each table that it joins."""
+        found = []
         for table in self.tables:
             shared = {one.column.name.lower(): one for one in self.joined if table in one.tables}
             for column in table.columns():
                 joined = shared.pop(column.name.lower(), None)
-                if joined is None:
-                    found.append((table, column))
-                elif all(joined is not one for one in seen):
-                    seen.append(joined)
-                    found.append((table, joined.column))
+                found.append((table, column if joined is None else joined.column, joined))
         return found
+
+
+def first_occurrences(columns: Iterable[Joined | None]) -> Iterator[bool]:
+    """For each column, False if it repeats a column of USING. None stands for any other column."""
+    seen: set[Joined | None] = set()
+    for joined in columns:
+        yield joined is None or joined not in seen
+        seen.add(joined)
 
 
 def find_in(

@@ -5,10 +5,11 @@ first seen. `object.*` gives the members of an object.
 """
 
 from dataclasses import dataclass, replace
+from itertools import compress
 from typing import Final
 
 from aggregator.binding.expressions import Expressions
-from aggregator.binding.scope import Scope, bound_node
+from aggregator.binding.scope import Joined, Scope, bound_node, first_occurrences
 from aggregator.statement import tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.syntax import EXPRESSION_DEPTH_MAX, Parser
@@ -26,6 +27,7 @@ class Item:
 
     ``table``: the alias of the table that a column of `*` comes from. ``is_alias``: the user gave
     the name, so other expressions can use it. ``is_field``: the name is a key in the documents.
+    ``joined``: the column of USING that a column of `*` stands for.
     """
 
     name: str
@@ -33,6 +35,7 @@ class Item:
     table: str = ""
     is_alias: bool = False
     is_field: bool = False
+    joined: Joined | None = None
 
 
 def default_name(item: tree.Node, parser: Parser) -> str:
@@ -50,10 +53,10 @@ def expand(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Item
     tables = scope.named(relation) if relation else scope.tables
     if not tables:
         return _edited(_inside(relation, scope, expressions), star, False)
-    columns = [(table, one) for table in tables for one in table.columns()] if relation else None
+    own = ((table, column, None) for table in tables for column in table.columns())
     items = [
-        Item(column.name, bound_node(column), table.alias, is_field=column.is_field)
-        for table, column in columns or scope.star()
+        Item(column.name, bound_node(column), table.alias, is_field=column.is_field, joined=joined)
+        for table, column, joined in (own if relation else scope.occurrences())
     ]
     return _edited(items, star, any(table.is_open for table in tables))
 
@@ -127,6 +130,7 @@ def _option(node: tree.Node) -> str:
 def _edited(items: list[Item], star: tree.Node, are_open: bool) -> list[Item]:
     """The columns after EXCLUDE, REPLACE and RENAME.
 
+    As in DuckDB, a column of USING is kept in the first of its tables for which it is not excluded.
     ``are_open``: these may name columns that are not known yet.
     """
 
@@ -153,6 +157,8 @@ def _edited(items: list[Item], star: tree.Node, are_open: bool) -> list[Item]:
             renamed = replace(items[position], name=entry["value"], is_alias=True, is_field=False)
             edited[position] = renamed
     for entry in star["replace_list"]:
-        for position in meant(entry["key"]):
-            edited[position] = Item(entry["key"], entry["value"], is_alias=True)
-    return [item for item in edited if item is not None]
+        # As in DuckDB, one replacement takes the place of all columns with that name.
+        for number, position in enumerate(meant(entry["key"])):
+            edited[position] = None if number else Item(entry["key"], entry["value"], is_alias=True)
+    kept = [item for item in edited if item is not None]
+    return list(compress(kept, first_occurrences(item.joined for item in kept)))
