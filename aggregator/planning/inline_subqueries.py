@@ -80,6 +80,8 @@ class _Inliner:
         outer = {**node, "from_table": source}
         if not are_columns and _copied_nodes(outer, alias, columns) > _MERGED_NODES_MAX:
             return None
+        if _confuses_keys(outer, alias, columns):
+            return None
         merged = _substituted(outer, alias, columns)
         added = tree.conjuncts(merged["where_clause"])
         if barriers.is_marked(inner):
@@ -273,8 +275,36 @@ def _substituted(node: tree.Node, alias: str, columns: Columns) -> tree.Node:
     return change(node)
 
 
+def _confuses_keys(node: tree.Node, alias: str, columns: Columns) -> bool:
+    """True if merging would make a key of grouping sets equal to a different expression.
+
+    That expression would then be NULL in the sets that leave out the key.
+    """
+    for select in tree.walk(node):
+        if len(select.get("group_sets", ())) < 2:
+            continue
+        keys = [explicit(one, select["select_list"]) or one for one in select["group_expressions"]]
+        written = {tree.identity(key) for key in keys}
+        merged = {tree.identity(_substituted(key, alias, columns)) for key in keys}
+        if len(merged) < len(written):
+            return True
+        waiting = tree.children({**select, "from_table": None, "where_clause": None})
+        while waiting:
+            part = waiting.pop()
+            if tree.identity(part) in written or _is_aggregate(part):
+                continue
+            if "class" in part and tree.identity(_substituted(part, alias, columns)) in merged:
+                return True
+            waiting += tree.children(part)
+    return False
+
+
+def _is_aggregate(node: tree.Node) -> bool:
+    return tree.function_name(node) in Catalog.of_engine().aggregates
+
+
 def _reads_keys(node: tree.Node) -> bool:
     """True if an expression refers to a column anywhere except inside an aggregate."""
-    if tree.function_name(node) in Catalog.of_engine().aggregates:
+    if _is_aggregate(node):
         return False
     return node.get("type") == "COLUMN_REF" or any(map(_reads_keys, tree.children(node)))

@@ -168,3 +168,27 @@ def test_conditions_are_pushed_down_to_leaves(
         assert same(got, wanted, False), (got[:5], wanted[:5])
     rows = {read.collection: read.rows for read in trailer.references}
     assert rows == {"ev": events, "pe": people}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("items", "columns", "sets", "plan_class"),
+    [
+        ("p, q, grouping(p, q) as g", "id + 1 as p, id + 1 as q", "rollup (p, q)", "e"),
+        ("p + 1 as r, q", "id as p, id + 1 as q", "cube (p, q)", "e"),
+        ("p + 1 as r, q", "id as p, id + 1 as q", "cube (r, q)", "e"),
+        ("p, 1 + 1 as r", "1 + 1 as p", "rollup (p)", "e"),
+        ("p, q, sum(p + 1) as s", "id as p, id + 1 as q", "cube (p, q)", "a"),
+    ],
+)
+def test_a_subquery_is_merged_unless_an_expression_would_become_a_key_of_grouping_sets(
+    cluster: Cluster,
+    direct: duckdb.DuckDBPyConnection,
+    items: str,
+    columns: str,
+    sets: str,
+    plan_class: str,
+) -> None:
+    sql = f"select {items} from (select {columns} from pe) group by {sets}"
+    assert same(cluster.rows(sql), expected(direct, sql)[1], False)
+    assert cluster.ask(sql)[1].plan_class == plan_class
