@@ -15,7 +15,7 @@ class Clauses(Shapes):
             self._window, self._window, self._named_window, self._qualify, self._grouping_sets,
             self._grouping_sets, self._cte_in_groups, self._pivot, self._unpivot,
             self._distinct_on, self._lambdas, self._unnest_beside, self._structs, self._lists,
-            self._columns,
+            self._columns, self._equal_keys, self._star_over_using,
         )  # fmt: skip
 
     def _over(self, table: Table, key: str) -> str:
@@ -102,6 +102,39 @@ class Clauses(Shapes):
         items = f"{one}, {two}, {', '.join(aggregates)}{marks}"
         query = f"SELECT {items} FROM{source}{self._where(docs)} GROUP BY {groups}{having}"
         return Statement(query, False)
+
+    def _equal_keys(self) -> Statement:
+        docs = self._table("docs")
+        key = self._pick(docs.any("VARCHAR", "BOOLEAN", "BIGINT"), docs.scalar())
+        items, source = f"{key} AS p, {key} AS q", f"docs {docs.alias}{self._where(docs)}"
+        results = "grouping(p, q) AS g, count(*) AS c"
+        groups = self._pick(
+            "ROLLUP (p, q)", "CUBE (1, 2)", "p, ROLLUP (q)", "GROUPING SETS ((q), (p), ())"
+        )
+        query = self._pick(
+            f"SELECT {items}, count(*) FROM {source}",
+            f"SELECT p, q, {results} FROM (SELECT {items} FROM {source})",
+            f"WITH t AS (SELECT DISTINCT {items} FROM {source}) SELECT *, {results} FROM t",
+        )
+        return Statement(f"{query} GROUP BY {groups}", False)
+
+    def _star_over_using(self) -> Statement:
+        docs, refs = self._table("docs"), self._table("refs")
+        left, right = self._pair(EQUAL, docs, refs)
+        tables = (
+            f"(SELECT {left} AS k, {docs.column('id')} FROM docs {docs.alias}"
+            f"{self._where(docs)}) x",
+            f"(SELECT {refs.column('name')} AS n, {right} AS k FROM refs {refs.alias}) y",
+        )
+        kind = self._pick("JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN")
+        source = self._pick(
+            f"{tables[0]} {kind} {tables[1]} USING (k)", f"{tables[0]} NATURAL {kind} {tables[1]}"
+        )
+        star = self._pick(
+            "* EXCLUDE (x.k)", "* EXCLUDE (y.k)", "* EXCLUDE (x.k, y.k)", "y.* EXCLUDE (y.k)",
+            "* EXCLUDE (x.k) RENAME (y.k AS r)", "COLUMNS(* EXCLUDE (x.k, n))",
+        )  # fmt: skip
+        return Statement(f"SELECT {star} FROM {source}", False)
 
     def _cte_in_groups(self) -> Statement:
         docs = self._table("docs")

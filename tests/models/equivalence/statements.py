@@ -91,6 +91,8 @@ class Statements(Expressions):
             self._unpivot: 2,
             self._unnest_in_select: 3,
             self._star: 1,
+            self._star_over_using: 1,
+            self._equal_keys: 2,
         }
         [shape] = self.rng.choices(list(shapes), list(shapes.values()))
         query = shape()
@@ -278,6 +280,28 @@ class Statements(Expressions):
         star = self.note(*stars, *["id, u.*", "id, unnest(u.home)"] * ("u" in self._columns))
         sql = f"SELECT {star} FROM {source} ORDER BY {self.total_order(scope)} LIMIT 4"
         return Query(sql, {}, is_ordered=True)
+
+    def _star_over_using(self):
+        name = self.rng.choice([one for one in ("g", "n", "m", "ts") if one in self._columns])
+        left = f"(SELECT {name}, id FROM @events) AS l"
+        right = f"(SELECT id AS other_id, {name} FROM @others) AS r"
+        side = self.rng.choice(("", "LEFT ", "RIGHT ", "FULL "))
+        excluded = self.rng.choice((f"l.{name}", f"r.{name}", f"l.{name}, r.{name}"))
+        self.note("EXCLUDE with USING")
+        sql = f"SELECT * EXCLUDE ({excluded}) FROM {left} {side}JOIN {right} USING ({name})"
+        return Query(sql, {})
+
+    def _equal_keys(self):
+        """Grouping sets over two aliases or two subquery columns that have one definition."""
+        source, scope = self._filtered()
+        key = self.any_value(scope, self.chance(0.3), _GROUP_KEYS)
+        items, columns = self._named([key, key])
+        names = ", ".join(columns)
+        if self.note("equal aliases as keys", "equal columns as keys") == "equal columns as keys":
+            items, source = names, f"FROM (SELECT {items} {source})"
+        groups = f"{self.rng.choice(('ROLLUP', 'CUBE'))} ({names})"
+        more, results = self._named([Value(f"grouping({names})", INT), Value("count(*)", INT)])
+        return Query(f"SELECT {items}, {more} {source} GROUP BY {groups}", columns | results)
 
     def _groups(self):
         rng = self.rng
