@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from aggregator.binding import text_functions
+from aggregator.binding import grouping_sets, text_functions
 from aggregator.binding.columns import Columns
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Query
-from aggregator.binding.scope import BOUND, Column, Scope
+from aggregator.binding.scope import BOUND, Column, Scope, bound_node
 from aggregator.binding.select_list import Item, default_name, expand, unnested
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
 from aggregator.statement import instants, tree
@@ -45,6 +45,7 @@ class Select:
         """The bound query. Raises AlderError."""
         node, scope, made = self._node, self._scope, self._query.node
         scope.searches = text_functions.searched(node["where_clause"])
+        grouping_sets.separate_columns(node, scope)
         self._expand()
         groups = self._group()
         for position in range(len(self._items)):
@@ -135,6 +136,8 @@ class Select:
             # One key may contain another, and must then contain it as the select list does.
             self._bound.clear()
             groups = self._bind_groups(terms, positions)
+        if len(self._node["group_sets"]) > 1:
+            groups = self._separated(groups, positions)
         self._query.node["group_expressions"] = [
             instants.unconverted(value.node) if position is None else self._reference(position)
             for value, position in zip(groups, positions, strict=True)
@@ -142,6 +145,16 @@ class Select:
         if len(terms) != len(self._node["group_expressions"]):
             self._query.node["group_sets"] = [list(range(len(terms)))]
         return groups
+
+    def _separated(self, groups: list[Value], positions: list[int | None]) -> list[Value]:
+        """Makes equal items different keys. The alias of such an item then means its own key."""
+        keys, aliases = grouping_sets.separate_keys(groups, positions), list(self._scope.aliases)
+        for key, group, at in zip(keys, groups, positions, strict=True):
+            if at is not None and key is not group:
+                self._bound[at] = replace(self._bound[at], value=key)
+                aliases[at] = aliases[at][0], bound_node(self._bound[at])
+        self._scope.aliases = aliases
+        return keys
 
     def _bind_groups(self, terms: Sequence[tree.Node], positions: list[int | None]) -> list[Value]:
         values = [
