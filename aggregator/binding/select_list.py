@@ -10,7 +10,7 @@ from typing import Final
 
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.scope import Joined, Scope, bound_node, first_occurrences
-from aggregator.statement import tree
+from aggregator.statement import published, tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.syntax import EXPRESSION_DEPTH_MAX, Parser
 from aggregator.values.types import Kind, Type, position_of
@@ -160,5 +160,12 @@ def _edited(items: list[Item], star: tree.Node, are_open: bool) -> list[Item]:
         # As in DuckDB, one replacement takes the place of all columns with that name.
         for number, position in enumerate(meant(entry["key"])):
             edited[position] = None if number else Item(entry["key"], entry["value"], is_alias=True)
+    if published.MARK in star:
+        # A view may be meant to hide the column, and did so in earlier releases.
+        firsts = compress(
+            zip(items, edited, strict=True), first_occurrences(one.joined for one in items)
+        )
+        hidden = {item.joined for item, left in firsts if left is None and item.joined}
+        edited = [None if item and item.joined in hidden else item for item in edited]
     kept = [item for item in edited if item is not None]
     return list(compress(kept, first_occurrences(item.joined for item in kept)))

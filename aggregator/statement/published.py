@@ -34,8 +34,9 @@ def marked(query: tree.Node, version: Version) -> tree.Node:
     """Attaches the stored name bindings of a view or saved query to the syntax tree of its SELECT.
 
     Each table and each NATURAL JOIN gets a binding, which says which fields existed at publication
-    and which names are reserved.
+    and which names are reserved. An ``EXCLUDE (table.column)`` gets an empty mark.
     """
+    query = _with_marked_stars(query)
     bound = {one.name: one for one in version.tables}
     if not bound:
         return query
@@ -52,6 +53,11 @@ def marked(query: tree.Node, version: Version) -> tree.Node:
         return node
 
     return mark_joins(tables_read.mapped(query, mark_table))
+
+
+def _with_marked_stars(node: tree.Node) -> tree.Node:
+    node = tree.mapped(node, _with_marked_stars)
+    return {**node, MARK: ""} if node.get("qualified_exclude_list") else node
 
 
 def binding_of(node: tree.Node) -> BoundTable:

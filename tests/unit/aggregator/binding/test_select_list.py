@@ -45,7 +45,7 @@ def test_the_columns_match_duckdb(cluster, direct, star, source):
         assert same(got, wanted, False), (got, wanted)
 
 
-def test_a_view_keeps_a_column_of_using_that_is_excluded_for_one_table(cluster):
-    sql = f"select * exclude (a.id, a.name) from pe a join {OTHER} b using (id)"
+def test_a_view_keeps_a_column_of_using_that_is_excluded_for_a_later_table(cluster):
+    sql = f"select * exclude (b.id, a.name) from pe a join {OTHER} b using (id)"
     cluster.rows(f"create view v as {sql}")
     assert cluster.rows("select id from v order by id") == [(4,), (5,), (6,), (7,)]
