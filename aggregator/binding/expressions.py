@@ -152,6 +152,7 @@ class Expressions:
         value, target = self.value(node["child"], scope), casts.type_of(self.context, node)
         if instants.is_conversion(value.node) and target.sql == value.type.sql:
             return value
+        value = time_zones.castable(self.context, value, target)
         is_plain = value.type.is_plain and not value.parts
         if is_plain or value.literal is not None or not target.sql:
             return Value({**node, "child": value.node}, target)

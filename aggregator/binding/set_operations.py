@@ -84,7 +84,7 @@ class _Union:
             one.type.is_dynamic for one in known
         ):
             # DuckDB turns any other type into a string here.
-            values = time_zones.beside_stored(context, values)
+            values = time_zones.in_one_column(context, values)
             nodes = [one.node for one in values]
             common = types.common_type(
                 _as_string(one) for one in values if one.kind is not Kind.NULL

@@ -109,7 +109,7 @@ class _Select:
             for place in await self._queries.with_parser(lambda _: places(statement.node)):
                 if place.name not in self._given and not self._types.get(place.name):
                     self._types[place.name] = await self._type(place)
-        return self._types, list(await self._columns(self._run.sql))
+        return self._types, list(await self._columns(self._run.sql, self._run.zone))
 
     async def _type(self, place: Place) -> str:
         if isinstance(place.hint, str):
@@ -128,18 +128,20 @@ class _Select:
         sql = await self._queries.with_parser(partial(Parser.to_sql, query=query))
         if sql not in self._probed:
             try:
-                self._probed[sql] = (await self._columns(sql))[0].metadata[SQL_TYPE_KEY].decode()
+                # In UTC, so that a driver encodes a parameter in the same way in every zone.
+                columns = await self._columns(sql, zone="")
+                self._probed[sql] = columns[0].metadata[SQL_TYPE_KEY].decode()
             except AlderError as error:
                 if error.reason not in _EXAMPLE_ERRORS:
                     raise
                 self._probed[sql] = ""
         return self._probed[sql]
 
-    async def _columns(self, sql: str) -> pa.Schema:
+    async def _columns(self, sql: str, zone: str) -> pa.Schema:
         names = (await self._queries.statement(sql)).statement.parameters
 
         async def with_examples(examples: Mapping[str, Parameter]) -> pa.Schema:
-            request = query_pb2.ExecuteRequest(time_zone=self._run.request.time_zone)
+            request = query_pb2.ExecuteRequest(time_zone=zone)
             for name in names:
                 value = self._given.get(name, examples.get(self._types[name], _NULL))
                 request.parameters.add(name=name).MergeFrom(value)

@@ -18,6 +18,7 @@ from aggregator.statement.table_name import TableName
 from alder.catalog import paths
 from alder.sql.spellings import Spellings
 
+WARNINGS_MAX: Final = 10
 CLOCK_COLUMNS: Final = frozenset(
     {"current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"}
 )
@@ -63,6 +64,7 @@ class Bindings:
         self._fields: dict[str, Field] = {}
         self._tables: set[str] = set()
         self._labels: dict[str, str] = {}
+        self._warnings: dict[str, str] = {}
         # DESCRIBE removes its references, but their names stay in the tree.
         self._numbers = itertools.count()
 
@@ -106,6 +108,15 @@ class Bindings:
             self._fields[name] = wanted
             reference.columns[wanted] = name
         return reference.columns[wanted]
+
+    def warn(self, message: str, column: str = "") -> None:
+        """Adds a warning. One about a generated ``column`` applies only if that is read."""
+        self._warnings[message] = column
+
+    def warnings(self) -> tuple[str, ...]:
+        """The first warnings about the bound statement."""
+        read = {"", *(name for one in self.references for name in one.columns.values())}
+        return tuple(text for text, name in self._warnings.items() if name in read)[:WARNINGS_MAX]
 
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings of the strings at a path, which leaves then check for the plan.

@@ -13,7 +13,7 @@ from aggregator.statement import tree
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, comparisons, nested, time_zones, types
 from aggregator.values.context import Context
-from aggregator.values.signatures import Argument, Choice, choose, is_generic
+from aggregator.values.signatures import Argument, Choice, choose, is_generic, overloads
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder.catalog.field_types import NULL_TYPE
@@ -87,9 +87,11 @@ def _chosen(
     made = []
     for value, parameter in zip(call.arguments, parameters, strict=True):
         passed = value if parameter is None else _passed(context, call, value, parameter)
-        is_time = is_coerced and parameter is not None and parameter.kind is Kind.TIME
-        if is_time and value.literal and (moment := text_times.key_of(value.literal)):
-            passed = _time_argument(context, value.literal, moment)
+        is_time = parameter is not None and parameter.kind is Kind.TIME
+        if is_time and is_coerced and value.literal and (key := text_times.key_of(value.literal)):
+            passed = _time_argument(context, value.literal, key)
+        if is_time and time_zones.has_nanoseconds(context, passed) and not _takes_nanoseconds(call):
+            passed = time_zones.as_timestamptz(passed)
         is_meant = parameter is not None and not is_generic(parameter) and parameter.has_dynamic
         if passed.type.has_dynamic and not (checked or is_meant or _CARRIERS.fullmatch(call.name)):
             raise refusal(call)
@@ -101,6 +103,13 @@ def _chosen(
     if call.name in _KEEP_INTEGERS and result.kind is Kind.NUMBER:
         result = replace(result, coerced=any(one.type.coerced for one in made))
     return Value(node, result)
+
+
+def _takes_nanoseconds(call: Call) -> bool:
+    """True if a call works for TIMESTAMPTZ_NS, and gives a type that other functions accept."""
+    times = [one for one in call.arguments if one.kind is Kind.TIME or coercions.is_flexible(one)]
+    known = any("TIMESTAMPTZ_NS" in one.parameters for one in overloads()[call.name])
+    return known and len(times) == 1 and call.name != "timezone"
 
 
 def _time_argument(context: Context, text: str, moment: str) -> Value:

@@ -30,7 +30,9 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> tree.No
             for sql, one in value.parts.items()
         ]
         if context.zone:
-            parts = [time_zones.from_utc(one) for one in parts]
+            parts = [
+                time_zones.castable(context, time_zones.from_utc(one), target) for one in parts
+            ]
         return tree.first_of([cast(context, one, target, attempt) for one in parts])
     if value.kind is Kind.LIST and value.type.has_dynamic and (inner := target.element):
         value = context.mapped(value, lambda one: Value(cast(context, one, inner, attempt), inner))
@@ -44,6 +46,7 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> tree.No
     elif value.type.is_dynamic:
         # DuckDB casts JSON well to containers and integers, but keeps the quotes in other casts.
         is_json = target.sql in types.INTEGERS or not is_scalar or value.type.explicit
+        is_json = is_json or (value.type.made and target.kind is Kind.TEXT)
         node = coercions.json(value) if is_json else coercions.text(value)
         if target.kind is Kind.TEXT and not is_json:
             return node
@@ -54,5 +57,6 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> tree.No
     if not text_times.has_times(context.spellings(value.type.origins)):
         return plain
     # DuckDB's cast ignores an offset, and knows fewer formats.
-    time = coercions.time(context, value, exact=target.sql.endswith("_NS")).node
-    return tree.first_of([templates.cast(time, target.sql, attempt), plain])
+    time = coercions.time(context, value, exact=target.sql.endswith("_NS"))
+    time = time_zones.castable(context, time, target)
+    return tree.first_of([templates.cast(time.node, target.sql, attempt), plain])

@@ -37,6 +37,19 @@ class Context:
         )
         return reduce(merged, found, frozenset())
 
+    def reads_nanoseconds(self) -> bool:
+        """True if the statement, as far as it is bound, reads timestamps with nanoseconds."""
+        fields = (one for reference in self._bindings.references for one in reference.columns)
+        return any(one.sql_type.startswith("TIMESTAMP_NS") for one in fields)
+
+    def warn(self, message: str) -> None:
+        """Adds a warning to the statement's result."""
+        self._bindings.warn(message)
+
+    def label(self, value: Value) -> str:
+        """The field path or alias of a value that is a column, for messages; else ""."""
+        return self._bindings.user_names().get(value.node.get("column_names", [""])[-1], "")
+
     def spend(self, nodes: int) -> None:
         """Counts work. Raises AlderError(LIMIT) if the statement has grown too large."""
         self._spent += nodes

@@ -83,7 +83,7 @@ def _collects(context: Context, call: Call) -> Value:
 def _shifts(context: Context, call: Call) -> Value:
     value, *others = call.arguments
     result = value.type
-    others[1:] = time_zones.beside_stored(context, [value, *others[1:]])[1:]
+    others[1:] = time_zones.in_one_column(context, [value, *others[1:]])[1:]
     if len(others) == 2 and result.has_dynamic:
         nodes, result = nested.unified(context, [value, others[1]])
         value, others[1] = (Value(one, result) for one in nodes)

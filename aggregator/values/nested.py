@@ -159,7 +159,7 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
 
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
     """
-    values = time_zones.beside_stored(context, values)
+    values = time_zones.in_one_column(context, values)
     common = types.common_type(one.type for one in values)
     if common.kind is Kind.TIME:
         return [coercions.time(context, one).node for one in values], common

@@ -14,7 +14,7 @@ from aggregator.values.value import Value
 from alder.sql import text_times
 from alder.sql.spellings import may_begin_with_digit
 
-_WITH_PART: Final = frozenset({"date_part", "date_diff", "date_sub"})
+_WITH_PART: Final = re.compile("date_?(part|diff|sub)")
 _CLOCK_PART: Final = re.compile(
     r"h|hrs?|hours?|m|mins?|minutes?|(micro|milli|m|u)?(s|secs?|seconds?)", re.IGNORECASE
 )
@@ -27,18 +27,28 @@ def called(context: Context, call: Call) -> Value:
     match call.name, call.arguments:
         case "timezone", [zone, value] if coercions.is_flexible(value):
             # A time in a string is an instant, so AT TIME ZONE gives the local time there.
-            instant = tree.cast(coercions.time(context, value).node, "TIMESTAMPTZ")
-            call = call.having(zone, Value(instant, types.TIMESTAMPTZ))
+            time = coercions.time(context, value)
+            call = call.having(zone, time if context.zone else time_zones.as_timestamptz(time))
+        case "strftime", [pattern, time] if context.zone and _has_format_first(pattern, time):
+            # In this order, DuckDB 2.0 ignores the zone.
+            call = call.having(time, pattern)
         case "time_bucket", [width, value, third] if _has_known_times(context, third):
             # Otherwise a string is the name of a zone.
             call = call.having(width, value, coercions.time(context, third))
         case "epoch_ms", [_] if context.zone:
             return time_zones.from_utc(by_signature(context, call))
-        case name, [part, *_] if name in _WITH_PART and _CLOCK_PART.fullmatch(part.literal or ""):
+        case name, [part, *_] if _WITH_PART.fullmatch(name) and _is_clock_part(part.literal):
             return _of_clock(context, call, 1)
-        case name, [_] if _CLOCK_PART.fullmatch(name):
+        case name, [_] if _is_clock_part(name):
             return _of_clock(context, call, 0)
     return by_signature(context, call)
+
+
+def _has_format_first(first: Value, second: Value) -> bool:
+    is_time = second.kind is Kind.TIME
+    return is_time or (
+        first.literal is not None and coercions.is_flexible(second) and "%" in first.literal
+    )
 
 
 def _has_known_times(context: Context, value: Value) -> bool:
@@ -46,6 +56,10 @@ def _has_known_times(context: Context, value: Value) -> bool:
         return False
     spellings = context.spellings(value.type.origins)
     return text_times.has_times(spellings) and spellings != text_times.ANY
+
+
+def _is_clock_part(name: str | None) -> bool:
+    return _CLOCK_PART.fullmatch(name or "") is not None
 
 
 def _of_clock(context: Context, call: Call, first: int) -> Value:

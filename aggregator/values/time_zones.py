@@ -23,6 +23,11 @@ _DATE_LENGTH: Final = len("2026-03-01")
 _SECONDS_LENGTH: Final = len("2026-03-01T08:00:00")
 _DATES: Final = text_times.spellings_of_text("2026-03-01")
 _IN_MICROSECONDS: Final = frozenset({"DATE", "TIMESTAMP", types.TIMESTAMPTZ.sql})
+_LOCAL_TYPES: Final = {
+    **dict.fromkeys(("TIME", "TIMESTAMP_S", "TIMESTAMP_MS"), "TIMESTAMP"),
+    "TIME_NS": "TIMESTAMP_NS",
+}
+"""Types that DuckDB can't reliably cast an instant to, and the local time to cast it to first."""
 _UTC_TEXTS: Final = (
     "array_to_string(list_transform(string_split(a0, ','), lambda __lz: coalesce(strftime("
     "timezone('UTC', try_cast(__lz AS TIMESTAMPTZ)), '%Y-%m-%dT%H:%M:%S'), __lz)), ',')"
@@ -76,7 +81,8 @@ def operands(context: Context, left: Value, right: Value) -> tuple[tree.Node, tr
         return instants.unconverted(left.node), in_utc(right.node)
     if _is_bound_of(context, left, right):
         return in_utc(left.node), instants.unconverted(right.node)
-    return _beside(context, left, right), _beside(context, right, left)
+    left, right = _beside_nanoseconds(context, [left, right])
+    return left.node, right.node
 
 
 def _is_bound_of(context: Context, bound: Value, value: Value) -> bool:
@@ -89,14 +95,52 @@ def _is_bound_of(context: Context, bound: Value, value: Value) -> bool:
     )
 
 
-def _beside(context: Context, value: Value, other: Value) -> tree.Node:
-    """DuckDB 2.0 ignores the zone when it compares a TIMESTAMPTZ_NS with a local time."""
-    if other.type.sql != "TIMESTAMPTZ_NS" or value.kind is not Kind.TIME:
-        return value.node
-    sql = context.sql_type(value)
-    if sql in types.WITH_ZONE:
-        return value.node
-    return tree.cast(value.node, other.type.sql if sql == "TIMESTAMP_NS" else "TIMESTAMPTZ")
+def has_nanoseconds(context: Context, value: Value) -> bool:
+    """True for a TIMESTAMPTZ_NS in a statement that reads stored nanoseconds under a time zone.
+
+    DuckDB 2.0 lacks many functions for that type, and ignores the zone in some of its casts.
+    """
+    is_possible = context.zone and value.kind is Kind.TIME and context.reads_nanoseconds()
+    return bool(is_possible) and context.sql_type(value) == "TIMESTAMPTZ_NS"
+
+
+def as_timestamptz(value: Value) -> Value:
+    """A date, a local time or an instant as a TIMESTAMPTZ."""
+    return Value(tree.cast(value.node, "TIMESTAMPTZ"), types.TIMESTAMPTZ)
+
+
+def castable(context: Context, value: Value, target: Type) -> Value:
+    """The value in a type from which DuckDB casts it to ``target`` in the time zone."""
+    if not context.zone or value.kind is not Kind.TIME:
+        return value
+    if target.sql in _LOCAL_TYPES and context.sql_type(value) in types.WITH_ZONE:
+        local = _LOCAL_TYPES[target.sql]
+        return Value(tree.cast(value.node, local), named_type(local))
+    is_timetz = target.sql == "TIME WITH TIME ZONE"
+    return as_timestamptz(value) if is_timetz and has_nanoseconds(context, value) else value
+
+
+def _beside_nanoseconds(context: Context, values: Sequence[Value]) -> Sequence[Value]:
+    """Where nanoseconds are involved, DuckDB does not turn local times into instants by itself."""
+    has_local = bool(context.zone) and any(one.type.sql == "TIMESTAMP_NS" for one in values)
+    if not any(
+        has_nanoseconds(context, one) or (has_local and _is_instant(context, one)) for one in values
+    ):
+        return values
+
+    def zoned(value: Value) -> Value:
+        sql = context.sql_type(value) if value.kind is Kind.TIME else None
+        if sql == "TIMESTAMP_NS":
+            return Value(tree.cast(value.node, "TIMESTAMPTZ_NS"), named_type("TIMESTAMPTZ_NS"))
+        return value if sql is None or sql in types.WITH_ZONE else as_timestamptz(value)
+
+    return [zoned(one) for one in values]
+
+
+def _is_instant(context: Context, value: Value) -> bool:
+    if value.kind is Kind.TIME:
+        return context.sql_type(value) in types.WITH_ZONE
+    return value.literal is None and has_instants(context, value)
 
 
 def instant_literal(text: str, moment: str) -> Value:
@@ -144,8 +188,9 @@ def literals_for(context: Context, value: Value, texts: Sequence[str]) -> Sequen
     return _in_utc(context, texts)
 
 
-def beside_stored(context: Context, values: Sequence[Value]) -> Sequence[Value]:
+def in_one_column(context: Context, values: Sequence[Value]) -> Sequence[Value]:
     """Values that become one column. Beside stored strings, a local time gets an offset."""
+    values = _beside_nanoseconds(context, values)
     if not context.zone or not any(
         _are_stored(one.type.origins) and has_instants(context, one) for one in values
     ):
@@ -153,7 +198,7 @@ def beside_stored(context: Context, values: Sequence[Value]) -> Sequence[Value]:
 
     def with_offset(value: Value) -> Value:
         if value.type.sql == "TIMESTAMP":
-            return Value(tree.cast(value.node, "TIMESTAMPTZ"), types.TIMESTAMPTZ)
+            return as_timestamptz(value)
         if value.literal is None or len(value.literal) <= _DATE_LENGTH:
             return value
         [text] = _in_utc(context, [value.literal])

@@ -264,6 +264,8 @@ def calls() -> list[Call]:
         if (name == "age" and len(kinds) == 1) or (name, kinds) == ("epoch_ms", ["number"]):
             continue
         holes = [_argument(name, kinds, index) for index in range(len(kinds))]
+        if (name, kinds[:1]) == ("strftime", ["text"]):
+            name += AS_TIME
         if name.isidentifier():
             form = f"{name}({', '.join(holes)})"
         else:

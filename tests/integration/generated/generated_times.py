@@ -84,6 +84,8 @@ def model() -> duckdb.DuckDBPyConnection:
     connection.execute(f"""
         SET TimeZone = 'UTC';
         CREATE MACRO epoch_ms{AS_TIME}(millis) AS make_timestamptz(millis::BIGINT * 1000);
+        -- With the format first, DuckDB prints an instant in UTC. Alder uses the zone.
+        CREATE MACRO strftime{AS_TIME}(pattern, moment) AS strftime(moment, pattern);
         CREATE TABLE t AS SELECT
             * REPLACE (
                 stamp::TIMESTAMPTZ AS stamp, fine::TIMESTAMP::TIMESTAMPTZ AS fine,
@@ -267,13 +269,20 @@ def statement(number: int, attempt: int = 0) -> Statement:
     rounds, index = divmod(number, len(_TURNS))
     turn = _TURNS[index]
     if turn in _SHAPES:
-        return Statement(_shape(chance.choice(_SHAPES[turn]), chance, expressions), zone)
+        return _statement(_shape(chance.choice(_SHAPES[turn]), chance, expressions), zone)
     featured = _featured(turn)
     call = featured[(rounds * _TURNS.count(turn) + _TURNS[:index].count(turn)) % len(featured)]
     value = expressions.fill(call.form, chance.choice((0, 1, 1, 2)))
     # Arrow has no type for a time of day with an offset.
     cast = "::VARCHAR" if call.result == "timetz" else ""
-    return Statement(f"SELECT n, {value}{cast} FROM t", zone)
+    return _statement(f"SELECT n, {value}{cast} FROM t", zone)
+
+
+def _statement(template: str, zone: str) -> Statement:
+    """The model has microseconds where Alder has nanoseconds, which a few functions would show."""
+    if re.search(r"\b(avg|mean|median|quantile_cont|typeof)\(", template):
+        template = re.sub(r"\bfine\b", "stamp", template)
+    return Statement(template, zone)
 
 
 def _shape(shape: str, chance: random.Random, expressions: Expressions) -> str:

@@ -101,6 +101,13 @@ def test_only_a_few_values_of_a_statement_are_evaluated(parser):
     assert len(terms(node["children"], FIELDS.get)) == FOLDED_MAX
 
 
+def test_equal_values_are_folded_alike_beyond_the_limit(parser):
+    key = " AND ".join(f"n > {one} + 1" for one in range(FOLDED_MAX + 5))
+    node = folded(parser, f"row({key}, {key})")
+    first, second = (parser.expression_text(one["expression"]) for one in node["arguments"])
+    assert first == second
+
+
 @pytest.mark.parametrize(
     ("formats", "bound"),
     [

@@ -6,10 +6,13 @@ import sys
 from pathlib import Path
 
 import duckdb
+import pyarrow as pa
 import pytest
 from waiting import WAIT_S_MAX
 
 from alder.runtime import duckdb_engine
+from leaf.engine.duckdb_pool import Cancellation, Engine
+from leaf.engine.projection import TABLE
 
 REFUSED = """
 COPY (SELECT 1) TO '{folder}/new.csv'
@@ -53,6 +56,28 @@ def test_a_statement_reaches_nothing_but_tables(tmp_path: Path, statement: str) 
                 one.execute(statement.format(folder=tmp_path)).fetchall()
     assert [path.name for path in tmp_path.iterdir()] == ["one.csv"]
     del a_local_variable
+
+
+def test_a_connection_with_zones_can_change_nothing_else() -> None:
+    with duckdb_engine.connect(zones=True) as connection:
+        duckdb_engine.set_zone(connection, "Asia/Tokyo")
+        cursors = connection, connection.cursor()
+        hours = [one.execute("SELECT hour(to_timestamp(0))").fetchall() for one in cursors]
+        assert hours == [[(9,)], [(0,)]]
+        for setting in "threads = 2", "allowed_configs = ['threads']", "Calendar = 'japanese'":
+            with pytest.raises(duckdb.Error, match="locked"):
+                connection.execute(f"SET {setting}")
+
+
+def test_a_reused_connection_of_a_leaf_has_the_zone_of_each_query() -> None:
+    engine, rows = Engine(1 << 28), pa.table({"s": [0]})
+    sql = "SELECT hour(to_timestamp(s)) FROM rows"
+    hours = [
+        engine.run(rows, f"FROM {TABLE}", sql, Cancellation(), zone=zone)[0][0].as_py()
+        for zone in ("", "Asia/Tokyo", "", "Europe/Berlin", "Asia/Tokyo")
+    ]
+    engine.close()
+    assert hours == [0, 9, 0, 1, 9]
 
 
 def test_requested_settings_are_applied() -> None:

@@ -259,7 +259,7 @@ def test_the_best_groups_are_chosen_with_all_their_equals(
     table = pa.table({"a": pa.array(numbers, pa.int64())})
     for sql in ("", "a * 2 - 1"):
         wanted.sql = sql
-        found = top_groups(wanted, table, engine, Cancellation(), threshold)
+        found = top_groups(wanted, table, engine, Cancellation(), "", threshold)
         chosen = found.groups
         kept = numbers if chosen is None else [numbers[at] for at in chosen.tolist()]
         present = sorted((n for n in numbers if n is not None), reverse=descending)
