@@ -324,8 +324,8 @@ def _query_ids() -> Callable[[], str]:
 def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
     """Builds the trailer of a result.
 
-    If the query read a view or saved query with its publisher's privileges, the scan statistics are
-    left out, because they count rows that are hidden from the caller.
+    If the query read a view or saved query with its publisher's privileges, the scan statistics and
+    warnings are left out, because they count rows and name fields that are hidden from the caller.
     """
     return query_pb2.ExecuteTrailer(
         query_id=run.query_id,
@@ -336,4 +336,5 @@ def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
         scatter_us=run.scatter_us,
         finish_us=run.finish_us,
         references=() if run.lent_by else answer.references,
+        warnings=() if run.lent_by else answer.warnings,
     )

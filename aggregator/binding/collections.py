@@ -7,7 +7,7 @@ from typing import Final
 
 from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement import tree
-from aggregator.statement.names import Field, Names
+from aggregator.statement.names import Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.values import time_zones, types
 from aggregator.values.types import Kind, Type, named_type
@@ -74,7 +74,16 @@ class CollectionTable(Table):
         return time_zones.from_utc(found) if self._zoned else found
 
     def _member(self, entry: Field, key: str) -> Value:
-        return self._value(self._names.member(entry, key))
+        member = self._names.member(entry, key)
+        known = self._names.members(entry)[0]
+        if known and types.matching(key, known) is None and not self._names.overflow:
+            similar = [f"{entry.path}.{one}" for one in nearest_of(key, known)]
+            self._bindings.warn(
+                f"{self._reference.name.name} has no field {member.path}, so it is NULL"
+                + did_you_mean(similar),
+                self._bindings.column(self._reference, member),
+            )
+        return self._value(member)
 
     def _parts(self, entry: Field) -> dict[str, tree.Node]:
         """A column for each type of number, string and time, and one JSON column for the rest."""

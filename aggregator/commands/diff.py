@@ -125,6 +125,7 @@ class _QueryRunner:
     server: Server
     reads: list[query_pb2.CollectionRead] = field(default_factory=list)
     references: list[query_pb2.ReferenceRead] = field(default_factory=list)
+    warnings: Sequence[str] = ()
 
     async def rows(self, node: tree.Node) -> pa.Table:
         """Runs the query in this syntax tree and returns its result."""
@@ -141,6 +142,7 @@ class _QueryRunner:
         self.run.finish_us += inner.finish_us
         self.reads += answered.reads()
         self.references += answered.references()
+        self.warnings = self.warnings or answered.prepared.plan.warnings
         return answered.result
 
     async def answer(
@@ -169,7 +171,7 @@ class _QueryRunner:
             for entry, name in zip(result.schema, [*own, "_change", "_offsets"], strict=True)
         ]
         rows = pa.Table.from_arrays(result.columns, schema=pa.schema(fields))
-        return Answer(rows, "", self.reads, self.references)
+        return Answer(rows, "", self.reads, self.references, self.warnings)
 
 
 def _input(name: str, table: pa.Table, columns: int, keys: int) -> Input:

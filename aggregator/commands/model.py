@@ -50,6 +50,7 @@ class Answer:
     plan_class: str = ""
     reads: Sequence[query_pb2.CollectionRead] = ()
     references: Sequence[query_pb2.ReferenceRead] = ()
+    warnings: Sequence[str] = ()
 
     @classmethod
     def of_rows(cls, columns: Columns, rows: Iterable[Sequence[object]]) -> "Answer":
@@ -68,8 +69,10 @@ class Answer:
     @classmethod
     def of_query(cls, answered: Answered) -> "Answer":
         """Wraps the result and scan statistics of a query."""
-        plan_class = answered.prepared.plan.plan_class
-        return cls(answered.result, plan_class, answered.reads(), answered.references())
+        plan = answered.prepared.plan
+        return cls(
+            answered.result, plan.plan_class, answered.reads(), answered.references(), plan.warnings
+        )
 
 
 class Command(Protocol):

@@ -25,7 +25,7 @@ from aggregator.engine.copies import Copies
 from aggregator.engine.results import collected
 from aggregator.engine.tables import with_tables
 from alder.catalog.field_types import quote
-from alder.common_errors import over_limit
+from alder.common_errors import over_limit, unsupported
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.fragment_answer import FixedRows
 from alder.errors import AlderError, Reason
@@ -233,6 +233,12 @@ def _result(
         relation = cursor.sql(sql)
         names = list(relation.columns)
         types = [str(entry) for entry in relation.types]
+        if any("\0" in one for one in types):
+            # DuckDB cuts the names of a struct's fields at a NUL when it exports Arrow.
+            raise unsupported(
+                "a struct in the result has a field name with a NUL character; convert the column "
+                "with to_json"
+            )
         if conversion := converted(sql, types):
             relation = cursor.sql(conversion)
         reader = (relation.limit(0) if only_columns else relation).to_arrow_reader(BATCH_ROWS)

@@ -417,7 +417,10 @@ class PlanCache:
             spec.parsed.accelerated,
         )
         return replace(
-            plan, assumed=frozenset(bound.bindings.assumptions.used), instants=bound.instants
+            plan,
+            assumed=frozenset(bound.bindings.assumptions.used),
+            instants=bound.instants,
+            warnings=bound.bindings.warnings(),
         )
 
     async def _in_thread(self, call: Callable[[], T]) -> T:

@@ -79,6 +79,7 @@ class Plan:
     ``instants``: the positions of result columns in UTC that stand for a TIMESTAMPTZ.
     ``whole_sql``: the statement with its aggregates in one step, for use if their tables have rows
     instead of partials. In a plan of the class `partials`, that table is named `rows`.
+    ``warnings``: what the statement probably gets wrong, although it can run.
     """
 
     plan_class: PlanClass
@@ -93,6 +94,7 @@ class Plan:
     assumed: frozenset[StringPath] = frozenset()
     instants: tuple[int, ...] = ()
     whole_sql: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -215,6 +215,7 @@ def _among_literals(
         return tree.one_of(value.node, options)
     if value.type.explicit:
         return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
+    _warn_of_epoch(context, value, texts)
     texts = time_zones.literals_for(context, value, texts)
     options = [tree.constant("STRING", one) for one in texts]
     found = []
@@ -242,6 +243,7 @@ def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
 
 
 def _with_literal(context: Context, operator: str, value: Value, text: str) -> tree.Node:
+    _warn_of_epoch(context, value, [text])
     [text] = time_zones.literals_for(context, value, [text])
     literal = tree.constant("STRING", text)
     number, moment = spelled_number(text), text_times.key_of(text)
@@ -277,6 +279,19 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
     if value.kind is Kind.TEXT and text_times.begins_with_date(context.spellings(origins)):
         return tree.conjunction([*_days_around(operator, string, moment), exact]) or exact
     return exact
+
+
+def _warn_of_epoch(context: Context, value: Value, texts: Sequence[str]) -> None:
+    """Warns if numbers, which may well count milliseconds since 1970, meet a time in a literal."""
+    if value.kind is not Kind.NUMBER and not coercions.parts_of(value, Kind.NUMBER):
+        return
+    if time := next(filter(text_times.key_of, texts), None):
+        name = context.label(value) or "value"
+        context.warn(
+            f"the numbers in {name} are compared with '{time}' as strings, not as times; if they "
+            f"count from 1970, write epoch_ms({name}) for milliseconds or to_timestamp({name}) for "
+            "seconds"
+        )
 
 
 def _is_json(text: str) -> bool:

@@ -151,6 +151,8 @@ class ResultInfo:
 
     ``stale_s`` is normally 0. If the server's writer process is unresponsive, rows appended in the
     last ``stale_s`` seconds may be missing from the result.
+
+    ``warnings`` describe probable mistakes in the statement, such as a misspelt member.
     """
 
     query_id: str
@@ -162,6 +164,7 @@ class ResultInfo:
     scatter_s: float
     finish_s: float
     stale_s: float = 0.0
+    warnings: tuple[str, ...] = ()
 
     @property
     def plan_class_name(self) -> str:
@@ -202,6 +205,7 @@ class ResultInfo:
             scatter_s=trailer.scatter_us * _SECONDS_PER_US,
             finish_s=trailer.finish_us * _SECONDS_PER_US,
             stale_s=trailer.stale_us * _SECONDS_PER_US,
+            warnings=tuple(trailer.warnings),
         )
 
 

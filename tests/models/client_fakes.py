@@ -64,6 +64,7 @@ class Model:
     good_to_offset: int = 0
     hang: bool = False
     shards_missing: list[query_pb2.MissingShard] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
     cancelled: threading.Event = field(default_factory=threading.Event)
     running: list[query_pb2.RunningQuery] = field(default_factory=list)
 
@@ -232,6 +233,7 @@ class FakeQuery:
             plan_us=1000,
             scatter_us=2000,
             finish_us=500,
+            warnings=self.model.warnings,
         )
 
     async def describe_statement(self, request: object, timeout_s: float | None = None) -> None:

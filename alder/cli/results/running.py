@@ -80,7 +80,7 @@ def show(result: Result, choices: Choices) -> None:
     """Prints a result's table (if any), followed by warnings and statistics."""
     if result.rows is not None:
         tables.print_rows(result.rows, choices.expanded, result.is_report)
-    _warn_of_missing(result.info)
+    _print_warnings(result.info)
     if choices.stats:
         _print_stats(result.info)
 
@@ -138,8 +138,10 @@ def _continued(target: Path) -> Iterator[IO[bytes]]:
         raise
 
 
-def _warn_of_missing(info: ResultInfo) -> None:
-    """Warns on stderr if data is missing from a result, so no result is silently incomplete."""
+def _print_warnings(info: ResultInfo) -> None:
+    """Prints the server's warnings and what is missing from a result, on stderr."""
+    for warning in info.warnings:
+        click.echo(one_line(f"alder: warning: {warning}"), err=True)
     if info.stale_s:
         click.echo(
             f"alder: rows of the last {info.stale_s:.1f} s may be missing, because the server's "

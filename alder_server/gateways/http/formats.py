@@ -102,6 +102,7 @@ def _info(trailer: query_pb2.ExecuteTrailer) -> dict[str, object]:
         "elapsed_s": round(info.plan_s + info.scatter_s + info.finish_s, 6),
         "positions": str(info.token),
         "stale_s": info.stale_s,
+        "warnings": list(info.warnings),
         "shards_missing": [
             {"collection": read.collection, "shard": one.shard, "reason": one.reason}
             for read in info.collections

@@ -143,6 +143,26 @@ def test_an_error_has_its_sqlstate_and_the_session_continues(pg, sql, state):
         assert pg.execute("SELECT 1").fetchall() == [(1,)]
 
 
+def test_a_warning_about_the_statement_is_a_notice(server):
+    with connected(server.pg_port) as pg:
+        warnings = warnings_of(pg)
+        assert pg.execute("SELECT 5 < '2018-02-05'").fetchall() == [(False,)]
+        [message] = warnings
+        assert "epoch_ms" in message
+
+
+def test_a_parameter_has_the_same_type_in_every_zone(server):
+    async def described():
+        pg = await asyncpg.connect(host="127.0.0.1", port=server.pg_port, user="any")
+        await pg.execute("SET TimeZone = 'Asia/Tokyo'")
+        prepared = await pg.prepare("SELECT now() WHERE now() > $1")
+        types = prepared.get_parameters()[0].name, prepared.get_attributes()[0].type.name
+        await pg.close()
+        return types
+
+    assert asyncio.run(described()) == ("timestamp", "timestamptz")
+
+
 def test_only_an_explicit_set_changes_the_time_zone(server):
     sql = "SELECT hour(to_timestamp(%s)), date_trunc('day', to_timestamp(0))::VARCHAR, now()"
     with connected(server.pg_port, options="-c TimeZone=Asia/Tokyo") as pg:

@@ -310,6 +310,7 @@ def test_a_pivot_without_values_keeps_its_groups(alder):
         (r"SELECT E'ann\0x'", "pass the string as a parameter"),
         ('SELECT t FROM (SELECT 1 AS "ann\0x") AS t', "rename it with AS"),
         ('SELECT row(1)::STRUCT("ann\0x" INTEGER)', "rename it with AS"),
+        ("SELECT regexp_extract('a', '(a)', ['ann' || chr(0) || 'x'])", "to_json"),
     ],
 )
 def test_nul_is_refused_where_it_would_be_cut(alder, sql, advice):

@@ -192,6 +192,30 @@ def test_a_macro_that_aggregates_hides_the_rows(admin: Connection, reader: Conne
     assert rows(reader, "SELECT count(*) FROM v_mean") == [(1,)]
 
 
+def test_a_warning_does_not_name_hidden_fields(admin: Connection, reader: Connection) -> None:
+    admin.execute("CREATE VIEW v_warned AS SELECT n FROM people WHERE salary > '2018-02-05'")
+    for connection, count in (admin, 1), (reader, 0):
+        cursor = connection.execute("FROM v_warned")
+        cursor.fetchall()
+        assert len(cursor.trailer.warnings) == count
+
+
+def test_a_join_column_that_is_excluded_for_its_first_table_is_hidden(admin, reader) -> None:
+    select = (
+        "SELECT * EXCLUDE (a.code) FROM ours a JOIN (SELECT 0 AS m, code FROM ours) USING (code)"
+    )
+    admin.execute(f"CREATE VIEW v_joined_code AS {select}")
+    admin.execute(f"CREATE QUERY v_saved_code AS {select}")
+    for connection, sql, columns in [
+        (admin, select, ["n", "m", "code"]),
+        (admin, "FROM v_joined_code", ["n", "m"]),
+        (reader, "FROM v_joined_code", ["n", "m"]),
+        (reader, "EXECUTE v_saved_code", ["n", "m"]),
+    ]:
+        assert connection.execute(sql).fetch_arrow_table().column_names == columns, sql
+    admin.execute("DROP QUERY v_saved_code")
+
+
 def test_the_expressions_of_a_view_are_not_revealed(admin: Connection, reader: Connection) -> None:
     admin.execute("CREATE VIEW v_masked AS SELECT md5(code || 'hush') mask FROM people")
     refusal(reader, "SELECT upper(alias(mask)) FROM v_masked")

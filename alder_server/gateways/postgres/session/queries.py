@@ -166,6 +166,7 @@ class Queries:
         yield table
 
     def _note(self, trailer: query_pb2.ExecuteTrailer) -> None:
+        self.warnings += trailer.warnings
         if trailer.stale_us:
             self.warnings.append(f"rows of the last {trailer.stale_us / 1e6:.1f} s may be missing")
         for read in trailer.collections:

@@ -315,6 +315,12 @@ def test_idle_connections_are_evicted_and_harm_no_other_client(http, monkeypatch
         assert client.recv(1) == b""
 
 
+def test_a_result_has_the_warnings_about_its_statement(http):
+    body = http("POST", "/v1/query", {"sql": "SELECT 5 < '2018-02-05'"}).body
+    [warning] = json.loads(body)["info"]["warnings"]
+    assert "epoch_ms" in warning
+
+
 def test_a_request_names_its_time_zone(http):
     body = {"sql": "SELECT hour(to_timestamp(0)) h, to_timestamp(0) t", "time_zone": "Asia/Tokyo"}
     for form in "csv", "jsonl":

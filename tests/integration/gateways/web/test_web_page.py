@@ -222,6 +222,8 @@ def test_markup_stays_text_everywhere(page, server) -> None:
     page.keyboard.press("Escape")
     run(page, f'SELECT "{tag}" FROM odd')
     shows("#failure", tag)
+    run(page, f"""SELECT "{tag}" > '2018-02-05' FROM (SELECT 1 AS "{tag}")""")
+    shows("#failure", f"epoch_ms({tag})")
     named(page, "link", "Quarantine").click()
     shows("td")
 

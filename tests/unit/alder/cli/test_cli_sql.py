@@ -391,6 +391,13 @@ def test_missing_shards_are_always_reported(server: tuple[str, Model]) -> None:
     assert run(server, "--policy", "most", "SELECT 1").exit_code == 1
 
 
+def test_warnings_about_the_statement_go_to_stderr(server: tuple[str, Model]) -> None:
+    server[1].answer = pa.table({"n": [1]})
+    server[1].warnings.append("c has no field\nu.nmae")
+    told = run(server, "SELECT 1")
+    assert (told.exit_code, told.stderr) == (0, "alder: warning: c has no field u.nmae\n")
+
+
 def test_statements_from_a_file_or_a_pipe(server: tuple[str, Model], tmp_path: Path) -> None:
     script = "\ufeffSELECT 'é' AS a;\r\nSELECT 2 AS b".encode()
     file = tmp_path / "script.sql"

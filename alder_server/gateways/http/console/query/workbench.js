@@ -115,6 +115,7 @@ function summaryOf({ info }) {
 function warningsOf({ rows, info }) {
   return [
     rows.length < info.rows && `The table and chart show the first ${count(rows.length)} rows. Export has all rows.`,
+    ...info.warnings,
     info.stale_s && `Rows of the last ${duration(info.stale_s)} may be missing.`,
     ...info.shards_missing.map((one) => `Shard ${one.shard} of ${one.collection} is missing: ${one.reason}`),
   ].filter(Boolean);
