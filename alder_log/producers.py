@@ -24,6 +24,8 @@ The time of the last append follows the format version, so sorting the encoded e
 that time.
 """
 _END: Final = struct.Struct(">Iq")
+_BEFORE_USER: Final = b"\xfe"
+"""Separates a producer's name from its user in a key. UTF-8 never contains this byte."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,13 +99,16 @@ class Producer:
         return cls(used_us, following, last, partition, ends)
 
 
-def producer_key(topic_id: bytes, name: str) -> bytes:
-    """The store key of a producer in a topic. Raises AlderError(LIMIT) if the name is too long."""
+def producer_key(topic_id: bytes, name: str, user: str = "") -> bytes:
+    """The store key of a user's producer in a topic; ``user`` is empty without authentication.
+
+    Raises AlderError(LIMIT) if the name is too long.
+    """
     if len(name) > NAME_CHARACTERS_MAX:
         raise over_limit(
             f"the producer name is too long; use at most {NAME_CHARACTERS_MAX} characters"
         )
-    return topic_id + name.encode()
+    return topic_id + name.encode() + (_BEFORE_USER + user.encode() if user else b"")
 
 
 class Producers:
@@ -115,6 +120,9 @@ class Producers:
     def load(self, entries: Mapping[bytes, bytes]) -> None:
         """Replaces the producer entries in memory with the entries from the store."""
         self._entries = OrderedDict(sorted(entries.items(), key=lambda entry: entry[1]))
+
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._entries
 
     def get(self, key: bytes) -> Producer:
         """Looks up a producer's progress. An unknown producer counts as having sent no records."""

@@ -16,16 +16,18 @@ from alder.common_errors import invalid
 from alder.contract.health import LOG_PART, problem_of
 from alder.contract.log_read import message_of
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
 from alder.runtime import metrics
 from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.store.rocksdb import directory_bytes
 from alder.v1 import common_pb2, log_pb2
-from alder_log.appending import ANY_PARTITION, AppendCall, Submission, payloads, token_of
+from alder_log.appending import ANY_PARTITION, AppendCall, Payload, Submission, payloads, token_of
 from alder_log.budget import ByteBudget
 from alder_log.committer import GroupCommitter
 from alder_log.disk import LogDisk
 from alder_log.history import Bounds
 from alder_log.newest_blocks import NewestBlocks
+from alder_log.ownerless import check_resumes
 from alder_log.place import Place
 from alder_log.producers import producer_key
 from alder_log.reading import Reads
@@ -233,12 +235,16 @@ class EmbeddedLog:
     async def producer(
         self, request: log_pb2.ProducerRequest, timeout_s: float | None = None
     ) -> log_pb2.ProducerResponse:
-        """Returns a producer's progress. Raises AlderError(UNKNOWN_COLLECTION, LIMIT)."""
+        """Returns the progress of a producer of the calling user.
+
+        Raises AlderError(UNKNOWN_COLLECTION, LIMIT).
+        """
         spec = self.topics.get(request.topic).spec
-        key = producer_key(spec.key, request.producer)
-        found = self._writes.producers.get(key)
+        key = producer_key(spec.key, request.producer, IDENTITY.get().user)
+        ownerless, producers = producer_key(spec.key, request.producer), self._writes.producers
+        found = producers.get(key if key in producers else ownerless)
         if request.forget and found.next_sequence:
-            await self._change(self._writes.forget, [key])
+            await self._change(self._writes.forget_own, key, ownerless)
         return log_pb2.ProducerResponse(
             next_sequence=found.next_sequence,
             token=token_of(found.ends),
@@ -298,15 +304,30 @@ class EmbeddedLog:
             partition = topic.partition_for(len(request.records))
         else:
             partition = topic.partition(request.partition)
-        producer = producer_key(topic.spec.key, request.producer) if request.producer else b""
         if (sequence := request.sequence) < 0:
             raise invalid("the sequence number must not be negative")
-        for payload in payloads(request, self._settings):
+        batches = payloads(request, self._settings)
+        producer = await self._producer_of(topic.spec, request, batches)
+        for payload in batches:
             await call.budget.take(payload.size_bytes)
             call.check()
             await self._pending.take(payload.size_bytes)
             self._committer.submit(Submission(call, partition, payload, producer, sequence))
             sequence += payload.records
+
+    async def _producer_of(
+        self, spec: TopicSpec, request: log_pb2.AppendRequest, batches: list[Payload]
+    ) -> bytes:
+        """Returns the key of the calling user's producer; empty for an anonymous append."""
+        if not request.producer or not batches:
+            return b""
+        key = producer_key(spec.key, request.producer, IDENTITY.get().user)
+        ownerless, producers = producer_key(spec.key, request.producer), self._writes.producers
+        if key not in producers and ownerless in producers:
+            earlier = producers.get(ownerless)
+            await check_resumes(earlier, spec.name, request, batches, self.reads)
+            await self._change(self._writes.adopt, key, earlier)
+        return key
 
     def _refusal(self, name: str) -> AlderError | None:
         return self.topics.refusal(name) or self._disk.shortage or self._disk.failure

@@ -20,7 +20,7 @@ from alder_log.group import Group
 from alder_log.history import Bounds, next_generation
 from alder_log.newest_blocks import NewestBlocks
 from alder_log.place import Recovered
-from alder_log.producers import Producers
+from alder_log.producers import Producer, Producers
 from alder_log.registry import Topics
 from alder_log.topics import Partition, Topic, TopicSpec
 
@@ -172,6 +172,18 @@ class Writes:
         await self._disk.write(lambda store: store.write((), {}, removed))
         self.producers.update(removed)
 
+    async def forget_own(self, key: bytes, ownerless_key: bytes) -> None:
+        """Resets a user's producer to 0, and leaves the progress without a user to other users."""
+        if key != ownerless_key and ownerless_key in self.producers:
+            await self._put_producer(key, Producer())
+        else:
+            await self.forget([key])
+
+    async def adopt(self, key: bytes, progress: Producer) -> None:
+        """Gives a user's producer its initial progress, unless it has progress already."""
+        if key not in self.producers:
+            await self._put_producer(key, progress)
+
     async def forget_idle(self) -> None:
         """Deletes the stored progress of producers that have expired."""
         if expired := self.producers.expired(self._clock_us()):
@@ -193,6 +205,11 @@ class Writes:
             asked = partition.topic.spec, partition.number, until, self._timestamps.next_us
             partition.move(Bounds(until, partition.bounds.end))
             await self._disk.write(lambda store: store.truncate(*asked))
+
+    async def _put_producer(self, key: bytes, progress: Producer) -> None:
+        entry = {key: replace(progress, used_us=self._clock_us()).encode()}
+        await self._disk.write(lambda store: store.write((), {}, entry))
+        self.producers.update(entry)
 
     async def _set_aside(self, topic: Topic) -> None:
         """Renames a topic to ``aside_<id>``, which frees its name and keeps its records.

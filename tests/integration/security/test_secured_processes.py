@@ -70,6 +70,14 @@ def test_a_cluster_with_mutual_tls_appends_queries_moves_and_backs_up(
     with nodes.connect() as ann:
         assert ann.execute(total).fetchall() == [(4950,)]
         assert reason_of(lambda: ann.append("events", [{}])) is Reason.FORBIDDEN
+    for user in ("admin", "ann"):
+        become(user)
+        with nodes.connect() as writer:
+            if user == "admin":
+                writer.access.grant("reader", "append", on="events")
+            appended = writer.producer("events", "daily").append([{"n": 1}], 0)
+            sums = writer.execute(total, min_positions=appended).fetchall()
+    assert sums == [(4952,)]
     with connect(nodes.target, tls_cert="", tls_key="") as stranger:
         assert reason_of(stranger.status) is Reason.UNAVAILABLE
 
@@ -125,6 +133,13 @@ def test_the_example_of_the_manual_works_on_all_ports_of_query_processes(tmp_pat
             },
         )
         assert urlopen(asked, context=ssl.create_default_context(cafile=ca)).read() == b"n\n7\n"
+        with connect(shell.target, tls_ca=ca, token=token) as ann:
+            ann.access.assign("bob", "admin")
+            ann.producer("events", "daily").append([{"n": 10}], 0)
+        with connect(shell.target, tls_ca=ca, token=idle) as bob:
+            assert bob.producer("events", "daily").progress().documents == 0
+            appended = bob.producer("events", "daily").append([{"n": 100}], 0)
+            assert bob.execute("FROM events WHERE n = 100", min_positions=appended).fetchall()
         assert urlopen(f"http://127.0.0.1:{metrics}/live").read() == b"ok\n"
         shell.stop_server()
         said = ran[1].stdout + ran[1].stderr

@@ -1,13 +1,16 @@
 """Records that a producer resends are stored once."""
 
 import asyncio
+import uuid
 from pathlib import Path
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from log_scenario import Clock, append, create, message, read_all, refused, use
 
+from alder.auth.model import Identity
 from alder.errors import Reason
+from alder.rpc.caller import IDENTITY
 from alder.v1 import log_pb2
 from alder_log import EmbeddedLog
 from alder_log.offline.rewriting import cut
@@ -106,6 +109,80 @@ def test_a_truncated_log_forgets_producers_that_wrote_after_the_cut(tmp_path: Pa
     use(tmp_path, first)
     cut(tmp_path / "log", "t", {0: 4})
     use(tmp_path, later)
+
+
+def become(user: str) -> None:
+    IDENTITY.set(Identity(user))
+
+
+def other_documents(count: int) -> log_pb2.AppendRequest:
+    request = sent(100, 100 + count)
+    request.sequence = 0
+    return request
+
+
+def test_each_user_has_own_producer_names(tmp_path: Path) -> None:
+    async def first(log: EmbeddedLog) -> None:
+        await create(log)
+        become("ann")
+        await append(log, sent(0, 3))
+        become("bob")
+        assert await next_of(log) == 0
+        await append(log, other_documents(2))
+
+    async def later(log: EmbeddedLog) -> None:
+        become("bob")
+        assert await next_of(log, forget=True) == 2
+        become("ann")
+        await append(log, sent(0, 4))
+        assert await numbers(log) == [0, 1, 2, 100, 101, 3]
+
+    use(tmp_path, first)
+    use(tmp_path, later)
+
+
+def test_progress_without_a_user_is_resumed_but_never_skips_other_records(tmp_path: Path) -> None:
+    generated = uuid.uuid4().hex
+
+    async def before(log: EmbeddedLog) -> None:
+        await create(log, 2)
+        await append(log, sent(0, 2))
+        await append(log, sent(2, 4))
+        await append(log, sent(0, 2, generated, 1))
+        await append(log, sent(2, 4, generated, 1))
+
+    async def after(log: EmbeddedLog) -> None:
+        become("bob")
+        for count in (1, 3, 4, 9):
+            error = await refused(append(log, other_documents(count)), Reason.CONFLICT)
+            assert error.metadata == {"next_sequence": "4"}
+        await refused(append(log, sent(5, 6)), Reason.CONFLICT)
+        await next_of(log, forget=True)
+        assert await next_of(log) == 0
+        await append(log, other_documents(2))
+        become("ann")
+        assert await next_of(log) == 4
+        assert await append(log, sent(1, 3)) == {0: 4}
+        await append(log, sent(0, 5))
+        await append(log, sent(0, 1, generated, 1), sent(1, 5, generated, 1))
+        assert await numbers(log) == [0, 1, 2, 3, 100, 101, 4]
+        assert await numbers(log, 1) == [0, 1, 2, 3, 4]
+
+    use(tmp_path, before)
+    use(tmp_path, after)
+
+
+def test_a_user_continues_after_progress_without_a_user(tmp_path: Path) -> None:
+    async def scenario(log: EmbeddedLog) -> None:
+        await create(log)
+        await append(log, sent(0, 2))
+        become("ann")
+        await asyncio.gather(append(log, sent(2, 4)), append(log, sent(2, 4)))
+        assert await numbers(log) == [0, 1, 2, 3]
+        assert await next_of(log, forget=True) == 4
+        assert await next_of(log) == 0
+
+    use(tmp_path, scenario)
 
 
 LARGE, SMALL = st.integers(0, 2**63 - 1), st.integers(0, 1023)
