@@ -9,5 +9,6 @@ A checkpoint is a point-in-time copy of a node's files. The modules are:
 - `shard_checkpoints`: leaves periodically upload checkpoints of their shards to the same kind of
   store. These are called regular checkpoints.
 - `pruning`, `claims`: leaves remove old regular checkpoints.
+- `expiry`: the prune command removes old backups.
 - `pieces`: a leaf streams a checkpoint directly to another leaf.
 """

@@ -1,11 +1,11 @@
 """Removes obsolete periodic checkpoints of shards, and unreferenced chunks, from a backup store.
 
-Backups are never removed.
+Backups are removed only on request; see :mod:`alder.backup.expiry`.
 """
 
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from alder.backup.claims import CLAIMS, DELETIONS, VALID_S, Notice
@@ -68,10 +68,23 @@ class Pruner:
                 count = outdated(snapshot, collections.get(name.collection_id), name, revisions)
                 for one in list(stored)[:count]:
                     self._store.delete_manifest(one, folder)
-        if unused := {*filter(SHA256.fullmatch, self._store.chunk_sizes())} - self._in_use():
-            self._delete(Notice(self._store.objects, DELETIONS, unused))
+        self._delete_unused()
 
-    def _delete(self, notice: Notice) -> None:
+    def delete_all_unused(self, tell: Callable[[str], None]) -> int:
+        """Deletes all chunks that no manifest lists and no writer claims. Returns their size."""
+        freed_bytes = 0
+        while deleted := self._delete_unused():
+            freed_bytes += sum(deleted)
+            tell(f"deleted {freed_bytes / 1e6:,.1f} MB")
+        return freed_bytes
+
+    def _delete_unused(self) -> list[int]:
+        """Deletes unused chunks for a limited time. Returns the size of each deleted chunk."""
+        sizes = self._store.chunk_sizes()
+        deleted: list[int] = []
+        if not (unused := {*filter(SHA256.fullmatch, sizes)} - self._in_use()):
+            return deleted
+        notice = Notice(self._store.objects, DELETIONS, unused)
         until_s = time.monotonic() + DELETING_S_MAX
         notice.post()
         try:
@@ -79,10 +92,12 @@ class Pruner:
             unclaimed = notice.chunks - notice.contested(CLAIMS)
             for name in unclaimed - self._in_use():
                 if time.monotonic() > until_s or self.stopping.is_set():
-                    return
+                    break
                 self._store.objects.delete(f"{CHUNKS}/{name}")
+                deleted.append(sizes[name])
         finally:
             notice.withdraw()
+        return deleted
 
     def _in_use(self) -> set[str]:
         folders = self._manifests().values()

@@ -1,8 +1,7 @@
 """The backup store: ``chunks/SHA256`` for content, ``manifests/ID.json`` for each backup.
 
 Backups share chunks. A backup's manifest is written after its chunks, and the backup counts as
-existing only from then on. This module never deletes a backup, and several commands may use a store
-concurrently. All calls block.
+existing only from then on. Several commands may use a store concurrently. All calls block.
 """
 
 import re
@@ -74,7 +73,7 @@ class BackupStore:
         return {name: one.size_bytes for name, one in self.objects.listing(CHUNKS).items()}
 
     def delete_manifest(self, backup_id: str, folder: str) -> None:
-        """Deletes the manifest of a periodic shard checkpoint. The checkpoint's chunks are kept."""
+        """Deletes the manifest of a backup or a regular checkpoint. Its chunks are kept."""
         self.objects.delete(f"{folder}/{backup_id}.json")
 
     def has(self, chunk: FileChunk) -> bool:

@@ -163,6 +163,16 @@ def print_json(value: object) -> None:
     click.echo(orjson.dumps(value, option=orjson.OPT_INDENT_2).decode())
 
 
+def period_value(context: click.Context, parameter: click.Parameter, value: str | None) -> int:
+    """Converts an option such as '30 days' to microseconds; 0 if the option is not given."""
+    from alder.catalog.periods import parse_period
+
+    try:
+        return parse_period(value) if value is not None else 0
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
 def plain(value: object) -> object:
     """Converts a value to types that can be serialized as JSON.
 

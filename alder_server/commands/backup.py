@@ -1,4 +1,4 @@
-"""``alder backup``: backs up a running server to a directory or bucket, and restores it."""
+"""``alder backup``: creates, restores and prunes backups in a directory or bucket."""
 
 import asyncio
 import time
@@ -10,17 +10,24 @@ from typing import Any, Final
 import click
 
 from alder.backup.create import Backup
-from alder.backup.manifest import CATALOG, LOG, chunks_of, owner, size_bytes
+from alder.backup.expiry import inventory, prune_backups
+from alder.backup.manifest import CATALOG, LOG, owner, size_bytes
 from alder.backup.plan import Plan, log_ends
 from alder.backup.store import BackupStore
 from alder.catalog.model import Snapshot
 from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
 from alder.cli.connecting import wait_until_listening
 from alder.cli.errors import CommandError
-from alder.cli.options import format_option, plain, print_json, print_table, server_option
+from alder.cli.options import (
+    format_option,
+    period_value,
+    plain,
+    print_json,
+    print_table,
+    server_option,
+)
 from alder.client.credentials import credentials_for
 from alder.common_errors import unavailable
-from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, checkpoint_client
 from alder.v1 import catalog_pb2
 from alder.v1.backup_pb2 import BackupManifest
@@ -31,7 +38,7 @@ PROGRESS_S: Final = 2.0
 
 @click.group()
 def backup() -> None:
-    """Create, list and restore backups.
+    """Create, list, restore and prune backups.
 
     STORE is a directory or s3://BUCKET/PREFIX. The server never accesses STORE. This command
     accesses it directly, with the AWS_* variables of your environment.
@@ -69,7 +76,8 @@ def list_backups(store: str, form: str) -> None:
 
     If any backup is incomplete, the command prints the list and then exits with an error.
     """
-    whole, problems = _read_all(BackupStore(store))
+    found = inventory(BackupStore(store), _Progress().tell)
+    whole, problems = found.complete.values(), [one.message for one in found.problems.values()]
     if form == "json":
         print_json([_described(one) for one in whole])
     elif whole:
@@ -157,6 +165,39 @@ def restore(
         _print_restored(plan, data, progress.elapsed_s)
 
 
+@backup.command()
+@click.argument("store")
+@click.option(
+    "--keep",
+    required=True,
+    type=click.IntRange(1),
+    metavar="COUNT",
+    help="Keep this many of the newest complete backups.",
+)
+@click.option(
+    "--keep-within",
+    metavar="PERIOD",
+    callback=period_value,
+    help="Also keep all backups of the last PERIOD, such as '7 days'.",
+)
+@click.option("--dry-run", is_flag=True, help="Only show which backups would be deleted.")
+@format_option
+def prune(store: str, keep: int, keep_within: int, dry_run: bool, form: str) -> None:
+    """Delete the old backups in STORE, and the data that only they need.
+
+    Needs no running server. Backups and regular checkpoints may be written to STORE meanwhile.
+    """
+    since_us = time.time_ns() // 1_000 - keep_within if keep_within else None
+    done = prune_backups(BackupStore(store), keep, since_us, dry_run=dry_run, tell=_Progress().tell)
+    if form == "json":
+        print_json(plain(done))
+        return
+    for backup_id in done.deleted:
+        click.echo(f"{'would delete' if dry_run else 'deleted'} backup {backup_id}")
+    freed = "" if dry_run else f"; freed {_mb(done.freed_bytes)} MB"
+    click.echo(f"kept {len(done.kept)} of {len(done.kept) + len(done.deleted)} backups{freed}")
+
+
 class _Progress:
     """Prints progress messages to stderr, at most one every few seconds."""
 
@@ -182,27 +223,6 @@ async def _create(address: str, store: BackupStore, progress: _Progress) -> Back
             raise unavailable("the server is shutting down; retry the backup later")
 
         return await Backup(snapshot, checkpoint_client(channel), store, progress.tell).create()
-
-
-def _read_all(store: BackupStore) -> tuple[list[BackupManifest], list[str]]:
-    """Returns the complete backups, and an error message for each incomplete or unreadable one."""
-    whole, problems, progress = [], [], _Progress()
-    ids, sizes = store.ids(), store.chunk_sizes()
-    for number, backup_id in enumerate(ids, 1):
-        progress.tell(f"reading manifest {number} of {len(ids)}")
-        try:
-            one = store.manifest(backup_id)
-        except AlderError as error:
-            if error.reason is Reason.UNAVAILABLE:
-                raise
-            problems.append(error.message)
-            continue
-        lacking = sum(sizes.get(chunk.sha256) != chunk.size_bytes for chunk in chunks_of(one.parts))
-        if lacking:
-            problems.append(f"backup {backup_id} is incomplete: it lacks {lacking} of its chunks")
-        else:
-            whole.append(one)
-    return whole, problems
 
 
 def _print_restored(plan: Plan, data: Path, elapsed_s: float) -> None:

@@ -4,11 +4,12 @@ import click
 
 from alder.catalog.index_settings import KINDS, IndexSetting
 from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
-from alder.catalog.periods import parse_period, period_text
+from alder.catalog.periods import period_text
 from alder.cli.connecting import connect
 from alder.cli.new_sources import checked_url, warn_of_missing_topics
 from alder.cli.options import (
     format_option,
+    period_value,
     plain,
     print_json,
     print_table,
@@ -16,13 +17,6 @@ from alder.cli.options import (
     text_or_file,
 )
 from alder.errors import AlderError
-
-
-def _period(context: click.Context, parameter: click.Parameter, value: str | None) -> int:
-    try:
-        return parse_period(value) if value is not None else 0
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
 
 
 def _index_settings(
@@ -103,14 +97,14 @@ def collection() -> None:
 @click.option(
     "--retain",
     metavar="PERIOD",
-    callback=_period,
+    callback=period_value,
     help="Delete documents whose event time is older than PERIOD, such as '30 days' (default: "
     "keep all).",
 )
 @click.option(
     "--history",
     metavar="PERIOD",
-    callback=_period,
+    callback=period_value,
     help="How long replaced and deleted documents are kept for AS OF queries "
     "(default: forever, or an eighth of --retain).",
 )
