@@ -3,18 +3,20 @@
 This happens for every query, before any cached plan or result is used.
 """
 
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass, replace
+from functools import partial
 
 from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import Run
 from aggregator.planning.plan_cache import ParsedStatement, PlanCache
 from aggregator.statement import privileges, views
 from aggregator.statement.table_name import TableName
-from alder.auth.model import Right
+from alder.auth.model import Identity, Right
+from alder.catalog.definitions import Version
 from alder.catalog.model import Collection
 from alder.common_errors import forbidden
-from alder.rpc.caller import IDENTITY, note_names
+from alder.rpc.caller import IDENTITY, note_names, note_recheck
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,11 +63,33 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
     }
     check = privileges.Check(IDENTITY.get(), snapshot, pinned, reads)
     check.follow(run.rights, tables)
+    saved = (run.lent_by, run.version) if run.lent_by and run.version else None
+    if saved or run.rights == check.caller:  # Other runs are internal, and return no rows.
+        note_recheck(partial(_recheck, check, saved, tables, metadata))
     lending = {pinned[key].name for key in check.lending}
     if lending:
         run.borrow_from(min(lending))
         pinned = {key: replace(one, barrier=one.name in lending) for key, one in pinned.items()}
     return Authorized(await plans.expanded(parsed, pinned), check.collections)
+
+
+def _recheck(
+    passed: privileges.Check,
+    saved: tuple[str, Version] | None,
+    tables: Sequence[TableName],
+    metadata: Metadata,
+    caller: Identity,
+) -> None:
+    """Repeats a check with the current privileges of the caller and of all publishers.
+
+    ``saved`` is the saved query whose publisher's privileges the statement uses, if any.
+    """
+    snapshot = replace(passed.snapshot, access=metadata.snapshot.access)
+    check = privileges.Check(caller, snapshot, passed.pinned, passed.reads)
+    check.follow(privileges.publisher_of(*saved, tables, snapshot) if saved else caller, tables)
+    if not check.lending <= passed.lending:
+        # The result was computed without the restrictions for borrowed privileges.
+        raise forbidden(f"{caller.user} lost a privilege during the query; run the query again")
 
 
 async def _views(run: Run, parsed: ParsedStatement, metadata: Metadata) -> views.Views:

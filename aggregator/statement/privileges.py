@@ -70,12 +70,13 @@ def lender(
     """
     if version != known.newest:
         raise needs_own_privileges("an earlier version", known.name)
-    return _publisher(known.name, version, tables, snapshot)
+    return publisher_of(known.name, version, tables, snapshot)
 
 
-def _publisher(
+def publisher_of(
     name: str, version: Version, tables: Sequence[TableName], snapshot: Snapshot
 ) -> Identity:
+    """Returns a definition's publisher. Raises AlderError unless it may query the tables."""
     publisher = version.publisher and snapshot.access.privileges_of(version.publisher)
     if not publisher or not may_query(publisher, tables, snapshot):
         raise forbidden(
@@ -142,5 +143,5 @@ class Check:
             # Check the inner view's publisher too. Otherwise anyone who may replace an inner view
             # would get the privileges that the outer view lends. The outer publisher is still
             # checked, because it may have only borrowed access to the tables further in.
-            self.follow(_publisher(view.name, view.version, tables, self.snapshot), tables, past)
+            self.follow(publisher_of(view.name, view.version, tables, self.snapshot), tables, past)
         self.follow(who, tables, past)

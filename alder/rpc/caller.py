@@ -1,6 +1,6 @@
 """Context variables for the client of the current call. The server sets them for each call."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextvars import ContextVar
 from typing import Final, Protocol
 
@@ -31,6 +31,14 @@ class GuardedCall(Protocol):
 
 GUARDED_CALL: Final[ContextVar[GuardedCall | None]] = ContextVar("guarded_call", default=None)
 
+Recheck = Callable[[Identity], None]
+"""Repeats a query's privilege check for the caller's current identity. Raises AlderError."""
+RECHECKS: Final[ContextVar[list[Recheck] | None]] = ContextVar("rechecks", default=None)
+"""The checks that must keep passing for as long as the current query's result is being read.
+
+A gateway that keeps rows after the call has ended sets its own list before the call.
+"""
+
 
 def on_behalf_of(path: str) -> bytes:
     """Returns the :data:`ON_BEHALF_KEY` header, which identifies the user, for an outgoing RPC.
@@ -50,3 +58,9 @@ def note_names(names: Iterable[str]) -> None:
     """
     if (call := GUARDED_CALL.get()) is not None:
         call.names.update(names)
+
+
+def note_recheck(recheck: Recheck) -> None:
+    """Stops the current query, or closes its cursor, as soon as ``recheck`` fails."""
+    if (rechecks := RECHECKS.get()) is not None:
+        rechecks.append(recheck)

@@ -17,7 +17,7 @@ from alder.auth.model import ALL, Identity, Principal, Right
 from alder.catalog.model import Snapshot
 from alder.common_errors import forbidden
 from alder.errors import AlderError, Reason
-from alder.rpc.caller import GUARDED_CALL, IDENTITY
+from alder.rpc.caller import GUARDED_CALL, IDENTITY, RECHECKS, Recheck
 from alder.v1 import access_pb2, catalog_pb2
 from alder_server.guard.audit import REFUSALS, TEXT_CHARACTERS_MAX, Event
 from alder_server.guard.authenticator import header_of
@@ -55,6 +55,9 @@ class Call:
     snapshot: Callable[[], Snapshot]
     is_audited: bool
     names: set[str] = field(default_factory=set)
+    _rechecks: list[Recheck] = field(
+        default_factory=lambda: [] if (given := RECHECKS.get()) is None else given
+    )
     _detail: str = ""
     _ended: AlderError | None = None
     _waiting: asyncio.Task[Any] | None = None
@@ -106,6 +109,7 @@ class Call:
         """
         self._raise_if_ended()
         identity, call = IDENTITY.set(self.identity), GUARDED_CALL.set(self)
+        rechecks = RECHECKS.set(self._rechecks)
         task = self._waiting = asyncio.current_task()
         try:
             return await work()
@@ -113,6 +117,7 @@ class Call:
             self._waiting = None
             IDENTITY.reset(identity)
             GUARDED_CALL.reset(call)
+            RECHECKS.reset(rechecks)
             # review() cancelled the task. Unless it was also cancelled from elsewhere, raise the
             # review's error instead of CancelledError.
             if self._ended is not None and task is not None and not task.uncancel():
@@ -135,6 +140,8 @@ class Call:
             now = self.snapshot().access.identity_of(self.principal, time.time())
             if not self.identity.grants <= now.grants:
                 self._check_kept(now)
+            for recheck in self._rechecks:
+                recheck(now)
             self.identity = now
         except AlderError as error:
             self._ended = error

@@ -129,6 +129,8 @@ class Guard:
             self._allowed(call)
         if isinstance(response, access_pb2.AccessChanged | access_pb2.CreateTokenResponse):
             await self._wait_for_revision(response.revision)
+            for stream in self._streams:
+                stream.review()
         return call.trimmed(response)
 
     async def _upload(

@@ -9,10 +9,12 @@ collection, never a mixture.
 from collections.abc import Sequence
 from dataclasses import replace
 
+from alder.auth.model import Identity, Right
 from alder.catalog.model import LOG_SOURCE, RULES_NEWEST, Collection, CollectionSettings, next_name
 from alder.catalog.sources import SkippedRange, SourcePartition
-from alder.common_errors import conflict, invalid
+from alder.common_errors import conflict, forbidden, invalid
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
 from alder.v1 import log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections.requests import check_transformed
@@ -72,8 +74,9 @@ def begun(
 
     Returns no change if the same rebuild is already running. Raises AlderError: CONFLICT if a
     rebuild with another transformation is running, UNSUPPORTED if the transformation conflicts with
-    the collection's settings.
+    the collection's settings, FORBIDDEN if it could reveal data that is hidden from the caller.
     """
+    _check_may_transform(IDENTITY.get(), serving, settings.transform_sql)
     known = state.snapshot.collections.get(next_name(serving.name))
     if known is not None:
         if known.settings.transform_sql != settings.transform_sql:
@@ -105,6 +108,22 @@ def begun(
         rules=RULES_NEWEST,
     )
     return (PutCollection(built),)
+
+
+def _check_may_transform(caller: Identity, serving: Collection, transform_sql: str) -> None:
+    """A transformation reads the original records, which can contain more than queries show."""
+    kept = serving.settings
+    hides = kept.transform_sql or serving.key_path or kept.retain_us
+    if (
+        hides
+        and transform_sql != kept.transform_sql
+        and not caller.may(Right.OPERATE, serving.name)
+    ):
+        raise forbidden(
+            f"{caller.user} needs the privilege operate on {serving.name!r} to change its "
+            "transformation, because that can reveal dropped fields and deleted rows; ask an "
+            "operator to grant it"
+        )
 
 
 def finished(state: CatalogState, serving: Collection, collection_id: int) -> Sequence[Change]:

@@ -136,6 +136,27 @@ def test_a_revoked_privilege_closes_cursors(plain):
             pg.execute("FETCH c")
 
 
+@pytest.mark.parametrize("statement", ["FROM shared", "EXECUTE shared_query"])
+def test_a_cursor_is_closed_when_the_publisher_loses_the_privilege(plain, statement):
+    plain.access.grant("publisher", ["query", "define"], "*")
+    plain.access.grant("shared", ["query"], "shared*")
+    with plain.connect(token=plain.access.create_token("di", ["publisher"]).secret) as di:
+        di.execute("CREATE OR REPLACE VIEW shared AS SELECT n FROM t, range(3)")
+        di.execute("CREATE OR REPLACE QUERY shared_query AS SELECT n FROM t, range(3)")
+    with RawClient(
+        plain.pg_port, user="ed", password=plain.access.create_token("ed", ["shared"]).secret
+    ) as client:
+        client.ask(m.Query("BEGIN; DECLARE own CURSOR FOR FROM range(3); FETCH own"))
+        fetch = m.Execute("p", 1), m.Sync()
+        assert client.ask(m.Parse("s", statement), m.Bind("p", "s"), *fetch) == "1 2 D s Z"
+        plain.access.grant("unrelated", ["query"], "t")
+        plain.access.revoke("unrelated", ["query"], "t")
+        assert client.ask(*fetch) == "D s Z"
+        plain.access.revoke("publisher", ["query"], "*")
+        assert client.ask(m.Query("FETCH own")) == "T D C Z"
+        assert client.ask(*fetch) == "34000 Z"
+
+
 def test_each_token_of_a_user_logs_in_and_all_failures_look_alike(plain):
     tokens = [plain.access.create_token("cy").secret for _ in range(2)]
     assert [login(plain, user="cy", password=token) for token in tokens] == ["cy", "cy"]

@@ -9,6 +9,7 @@ from listening_server import ListeningServer, listening
 from waiting import eventually
 
 import alder
+from alder.catalog.model import CollectionSettings
 from alder.client import Connection
 from alder.errors import Reason
 from alder.v1 import catalog_pb2, query_pb2
@@ -351,6 +352,49 @@ def test_the_current_privileges_of_the_publisher_apply(
     assert "publisher" in refusal(reader, "FROM v_ana")
     assert "publisher" in refusal(reader, "EXECUTE v_ana_saved")
     admin.execute("DROP QUERY v_ana_saved")
+
+
+@pytest.mark.parametrize("statement", ["FROM v_eve", "EXECUTE v_eve_saved"])
+def test_a_running_query_stops_when_the_publisher_loses_the_privilege(
+    server: ListeningServer, admin: Connection, reader: Connection, statement: str
+) -> None:
+    large = "SELECT md5(range::text) FROM teams, range(1_000_000)"
+    with user(server, "eve", query="teams", define="v_eve*") as eve:
+        eve.execute(f"CREATE OR REPLACE VIEW v_eve AS {large}")
+        eve.execute(f"CREATE OR REPLACE QUERY v_eve_saved AS {large}")
+    cursor = reader.execute(statement)
+    assert cursor.fetchone()
+    admin.access.revoke("eve", ["query"], on="teams")
+    with pytest.raises(alder.Error, match="publisher"):
+        cursor.fetchall()
+    admin.execute("DROP QUERY v_eve_saved")
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [
+        (
+            "masked",
+            {"settings": CollectionSettings(transform_sql="SELECT _doc->'n' AS n FROM _input")},
+        ),
+        ("keyed", {"key_path": "n"}),
+        ("expiring", {"settings": CollectionSettings(retain_us=10**9)}),
+    ],
+)
+def test_replacing_a_transformation_needs_the_privilege_to_read_the_log(
+    server: ListeningServer, admin: Connection, name: str, options: dict[str, object]
+) -> None:
+    admin.create_collection(name, shards=1, **options)
+    reveals = "" if name == "masked" else "SELECT _doc->'salary' AS n FROM _input"
+    with user(server, f"{name}_owner", query=name, define=name) as owner:
+        with pytest.raises(alder.Error, match="operate") as caught:
+            owner.rebuild(name, catalog_pb2.REBUILD_STEP_BEGIN, transform_sql=reveals)
+        assert caught.value.reason is Reason.FORBIDDEN
+        owner.rebuild(name, catalog_pb2.REBUILD_STEP_BEGIN)
+        owner.rebuild(name, catalog_pb2.REBUILD_STEP_ABORT)
+        admin.access.grant(f"{name}_owner", ["operate"], on=name)
+        owner.rebuild(name, catalog_pb2.REBUILD_STEP_BEGIN, transform_sql=reveals)
+        owner.rebuild(name, catalog_pb2.REBUILD_STEP_ABORT)
 
 
 def test_an_inner_view_gets_no_privileges_from_an_outer_one(

@@ -118,10 +118,14 @@ class Session:
         if self._login is None:
             return
         before = self._queries.identity
-        self._queries.identity = await self._login.authenticate(f"postgres {request}")
-        if not before.grants <= self._queries.identity.grants:
+        now = self._queries.identity = await self._login.authenticate(f"postgres {request}")
+        if not before.grants <= now.grants:
             # Open portals may hold rows that the user is no longer allowed to read.
             await self._executor.close_portals()
+        portals = self._executor.portals.items.items()
+        await self._executor.close_portals(
+            [name for name, one in portals if one.result and not one.result.is_readable_by(now)]
+        )
 
     async def _ready(self) -> None:
         status = TransactionStatus.IN_TRANSACTION

@@ -15,6 +15,7 @@ from alder.client.parameters import Parameters, Value, to_proto
 from alder.client.token import Token
 from alder.contract.arrow_ipc import from_bytes
 from alder.errors import AlderError, Reason
+from alder.rpc.caller import RECHECKS, Recheck
 from alder.v1 import log_pb2, query_pb2
 from alder_server.gateways.backend import Backend, as_stream
 from alder_server.gateways.pieces import Pieces
@@ -68,7 +69,12 @@ class Queries:
         if self._unread:
             request.min_positions.extend((await self._own_writes()).to_proto())
         tables = self._tables(request, self.settings.timeout_s)
-        return Result(await anext(tables), tables)
+        rechecks: list[Recheck] = []
+        outer = RECHECKS.set(rechecks)
+        try:
+            return Result(await anext(tables), tables, rechecks)
+        finally:
+            RECHECKS.reset(outer)
 
     async def describe(self, query: Query, values: Parameters) -> tuple[dict[str, int], pa.Schema]:
         """Returns a query's parameter types and result schema, without running the query.

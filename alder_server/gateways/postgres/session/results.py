@@ -1,22 +1,43 @@
 """The rows of a statement, fetched from the aggregator only as fast as the client reads them."""
 
 from collections import deque
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 
 import pyarrow as pa
 
+from alder.auth.model import Identity
+from alder.errors import AlderError
+from alder.rpc.caller import Recheck
 from alder_server.gateways.postgres.errors import ColumnsChanged
 from alder_server.gateways.postgres.types import Oid, oid_of_field
 
 
 class Result:
-    """A streamed query result. ``schema`` is the result schema that is reported to the client."""
+    """A streamed query result. ``schema`` is the result schema that is reported to the client.
 
-    def __init__(self, first: pa.Table, rest: AsyncGenerator[pa.Table, None] | None = None) -> None:
+    ``rechecks`` repeat the query's privilege checks, because a cursor can outlive a privilege.
+    """
+
+    def __init__(
+        self,
+        first: pa.Table,
+        rest: AsyncGenerator[pa.Table, None] | None = None,
+        rechecks: Sequence[Recheck] = (),
+    ) -> None:
         self.schema = first.schema
         self._batches = deque(first.to_batches())
         self._rest = rest
+        self._rechecks = rechecks
         self._cast = False
+
+    def is_readable_by(self, caller: Identity) -> bool:
+        """False if the caller, or the publisher of a view, has lost a privilege that it needs."""
+        try:
+            for recheck in self._rechecks:
+                recheck(caller)
+        except AlderError:
+            return False
+        return True
 
     def conform(self, described: pa.Schema, may_cast: bool) -> None:
         """Adapts the result so that its columns match an earlier Describe response.
