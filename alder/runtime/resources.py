@@ -15,6 +15,13 @@ _MEMORY_FILES: Final = (
     ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
 )
 """For cgroups v2 and v1: the files with limit and usage, and the prefix in ``memory.stat``."""
+_ENGINE_THREAD_BYTES: Final = 128 << 20
+"""The memory that each thread of DuckDB needs in order to spill instead of failing."""
+
+
+def engine_threads(wanted: int, memory_bytes: int) -> int:
+    """How many of the wanted threads DuckDB can use under a memory limit; at least 1."""
+    return max(1, min(wanted, memory_bytes // _ENGINE_THREAD_BYTES))
 
 
 def usable_cores(root: Path = Path("/")) -> int:

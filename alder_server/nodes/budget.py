@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar, cast
 
 from alder.common_errors import invalid
-from alder.runtime.resources import usable_cores, usable_memory_bytes
+from alder.runtime.resources import engine_threads, usable_cores, usable_memory_bytes
 
 T = TypeVar("T")
 Table = Mapping[str, Any]
@@ -41,8 +41,6 @@ AGGREGATOR_WEIGHT: Final = _KNOWN_VALUES_WEIGHT + _FINAL_STAGES_WEIGHT + _GATHER
 _QUERY_BYTES_WANTED: Final = 768 * MIB
 """If each query would get less memory than this, fewer queries run at the same time."""
 _QUERY_BYTES_MIN: Final = 64 * MIB
-_ENGINE_THREAD_BYTES: Final = 128 * MIB
-"""The memory that each thread of DuckDB needs in order to spill instead of failing."""
 
 logger = logging.getLogger(__name__)
 
@@ -121,7 +119,7 @@ def aggregator_defaults(budget: MemoryBudget, given: Table, processes: int = 1) 
         "engine": {
             "memory_bytes_max": query_bytes,
             "result_memory_bytes_max": min(64 * MIB, query_bytes // 8),
-            "threads": max(1, min(budget.cores, query_bytes // _ENGINE_THREAD_BYTES)),
+            "threads": engine_threads(budget.cores, query_bytes),
         },
         "query_threads": threads,
         "known_values_bytes": budget.share(_KNOWN_VALUES_WEIGHT),

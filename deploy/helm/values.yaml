@@ -38,7 +38,8 @@ terminationGracePeriodSeconds: 120
 zoneSpread: ScheduleAnyway
 
 # `settings` is TOML: the table [settings] of the node's configuration file. See docs/settings.md.
-# The memory request of a leaf or an aggregator is also its memory budget.
+# The limits of a leaf or an aggregator default to its requests. It sizes its threads by the CPU
+# limit, and takes 80 % of the memory limit as its memory budget.
 controller:
   pods: 1
   settings: |

@@ -23,6 +23,7 @@ from alder.common_errors import forbidden, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
+from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, bounded_table, engine_error
 from alder.sql.size_bounds import TOO_LARGE
 from leaf.engine.projection import TABLE
@@ -154,9 +155,12 @@ class Engine:
         directory: Path | None = None,
         spill_bytes_max: int = 0,
     ) -> None:
-        """A query over a stream uses ``threads`` threads, and spills to ``directory``, if given."""
+        """A query over a stream spills to ``directory``, if given.
+
+        It uses ``threads`` threads, or fewer if ``memory_bytes`` is too small for them.
+        """
         self._memory_bytes = memory_bytes
-        self._threads = threads
+        self._threads = engine_threads(threads, memory_bytes)
         self._directory = directory
         self._spill_bytes_max = spill_bytes_max
         self._lock = threading.Lock()

@@ -68,15 +68,7 @@ args:
   - --advertise=$(POD_IP)
   - --zone=$(POD_ZONE)
   - --log-format={{ $values.logFormat }}
-  {{- $budgeted := has $role (list "leaf" "aggregator") }}
-  {{- if $budgeted }}
-  {{- /* A pod without a memory limit would otherwise count on the memory of its whole machine. */}}
-  - --memory=$(POD_MEMORY)
-  {{- end }}
 env:
-  {{- if $budgeted }}
-  - {name: POD_MEMORY, valueFrom: {resourceFieldRef: {resource: requests.memory}}}
-  {{- end }}
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
   - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
   - name: POD_ZONE
@@ -110,7 +102,13 @@ lifecycle:
   preStop:
     exec: {command: [sleep, "5"]}
 {{- end }}
-resources: {{ toJson $own.resources }}
+{{- $resources := deepCopy ($own.resources | default dict) }}
+{{- if has $role (list "leaf" "aggregator") }}
+{{- /* These size their threads and caches by their limits, or else by the whole machine. */}}
+{{- $requested := pick ($resources.requests | default dict) "cpu" "memory" }}
+{{- $_ := set $resources "limits" (merge ($resources.limits | default dict) $requested) }}
+{{- end }}
+resources: {{ toJson $resources }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

@@ -29,7 +29,6 @@ POD = {
     "metadata.name": "pod-7",
     "status.podIP": "127.0.0.7",
     "metadata.labels['topology.kubernetes.io/zone']": "west",
-    "requests.memory": str(3 << 30),
 }
 SHARED = (ROOT / "docs/cluster/kubernetes.md").read_text().split("```yaml\n")[1].split("```")[0]
 EXTRAS = """
@@ -83,7 +82,7 @@ def node_of(arguments: list[str]) -> NodeConfig:
 
 def from_pod(variable: dict) -> str:
     (reference,) = variable["valueFrom"].values()
-    return POD[reference.get("fieldPath") or reference["resource"]]
+    return POD[reference["fieldPath"]]
 
 
 def node_in_pod(pod: dict, objects: dict, folder: Path) -> NodeConfig:
@@ -110,6 +109,21 @@ def node_in_pod(pod: dict, objects: dict, folder: Path) -> NodeConfig:
     return node
 
 
+def test_leaves_and_aggregators_are_sized_by_their_limits(tmp_path: Path) -> None:
+    """Without limits they would start a thread for each core of a large machine."""
+    values = 'leaf: {resources: {requests: {memory: 16Gi}, limits: {cpu: "8"}}}'
+    rendered = filter(None, yaml.safe_load_all(helm(values, "template", "a")))
+    objects = {(one["kind"], one["metadata"]["name"]): one for one in rendered}
+    for key, limits in {
+        ("StatefulSet", "a-leaf"): {"cpu": "8", "memory": "16Gi"},
+        ("Deployment", "a-aggregator"): {"cpu": "1", "memory": "2Gi"},
+    }.items():
+        pod = objects[key]["spec"]["template"]["spec"]
+        assert pod["containers"][0]["resources"].get("limits") == limits
+        # The default budget leaves a margin below the limit.
+        assert node_in_pod(pod, objects, tmp_path).memory_bytes == 0
+
+
 @pytest.mark.parametrize("values", [EXTRAS, SHARED], ids=["one controller", "three"])
 def test_the_chart_gives_valid_objects_and_nodes(values: str, tmp_path: Path) -> None:
     helm(values, "lint", "--strict")
@@ -123,7 +137,6 @@ def test_the_chart_gives_valid_objects_and_nodes(values: str, tmp_path: Path) ->
         pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
         node = node_in_pod(pod, objects, tmp_path)
         assert [node.node_id, node.advertise, node.zone] == list(POD.values())[:3]
-        assert node.memory_bytes == (3 << 30 if role in ("leaf", "aggregator") else 0)
         assert node.controller == ("" if role == "controller" else "a-controller:7700")
         assert bool(node.catalog and node.log and node.checkpoints) == shared
         assert bool(node.tls.cert and node.tls.peer_name) != shared

@@ -88,3 +88,34 @@ def test_a_query_over_a_stream_spills_up_to_a_limit(tmp_path) -> None:
     with pytest.raises(AlderError, match="more disk space than a leaf allows"):
         run(1 << 20)
     assert not list(tmp_path.iterdir())
+
+
+class Names:
+    """A stream of 1.2 million rows, in which most names are distinct."""
+
+    schema = pa.schema([("name", pa.string())])
+    rows_max = 1_200_000
+
+    def batches(self):
+        for first in range(0, self.rows_max, 30_000):
+            names = pa.array(np.arange(first, first + 30_000) % 1_000_000).cast(pa.string())
+            yield pa.record_batch([names], schema=self.schema)
+
+    def interrupt(self):
+        pass
+
+
+def test_many_threads_do_not_exhaust_a_small_memory_limit(tmp_path) -> None:
+    """64 MiB suffice for this grouping on one thread, but not on the threads of a large machine."""
+    sql = "SELECT count(*) AS groups FROM (SELECT name, count(*) FROM rows GROUP BY name)"
+    with closing(Engine(64 << 20, 32, tmp_path, 1 << 30)) as engine:
+        found = engine.run(Names(), f"SELECT * FROM {TABLE}", sql, Cancellation())
+    assert found.to_pylist() == [{"groups": 1_000_000}]
+
+
+@pytest.mark.parametrize(("memory_mib", "threads"), [(64, 1), (300, 2), (8192, 32)])
+def test_each_thread_gets_128_mib(memory_mib, threads) -> None:
+    sql = "SELECT current_setting('threads') AS threads"
+    with closing(Engine(memory_mib << 20, 32)) as engine:
+        found = engine.run(Names(), f"SELECT * FROM {TABLE}", sql, Cancellation())
+    assert found.to_pylist() == [{"threads": threads}]
