@@ -15,6 +15,7 @@ from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.catalog.shards import ReplicaState
 from alder.common_errors import invalid, unavailable
+from alder.contract import lsn
 from alder.contract.interfaces import QUARANTINE_RECORDS_MAX, NodeDirectory
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, quarantine_pb2
@@ -39,11 +40,14 @@ class Quarantine:
 
     async def page(self, request: quarantine_pb2.QuarantineRequest) -> list[Record]:
         """Returns one page of records. Raises AlderError if no replica of a shard responds."""
-        return await self.queries.on_replicas(
+        records = await self.queries.on_replicas(
             self.collection.name,
             self.timeout_s,
             lambda route, _: self._page(route.collection, request),
         )
+        for record in records:
+            record.reason = lsn.explained(record.reason, record.value)
+        return records
 
     async def redrive(
         self, request: quarantine_pb2.QuarantineRequest

@@ -25,6 +25,7 @@ import pyarrow.compute as pc
 
 from alder.catalog.paths import json_pointer, split
 from alder.contract.change_events import BEFORE, CHANGE, PLACEHOLDERS, TRUNCATE
+from alder.contract.lsn import NO_VERSION
 from tailer.decode.connect_values import convert_by_schemas, decimal_types, row_schema
 from tailer.decode.engine import Engine, sql_text
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
@@ -136,7 +137,7 @@ def unwrapped(
 def no_version(path: str, what: str) -> str:
     """The quarantine reason for a record without a version."""
     return (
-        f"no version at path '{path}' of the {what}; an integer of 64 bits or a time in text is "
+        f"{NO_VERSION} '{path}' of the {what}; an integer of 64 bits or a time in text is "
         "one: send it again with one, or create the collection without --version"
     )
 
