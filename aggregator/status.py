@@ -238,6 +238,7 @@ def _lags(
     ends = {key: entry.end_offset for key, entry in reports.items()}
     for bounds in log_ends.partitions:
         ends[LOG_SOURCE, bounds.partition] = bounds.end_offset
+    begins = {(LOG_SOURCE, one.partition): one.begin_offset for one in log_ends.partitions}
     known = {
         (source.name, entry.partition)
         for source in collection.sources
@@ -263,6 +264,7 @@ def _lags(
                 end_offset=end,
                 lag_us=lag_us,
                 applied_log_time_us=report.applied_log_time_us,
+                begin_offset=begins.get((source, partition)),
             )
         )
     return lags

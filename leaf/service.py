@@ -142,7 +142,9 @@ class Leaf:
             shards, self._repair, self._copier, history, self._copy_threads, settings
         )
         suspect = self._repair.suspect
-        self._refills = Refills(shards, history, threads, settings.sync_interval_s)
+        self._refills = Refills(
+            shards, self._copier, history, threads, settings.sync_interval_s, changed
+        )
         self._maintenance = Maintenance(
             shards, self._workers, threads, settings, self._disk_free_bytes, changed, suspect
         )

@@ -199,9 +199,9 @@ class Tailer:
         Raises AlderError: UNKNOWN_COLLECTION, or UNAVAILABLE if the brokers don't respond.
         """
         collection = self._known(request.collection, request.collection_id)
-        if request.since.positions:
+        if resumes := bool(request.since.positions):
             collection = topics_since(collection, PositionVector.from_proto(request.since))
-        missing = await asyncio.to_thread(missing_of, collection, self._kafka)
+        missing = await asyncio.to_thread(missing_of, collection, self._kafka, resumes)
         return tailer_pb2.ReachResponse(missing=missing)
 
     def _with_other_errors(

@@ -130,7 +130,11 @@ class Scatter:
                 wait_ms=max(0, int(wait_s * 1000)),
             )
             async with LeafCall(self.circuits, collection, leaf, shards):
-                return await self._positions(leaf, request, timeout_s)
+                report = await self._positions(leaf, request, timeout_s)
+                for one in () if report.answer.reached else report.answer.shards:
+                    if one.incomplete:
+                        raise unavailable(f"shard {one.shard} {one.incomplete}")
+                return report
 
         kind = collection.collection_id, wait_s > 0
         reported = await self._hedger.ask_all(route, Call(ask, kind, cheap=True))

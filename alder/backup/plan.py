@@ -78,7 +78,8 @@ def plan_of(
             raise AlderError(
                 Reason.OUT_OF_RANGE,
                 f"no backup has {part.directory} as it was before {ends[part.topic]}, and the log "
-                f"begins at {begin}, too late to rebuild it; choose an earlier backup with --id",
+                f"begins at {begin}, too late to rebuild it; the nearest position that this backup "
+                f"can restore is `--to '{part.topic}={_nearest(backup, part.topic, ends)}'`",
             )
     return Plan(backup, owners, owners == known, parts, ends, cut, left_out)
 
@@ -86,6 +87,16 @@ def plan_of(
 def log_ends(backup: BackupManifest) -> dict[str, PositionVector]:
     """Where the log of each collection ends in a backup."""
     return {name: PositionVector.from_proto(one.end) for name, one in backup.topics.items()}
+
+
+def _nearest(
+    backup: BackupManifest, topic: str, ends: Mapping[str, PositionVector]
+) -> PositionVector:
+    """The lowest positions, at or after the wanted ends, that no shard of the backup has passed."""
+    nearest = ends[topic]
+    for part in (one for one in backup.parts if one.topic == topic):
+        nearest = nearest.merged(PositionVector.from_proto(part.positions))
+    return PositionVector({key: nearest[key] for key in ends[topic]})
 
 
 def _is_past(shard: CheckpointPart, cut: Cut) -> bool:

@@ -29,6 +29,8 @@ class State(enum.StrEnum):
     """
     REFILLING = "refilling"
     """A replica is reading its lost rows again from the sources."""
+    CANNOT_REFILL = "cannot_refill"
+    """A replica needs records that its sources no longer have. Waiting does not help."""
     DAMAGED = "damaged"
     """A checksum failed. Only data in this state is ever discarded (invariant I9)."""
     FOREIGN = "foreign"

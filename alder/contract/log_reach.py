@@ -37,14 +37,30 @@ def missing_in_log(
             )
         begin = bounds.begin_offset
         if begin > position and not _is_skipped(collection, number, position, begin):
-            return f"the log of {name} begins at offset {begin} in partition {number}"
+            # A seek keeps the rows before the gap, but can't help a shard that has none.
+            has_rows = any(since.offsets.values())
+            remedy = seek_past_gap(name, LOG_SOURCE) if has_rows else _accept_loss(name)
+            return f"the log of {name} begins at offset {begin} in partition {number} ({remedy})"
         for lost in unaccepted_losses(collection, bounds):
             if lost.end > position:
                 return (
                     f"the log of {name} has lost offsets {lost.begin} to {lost.end - 1} in "
-                    f"partition {number} (`alder log accept-loss {name}` continues without them)"
+                    f"partition {number} ({_accept_loss(name)})"
                 )
     return ""
+
+
+def seek_past_gap(collection: str, source: str) -> str:
+    """Names the commands that skip records which a source removed before they were read."""
+    command = f"alder source {collection}"
+    return (
+        f"to continue without the removed records, run `{command} pause {source}`, "
+        f"`{command} seek {source} earliest` and `{command} resume {source}`"
+    )
+
+
+def _accept_loss(collection: str) -> str:
+    return f"`alder log accept-loss {collection}` deletes the rows of the missing records"
 
 
 def unaccepted_losses(

@@ -306,7 +306,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class SourceLag(_message.Message):
-    __slots__ = ("collection", "source", "partition", "next_offset", "end_offset", "lag_us", "applied_log_time_us")
+    __slots__ = ("collection", "source", "partition", "next_offset", "end_offset", "lag_us", "applied_log_time_us", "begin_offset")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -314,6 +314,7 @@ class SourceLag(_message.Message):
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LAG_US_FIELD_NUMBER: _ClassVar[int]
     APPLIED_LOG_TIME_US_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     collection: str
     source: str
     partition: int
@@ -321,7 +322,8 @@ class SourceLag(_message.Message):
     end_offset: int
     lag_us: int
     applied_log_time_us: int
-    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., lag_us: _Optional[int] = ..., applied_log_time_us: _Optional[int] = ...) -> None: ...
+    begin_offset: int
+    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., lag_us: _Optional[int] = ..., applied_log_time_us: _Optional[int] = ..., begin_offset: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
     __slots__ = ("catalog", "leaves", "tailers", "lags", "unreachable", "problems", "warnings", "machines")

@@ -9,12 +9,15 @@ from typing import Any, Final
 
 import click
 
+from alder.catalog.model import LOG_SOURCE
 from alder.cli.commands.rebuild import finish_rebuild
 from alder.cli.connecting import connect
 from alder.cli.errors import CommandError
 from alder.cli.options import format_option, print_json, print_table, server_option
+from alder.client import ClusterStatus
 from alder.client.channel import Channel, resolve_target
 from alder.contract.health import LOG_PART, State, problem_of, state_of
+from alder.contract.log_reach import seek_past_gap
 from alder.errors import AlderError
 from alder.runtime.logs.lines import printable
 from alder.v1 import catalog_pb2, log_pb2
@@ -81,14 +84,20 @@ def new_generation(name: str, server: str | None) -> None:
 
 @log.command("accept-loss")
 @click.argument("name")
-@click.confirmation_option(prompt="Rows whose records the log has lost will be deleted. Continue?")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 @server_option
-def accept_loss(name: str, server: str | None) -> None:
-    """Rebuild NAME from its log, and delete the rows whose log records were lost.
+def accept_loss(name: str, yes: bool, server: str | None) -> None:
+    """Rebuild NAME from its log, and delete the rows whose records the log no longer has.
+
+    That includes the records before the log's first offset, even if a shard still has their rows.
 
     If you interrupt this command, the rebuild continues. Run the command again to wait for it.
     """
     with connect(server) as connection, _channel(server) as channel:
+        before = connection.status()
+        click.echo(_loss_text(before, name, _lacking(channel, name)), err=True)
+        if not yes:
+            click.confirm("Continue?", abort=True)
         try:
             _new_generation(channel, name)
         except AlderError as error:
@@ -100,7 +109,21 @@ def accept_loss(name: str, server: str | None) -> None:
         built = channel.unary("Catalog.rebuild", request, TIMEOUT_S).collection
         finish_rebuild(connection, name, built.collection_id)
         _new_generation(channel, name)
-        click.echo(f"{name} was rebuilt without {_lost(channel, name):,} lost records")
+        click.echo(
+            f"{name} was rebuilt without {_lacking(channel, name):,} lost records; it had "
+            f"{before.rows(name):,} rows, and now has {connection.status().rows(name):,}"
+        )
+
+
+def _loss_text(state: ClusterStatus, name: str, lacking: int) -> str:
+    """Says what accepting the loss deletes, and names the seek if that would keep more rows."""
+    text = f"{name} has {state.rows(name):,} rows. Those whose records the log lacks are deleted."
+    if lacking:
+        text += f" It lacks {lacking:,} records before its end."
+    lags = (one for one in state.lags if one.collection == name)
+    if any(0 < one.next_offset < (one.begin_offset or 0) for one in lags):
+        text += f" A seek would keep all present rows: {seek_past_gap(name, LOG_SOURCE)}."
+    return text
 
 
 @log.command()
@@ -174,6 +197,14 @@ def _described(channel: Channel, name: str) -> dict[str, Any]:
 def _lost(channel: Channel, name: str) -> int:
     partitions = _described(channel, name)["partitions"]
     return sum(end - begin for one in partitions for begin, end in one["lost"])
+
+
+def _lacking(channel: Channel, name: str) -> int:
+    """Counts the records that were lost, or removed from the start of the log."""
+    return sum(
+        one["begin"] + sum(max(end - max(begin, one["begin"]), 0) for begin, end in one["lost"])
+        for one in _described(channel, name)["partitions"]
+    )
 
 
 def _ranges(lost: Iterable[tuple[int, int]]) -> str:

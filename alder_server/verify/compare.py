@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.contract.health import State, state_of
 from alder.contract.interfaces import VerifyClient
 from alder.contract.replica_digests import totals_compare
 from alder.errors import AlderError, Reason
@@ -52,7 +53,8 @@ async def with_retries(call: Callable[[], Awaitable[T]]) -> T:
         try:
             return await call()
         except AlderError as error:
-            if error.reason not in _WAITS or time.monotonic() > end_s:
+            may_pass = error.reason in _WAITS and state_of(error) != State.CANNOT_REFILL
+            if not may_pass or time.monotonic() > end_s:
                 raise
         await asyncio.sleep(PAUSE_S)
 

@@ -18,6 +18,7 @@ from alder.rpc.caller import IDENTITY
 from alder.v1 import log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections.requests import check_transformed
+from controller.collections.sources import joined
 from controller.placement.new_shards import place_shards
 
 
@@ -30,15 +31,8 @@ def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Co
     lost = {one.partition: one.lost for one in offsets.partitions}
 
     def skipping(entry: SourcePartition) -> SourcePartition:
-        ranges = [(one.begin, one.end) for one in entry.skipped]
-        ranges += [(one.begin, one.end) for one in lost.get(entry.partition, ())]
-        joined: list[SkippedRange] = []
-        for begin, end in sorted(ranges):
-            if joined and joined[-1].end >= begin:
-                joined[-1] = SkippedRange(joined[-1].begin, max(joined[-1].end, end))
-            else:
-                joined.append(SkippedRange(begin, end))
-        return replace(entry, skipped=tuple(joined))
+        ranges = (SkippedRange(one.begin, one.end) for one in lost.get(entry.partition, ()))
+        return replace(entry, skipped=tuple(joined([*entry.skipped, *ranges])))
 
     log = collection.source(LOG_SOURCE)
     changed = replace(log, partitions=tuple(map(skipping, log.partitions)))
@@ -54,7 +48,9 @@ def check_sources(name: str, missing: str) -> None:
     """
     if missing:
         raise AlderError(
-            Reason.OUT_OF_RANGE, f"{name} can't be rebuilt without losing rows: {missing}"
+            Reason.OUT_OF_RANGE,
+            f"{name} can't be rebuilt without losing rows: {missing}. It is left as it is; `alder "
+            "collection create NEW --source URL` reads what a topic or a folder still has",
         )
 
 
@@ -82,7 +78,7 @@ def begun(
         if known.settings.transform_sql != settings.transform_sql:
             raise conflict(
                 f"{serving.name} is being rebuilt with another transformation; abort that rebuild "
-                "first"
+                f"first with `alder rebuild {serving.name} --abort`"
             )
         if known.source(LOG_SOURCE).partitions != serving.source(LOG_SOURCE).partitions:
             raise conflict(
@@ -136,7 +132,9 @@ def finished(state: CatalogState, serving: Collection, collection_id: int) -> Se
         return ()
     built = state.snapshot.collections.get(next_name(serving.name))
     if built is None or built.collection_id != collection_id:
-        raise conflict(f"the rebuild of {serving.name} was aborted meanwhile; begin it again")
+        raise conflict(
+            f"the rebuild of {serving.name} was aborted meanwhile; run the command again"
+        )
     serves = replace(built, name=serving.name, topic="", epoch=built.epoch + 1)
     return (RemoveCollection(built.name), PutCollection(serves))
 

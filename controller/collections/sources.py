@@ -59,7 +59,7 @@ def changed(
                 sources[at] = source = replace(source, paused=request.paused)
             if request.seeks:
                 _check_seekable(collection, source, chosen, request.epoch)
-                sources[at] = _sought(source, request.seeks, ranges_max)
+                sources[at] = _sought(collection.name, source, request.seeks, ranges_max)
     after = collection
     if tuple(sources) != collection.sources:
         after = replace(collection, sources=tuple(sources), epoch=collection.epoch + 1)
@@ -94,6 +94,17 @@ def check_none_paused(collection: Collection) -> None:
             )
 
 
+def joined(ranges: Iterable[SkippedRange]) -> list[SkippedRange]:
+    """Sorts ranges, joins those that overlap or touch, and drops the empty ones."""
+    found: list[SkippedRange] = []
+    for begin, end in sorted((one.begin, one.end) for one in ranges if one.begin < one.end):
+        if found and found[-1].end >= begin:
+            found[-1] = SkippedRange(found[-1].begin, max(found[-1].end, end))
+        else:
+            found.append(SkippedRange(begin, end))
+    return found
+
+
 def _chosen(collection: Collection, names: Sequence[str]) -> frozenset[str]:
     known = [source.name for source in collection.sources]
     unknown = sorted(set(names) - set(known))
@@ -118,8 +129,8 @@ def _check_seekable(
         )
     if any(one.state is not ReplicaState.DROPPED for one in collection.in_transit):
         raise conflict(
-            f"replicas of {collection.name} are being moved or created; wait for the job or "
-            "cancel it, see `alder jobs list`"
+            f"replicas of {collection.name} are being moved or created; find the job with `alder "
+            "jobs list`, and wait for it or cancel it with `alder jobs cancel ID`"
         )
     if epoch != collection.epoch:
         raise conflict(
@@ -128,11 +139,20 @@ def _check_seekable(
         )
 
 
-def _sought(source: Source, seeks: Iterable[catalog_pb2.PartitionSeek], ranges_max: int) -> Source:
+def _sought(
+    name: str, source: Source, seeks: Iterable[catalog_pb2.PartitionSeek], ranges_max: int
+) -> Source:
     partitions = {entry.partition: entry for entry in source.partitions}
     for seek in seeks:
         if seek.partition not in partitions:
             raise invalid(f"the source {source.name} has no partition {seek.partition}")
+        if not 0 <= seek.position <= seek.offset:
+            raise invalid(
+                f"can't seek back to {seek.offset}: {source.name}/{seek.partition} has been read "
+                f"up to offset {seek.position}, and reading records again would change nothing. "
+                f"Resume with `alder source {name} resume`; after that, `alder rebuild {name}` "
+                "can build everything from the sources again"
+            )
         partitions[seek.partition] = _passed(source, partitions[seek.partition], seek, ranges_max)
     return replace(
         source, partitions=tuple(partitions[entry.partition] for entry in source.partitions)
@@ -142,23 +162,13 @@ def _sought(source: Source, seeks: Iterable[catalog_pb2.PartitionSeek], ranges_m
 def _passed(
     source: Source, entry: SourcePartition, seek: catalog_pb2.PartitionSeek, ranges_max: int
 ) -> SourcePartition:
-    if not 0 <= seek.position <= seek.offset:
-        raise invalid(
-            f"can't seek back to {seek.offset}: {source.name}/{entry.partition} has been read up "
-            f"to offset {seek.position}, and reading records again would change nothing. To build "
-            "everything from the log again, use `alder rebuild`"
-        )
     # Skipped ranges after the position were not reached yet, so this seek replaces them.
     skipped = [
         replace(one, end=min(one.end, seek.position))
         for one in entry.skipped
         if one.begin < seek.position
     ]
-    if seek.offset > seek.position:
-        begin = seek.position
-        if skipped and skipped[-1].end >= begin:
-            begin = skipped.pop().begin
-        skipped.append(SkippedRange(begin, seek.offset))
+    skipped = joined([*skipped, SkippedRange(seek.position, seek.offset)])
     if len(skipped) > ranges_max:
         raise over_limit(
             f"{source.name}/{entry.partition} would have more than {ranges_max} skipped ranges, "

@@ -95,9 +95,11 @@ class FragmentCalls:
         wait_s = request.wait_ms / 1_000
         if timeout_s is not None:
             wait_s = min(wait_s, timeout_s)
-        reached = await self.readiness.wait_for(
-            lambda: self.readiness.have_reached(keys, wanted), wait_s
+        readiness = self.readiness
+        await readiness.wait_for(
+            lambda: readiness.have_reached(keys, wanted) or readiness.is_any_stuck(keys), wait_s
         )
+        reached = readiness.have_reached(keys, wanted)
         shards = {key: shard for key in keys if (shard := self.shards.get(key))}
         if len(shards) < len(keys):
             raise self.readiness.refusal(request.collection, keys)

@@ -19,6 +19,7 @@ from alder.contract.push import PushFields
 from alder.errors import AlderError, Reason
 from alder.runtime.signal import Signal
 from leaf.node.open_shards import Follower, ShardKey
+from leaf.node.repair import check_complete
 from leaf.node.served import ServedShards
 from leaf.settings import LeafSettings
 
@@ -71,6 +72,10 @@ class Readiness:
         shards = [self._shards.get(key) for key in keys]
         return all(shard is None or shard.view.positions.reaches(wanted) for shard in shards)
 
+    def is_any_stuck(self, keys: Sequence[ShardKey]) -> bool:
+        """True if one of the shards can't advance until an operator acts, so no wait can help."""
+        return any(shard.is_stuck for shard in map(self._shards.get, keys) if shard)
+
     def not_owner(self, collection: str) -> AlderError:
         """The error for a caller whose shard map differs from that of this leaf."""
         return AlderError(
@@ -105,7 +110,9 @@ class Readiness:
     ) -> None:
         """Waits until the shards have reached a cut. Raises AlderError(UNAVAILABLE)."""
         wait_s = min(timeout_s or self._settings.catch_up_wait_s, self._settings.catch_up_wait_s)
-        if not await self.wait_for(lambda: self.have_reached(keys, cut), wait_s):
+        await self.wait_for(lambda: self.have_reached(keys, cut) or self.is_any_stuck(keys), wait_s)
+        if not self.have_reached(keys, cut):
+            check_complete({key: shard for key in keys if (shard := self._shards.get(key))})
             raise unavailable(
                 f"a shard on {self._node_id} has not caught up with the requested position; try "
                 "again"

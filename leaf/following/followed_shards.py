@@ -31,6 +31,7 @@ class FollowedShard:
     store: StoreFacts
     segments: OpenSegments
     missing: str = ""
+    is_stuck: bool = False
 
     @property
     def opening(self) -> int:

@@ -77,7 +77,7 @@ class Shards:
         history: History | None = None,
         documents: MakeDocumentColumns | None = None,
     ) -> None:
-        self._node_id = node_id
+        self.node_id = node_id
         self._stores = ReplicaStores(directory, settings, documents)
         self._executor = executor
         self._history = history or WholeHistory()
@@ -168,12 +168,12 @@ class Shards:
             return
         async with self._changing:
             stores, earlier = self._stores, self.placement
-            now = self.placement = Placement.of(snapshot, self._node_id)
+            now = self.placement = Placement.of(snapshot, self.node_id)
             stores.origins = snapshot.origins
             # Scanning all shard directories is slow, and most catalog changes drop no shard.
             look = not earlier.fed or bool(stores.kept or earlier.replicas - now.replicas.keys())
             if not self.generation:
-                node = snapshot.nodes.get(self._node_id)
+                node = snapshot.nodes.get(self.node_id)
                 last = 0 if node is None else node.generation
                 stores.generation = last + 1
                 self._served_in = dict.fromkeys(now.fed, last)
@@ -300,7 +300,7 @@ class Shards:
         if missing:
             raise corrupt(
                 f"a shard of {collection.name} is damaged ({error.message}), and can't be built "
-                f"again, {beyond_repair(path, missing)}"
+                f"again, {beyond_repair(path, self.node_id, missing)}"
             ) from error
         logger.error("the replica %s is built again from the log: %s", path, error)
 

@@ -9,12 +9,14 @@ The end offset of a file is known only after the file has been read.
 """
 
 import asyncio
+from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from dataclasses import dataclass, field
 
 from alder.cluster.source_history import History, target_of
 from alder.errors import AlderError
+from leaf.node.copying.copier import Copier
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.replica_directory import beyond_repair
 from leaf.node.threads import uninterrupted
@@ -26,9 +28,11 @@ class Refills:
     """Finds the target positions of shards that are being refilled. Runs on the event loop."""
 
     shards: Shards
+    copier: Copier
     history: History
     threads: Executor
     interval_s: float
+    changed: Callable[[], None]
     _woken: asyncio.Event = field(default_factory=asyncio.Event)
 
     def wake(self) -> None:
@@ -39,11 +43,7 @@ class Refills:
         """Finds catch-up targets for shards that are being refilled. Runs until cancelled."""
         while True:
             self._woken.clear()
-            lost = {
-                key: shard
-                for key, shard in self.shards.all().items()
-                if shard.completeness.refill_since is not None
-            }
+            lost = {key: shard for key, shard in self.shards.all().items() if shard.missing}
             await asyncio.gather(*(self._update(key, shard) for key, shard in lost.items()))
             with suppress(TimeoutError):
                 async with asyncio.timeout(self.interval_s):
@@ -51,14 +51,22 @@ class Refills:
 
     async def _update(self, key: ShardKey, shard: Shard) -> None:
         complete, collection = shard.completeness, self.shards.collection(key)
-        if collection is None or complete.refill_since is None:
+        if collection is None or complete.being_replaced:
             return
+        # Tailers skip nothing for an incomplete replica, so it needs only the records after its
+        # position. A replica that began empty also needs every file, however far it has come.
+        since = complete.refill_since
+        at = since if since is not None and not since.offsets else shard.view.positions
         try:
-            missing = await self.history.missing(collection, complete.refill_since)
+            missing = await self.history.missing(collection, at)
+            is_stuck = missing and not self.copier.may_replace(key)
+            gap = beyond_repair(shard.path, self.shards.node_id, missing) if is_stuck else ""
+            if gap != complete.gap:
+                complete.gap = gap
+                self.changed()
             if missing:
-                complete.refill_problem = (
-                    f"the rebuild can't be completed, {beyond_repair(shard.path, missing)}"
-                )
+                complete.refill_problem = "its sources lack records, so it waits for a copy"
+            if missing or since is None:
                 return
             target, unknown = target_of(collection, await self.history.ends(collection))
             if unknown:

@@ -39,7 +39,8 @@ def check_complete(shards: Mapping[ShardKey, ServedShard]) -> None:
 
 
 def _refilling(number: int, shard: ServedShard) -> AlderError:
-    return AlderError(Reason.UNAVAILABLE, f"shard {number} {shard.missing}", state=State.REFILLING)
+    state = State.CANNOT_REFILL if shard.is_stuck else State.REFILLING
+    return AlderError(Reason.UNAVAILABLE, f"shard {number} {shard.missing}", state=state)
 
 
 @dataclass(eq=False, repr=False)
@@ -145,7 +146,8 @@ class Repair:
         if collection is None:
             return
         if missing := await self.history.missing(collection):
-            why = f"the replica can't be built again, {beyond_repair(shard.path, missing)}"
+            because = beyond_repair(shard.path, self.shards.node_id, missing)
+            why = f"the replica can't be built again, {because}"
             self._unrepairable[key] = why
             logger.error("shard %s is damaged (%s): %s", key, damage, why)
             return

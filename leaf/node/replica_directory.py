@@ -155,9 +155,11 @@ def install_successor(path: Path) -> None:
         successor.rename(path)
 
 
-def beyond_repair(replica: Path, missing: str) -> str:
+def beyond_repair(replica: Path, node_id: str, missing: str) -> str:
     """Builds the end of an error message: why a replica can't be rebuilt, and what to do."""
     return (
-        f"because {missing}; replace {replica} with an intact copy of the replica, or drop the "
-        "collection: see 'Lost leaf' in the manual"
+        f"because {missing}. To keep all rows of {replica}, start a leaf that has another replica, "
+        "or stop this leaf, move its directory away, and restore a backup that has these records "
+        f"with `alder backup restore STORE --data DIR --only {node_id}`; see 'Lost leaf' in the "
+        "manual"
     )

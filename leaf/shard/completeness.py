@@ -37,6 +37,8 @@ class Completeness:
         """
         self.refill_problem = ""
         """Why the catch-up target can't be determined, if there is a problem."""
+        self.gap = ""
+        """Set while the replica needs records that no source or copy has: "because ..."."""
         self.being_replaced = False
         """True while the replica is known to be damaged and a replacement is being copied."""
         self.opening = secrets.randbits(62)
@@ -61,10 +63,9 @@ class Completeness:
         behind = [one for one in self._rebuild_to.offsets.items() if here[one[0]] < one[1]]
         if since is None and not behind:
             return ""
-        what = (
-            "was damaged, or its disk was wiped or restored from an older copy, and is being "
-            "built again from its sources"
-        )
+        if gap := self.gap:
+            return f"can't be built again, {gap}"
+        what = "may lack rows that it had earlier, and is being built again from its sources"
         if since is not None:
             return f"{what}; {self.refill_problem or 'the end of the sources is being determined'}"
         key, offset = behind[0]

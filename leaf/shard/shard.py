@@ -129,6 +129,11 @@ class Shard:
         return self.completeness.missing
 
     @property
+    def is_stuck(self) -> bool:
+        """True if the shard can't serve queries until an operator acts."""
+        return bool(self.completeness.gap and self.missing)
+
+    @property
     def files_version(self) -> int:
         """Counts those changes to the shard's files that are not visible in :attr:`view`.
 

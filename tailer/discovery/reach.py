@@ -11,6 +11,7 @@ from typing import Final
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.sources import Source
+from alder.contract.log_reach import seek_past_gap
 from tailer.sources.files.storage import stored_file
 from tailer.sources.kafka.clients import KafkaClients
 
@@ -50,22 +51,26 @@ def reach_of(source: Source, clients: KafkaClients) -> Iterator[Reach]:
         yield Reach(source.name, entry.partition, lost=_file_problem(entry.name, entry.identity))
 
 
-def missing_of(collection: Collection, clients: KafkaClients) -> str:
+def missing_of(collection: Collection, clients: KafkaClients, resumes: bool) -> str:
     """Returns a message about the records that a collection's topics and files no longer have.
 
-    The message is empty if nothing is missing. This call blocks. Raises AlderError(UNAVAILABLE) if
-    the brokers don't respond.
+    The message is empty if nothing is missing. If ``resumes`` is true, a replica wants to resume
+    at the partitions' start offsets, and the message says how to skip the gap. This call blocks.
+    Raises AlderError(UNAVAILABLE) if the brokers don't respond.
     """
-    found = [
-        _describe(source, one)
+    gaps = [
+        (source, one)
         for source in collection.sources
         if source.url != LOG_SOURCE
         for one in reach_of(source, clients)
         if not one.whole
     ]
-    more = len(found) - NAMED_PARTITIONS_MAX
-    told = ", and ".join(found[:NAMED_PARTITIONS_MAX])
-    return f"{told}, and {more} more partitions lack records" if more > 0 else told
+    text = ", and ".join(_describe(*gap) for gap in gaps[:NAMED_PARTITIONS_MAX])
+    if (more := len(gaps) - NAMED_PARTITIONS_MAX) > 0:
+        text += f", and {more} more partitions lack records"
+    if resumes and gaps and not any(one.lost for _, one in gaps):
+        text += f" ({seek_past_gap(collection.name, gaps[0][0].name)})"
+    return text
 
 
 def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
@@ -85,8 +90,11 @@ def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:
             why = f"the brokers don't list partition {one.partition} of the topic {url.topic}"
             yield Reach(source.name, one.partition, lost=why)
         else:
-            # Offsets before the collection's start offset were never read, so they are not missing.
-            yield Reach(source.name, one.partition, begin if begin > one.begin_offset else 0)
+            # Offsets before the start offset and skipped offsets are never read, so never missing.
+            needed = one.begin_offset
+            for skipped in one.skipped:
+                needed = max(needed, skipped.end) if skipped.begin <= needed else needed
+            yield Reach(source.name, one.partition, begin if begin > needed else 0)
 
 
 def _file_problem(name: str, identity: str) -> str:

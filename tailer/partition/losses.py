@@ -11,6 +11,7 @@ checked here.
 """
 
 from alder.catalog.model import Collection
+from alder.contract.log_reach import seek_past_gap
 from alder.errors import AlderError, Reason
 from tailer.partition.events import Offsets, Push, ReplicaId
 from tailer.partition.grouping import maybe_behind
@@ -45,5 +46,6 @@ async def check_may_skip(
         raise AlderError(
             Reason.OUT_OF_RANGE,
             f"{lost}, so shard {min(incomplete).shard} can't be refilled; restore a backup that "
-            "has these records",
+            f"has these records with `alder backup restore`, or, "
+            f"{seek_past_gap(collection.name, 'SOURCE')}",
         )

@@ -14,10 +14,12 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from alder.catalog.model import LOG_SOURCE
 from alder.common_errors import conflict
 from alder.contract.arrow_ipc import from_bytes
 from alder.contract.health import State, state_of
 from alder.contract.interfaces import LogReader
+from alder.contract.log_reach import seek_past_gap
 from alder.contract.log_read import Read, ReadFields
 from alder.contract.log_records import KEY, ORIGINAL_SIZE_BYTES, TIMESTAMP_US, TYPES, VALUE
 from alder.errors import AlderError, Reason
@@ -108,9 +110,8 @@ class LogSource:
             return loss(offset, begin, f"{removed}; {advice}")
         raise AlderError(
             Reason.OUT_OF_RANGE,
-            f"{removed}; if no replica or backup has them, pause the source and skip them with "
-            f"`alder source {self.topic} seek log {begin} --partition {self.partition}`, or "
-            f"rebuild from the remaining records with `alder log accept-loss {self.topic}`",
+            f"{removed}; if no replica or backup has them, they are lost: "
+            f"{seek_past_gap(self.topic, LOG_SOURCE)}",
             begin_offset=str(begin),
         )
 

@@ -12,6 +12,8 @@ from alder.catalog.positions import PositionVector, cut
 from alder.cli.connecting import connect
 from alder.cli.options import server_option, text_or_file
 from alder.client import ClusterStatus, Connection
+from alder.contract.health import State
+from alder.contract.source_state import problems
 from alder.v1 import catalog_pb2
 
 POLL_S: Final = 0.5
@@ -75,14 +77,20 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
             yield f"waiting for {', '.join(silent)}: no answer; see `alder status`"
         else:
             target, at = _cut(state, name), _cut_of_all(connection.status(), next_name(name))
-            if target is None:
-                # The old copy's positions are unknown, so the new copy must reach the current end.
+            if target is None or _has_lost_rows(state, name):
+                # The positions that queries have seen are unknown, so wait for the current end.
                 target = ends = _ends(state, next_name(name)) if ends is None else ends
             if target is not None and at is not None and at.reaches(target):
                 break
-            yield f"{_records(at)} of {_records(target)} records"
+            stalled = problems(one for one in state.progress() if one.collection == next_name(name))
+            yield "; ".join([f"{_records(at)} of {_records(target)} records", *stalled.values()])
         time.sleep(POLL_S)
     connection.rebuild(name, catalog_pb2.REBUILD_STEP_FINISH, collection_id=collection_id)
+
+
+def _has_lost_rows(state: ClusterStatus, name: str) -> bool:
+    states = {one.state for one in state.problems if one.collection == name}
+    return not states.isdisjoint({State.REFILLING, State.CANNOT_REFILL})
 
 
 def _silent_leaves(state: ClusterStatus, name: str) -> list[str]:

@@ -1,27 +1,22 @@
 """``alder source``: adds, pauses and resumes the sources of a collection, and skips records."""
 
 import time
-from collections.abc import Iterable, Mapping
-from functools import reduce
 from typing import Final
 
 import click
 
 from alder.catalog.model import LOG_SOURCE, Collection
-from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source
 from alder.cli.connecting import connect
 from alder.cli.new_sources import checked_url, warn_of_missing_topics
 from alder.cli.options import print_table, server_option
+from alder.cli.seeks import EARLIEST, past_removed, seek_text, seeks_to
 from alder.client import ClusterStatus, Connection
 from alder.common_errors import conflict, invalid, unavailable
 from alder.errors import AlderError, Reason
-from alder.v1 import catalog_pb2
 
 POLL_S: Final = 0.2
 PAUSE_WAIT_S_MAX: Final = 30.0
-EARLIEST: Final = "earliest"
-LATEST: Final = "latest"
 
 
 @click.group()
@@ -125,7 +120,7 @@ def seek(
 ) -> None:
     """Move the paused SOURCE forward to POSITION: an offset, `latest` or `earliest`.
 
-    In a Kafka topic, `earliest` skips the unread records that Kafka has already deleted.
+    In the log or a Kafka topic, `earliest` skips the unread records that were already deleted.
 
     The records between the current position and POSITION are never read, not even by a rebuild or a
     verification. This command and `list` show the skipped offsets. All other records are still
@@ -145,92 +140,33 @@ def seek(
                 f"{source_name} is not paused; run `alder source {name} pause {source_name}` first"
             )
         state = _wait_until_paused(connection, collection)
-        current = _positions(state, name)
-        seeks = _seeks(chosen, position, partition, current, _ends(state, name))
-        if position == EARLIEST and chosen.is_topic:
-            seeks = _past_removed(seeks, _first_offsets(connection, name, chosen))
+        seeks = seeks_to(state, name, chosen, position, partition)
+        if position == EARLIEST:
+            known = _first_offsets(connection, name, chosen)
+            firsts = {one.partition: known.get(one.partition, 0) for one in seeks}
+            seeks = list(past_removed(state, name, chosen, firsts)) or seeks
         for one in seeks:
-            click.echo(_seek_text(source_name, one))
+            click.echo(seek_text(source_name, one))
         if not yes:
             click.confirm("These records will never be read. Continue?", abort=True)
         connection.change_sources(name, [source_name], seeks=seeks, epoch=collection.epoch)
     click.echo(f"run `alder source {name} resume {source_name}` to continue from there")
 
 
-def _seek_text(source_name: str, seek: catalog_pb2.PartitionSeek) -> str:
-    where = f"{source_name}/{seek.partition}"
-    count = seek.offset - seek.position
-    if count <= 0:
-        return f"{where}: nothing is skipped; the position stays at offset {seek.position}"
-    return f"{where}: skips {count:,} offsets, {seek.position} to {seek.offset - 1}"
-
-
-def _seeks(
-    chosen: Source,
-    position: str,
-    partitions: Iterable[int],
-    current: PositionVector,
-    ends: Mapping[tuple[str, int], int],
-) -> list[catalog_pb2.PartitionSeek]:
-    """Returns the current offset and the target offset of a seek, for each chosen partition.
-
-    Raises AlderError: INVALID_ARGUMENT if ``position`` is malformed, or UNAVAILABLE if it is
-    ``latest`` and a partition's end offset is not known yet.
-    """
-    begins = {entry.partition: entry.begin_offset for entry in chosen.current_partitions}
-    seeks = []
-    for number in sorted(set(partitions) or begins):
-        key = (chosen.name, number)
-        if position == EARLIEST:
-            offset = begins.get(number, 0)
-        elif position == LATEST:
-            offset = ends.get(key, -1)
-            if offset < 0:
-                raise unavailable(
-                    f"the end offset of {chosen.name}/{number} is not known yet; try again, or "
-                    "specify an offset"
-                )
-        elif position.isdecimal():
-            offset = int(position)
-        else:
-            raise invalid(
-                f"{position!r} is not a valid position; specify an offset, {EARLIEST} or {LATEST}"
-            )
-        seeks.append(
-            catalog_pb2.PartitionSeek(partition=number, position=current[key], offset=offset)
-        )
-    return seeks
-
-
-def _past_removed(
-    seeks: list[catalog_pb2.PartitionSeek], firsts: Mapping[int, int]
-) -> list[catalog_pb2.PartitionSeek]:
-    """Returns the seeks that are needed to skip records which Kafka deleted while still unread.
-
-    ``firsts`` contains the oldest retained offset of each partition. Only partitions that lost
-    unread records get a seek. If no partition lost any records, ``seeks`` is returned unchanged.
-    """
-    moved = [
-        catalog_pb2.PartitionSeek(partition=one.partition, position=one.position, offset=first)
-        for one in seeks
-        if (first := firsts.get(one.partition, 0)) > one.position
-    ]
-    return moved or seeks
-
-
 def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[int, int]:
-    """Returns the oldest offset that Kafka still has, for each partition of a paused topic.
+    """Returns the oldest offset that a paused source still has, for each of its partitions.
 
-    If the tailer does not report a partition's offset before the timeout, that offset is 0.
+    The offset is 0 if it is not reported before the timeout. Files have no such offset.
     """
     deadline = time.monotonic() + PAUSE_WAIT_S_MAX
     while True:
+        state = connection.status()
         firsts = {
             one.partition: one.begin_offset
-            for one in connection.status().progress()
+            for one in (state.progress() if chosen.is_topic else state.lags)
             if (one.collection, one.source) == (name, chosen.name)
         }
-        if None not in firsts.values() or time.monotonic() > deadline:
+        if not chosen.is_topic or None not in firsts.values() or time.monotonic() > deadline:
             return {number: first or 0 for number, first in firsts.items()}
         time.sleep(POLL_S)
 
@@ -257,20 +193,6 @@ def _wait_until_paused(connection: Connection, collection: Collection) -> Cluste
                 "their positions; see `alder shards`"
             )
         time.sleep(POLL_S)
-
-
-def _positions(state: ClusterStatus, name: str) -> PositionVector:
-    """Returns, for each partition, the highest position that any replica has reached."""
-    positions = (replica.positions for replica in state.replicas(name).values())
-    return reduce(PositionVector.merged, positions, PositionVector())
-
-
-def _ends(state: ClusterStatus, name: str) -> dict[tuple[str, int], int]:
-    return {
-        (one.source, one.partition): one.end_offset
-        for one in state.lags
-        if one.collection == name and one.end_offset is not None
-    }
 
 
 def _collection(connection: Connection, name: str) -> Collection:

@@ -93,7 +93,8 @@ class PartitionLag:
     ``next_offset`` is the position of the shard that is furthest behind, and ``end_offset`` is the
     end of the partition. ``lag_s`` is the lag in seconds: all shards have every record that is more
     than ``lag_s`` seconds old. ``applied_log_time_us`` is the log time of the last record that all
-    shards have, in microseconds since 1970 UTC.
+    shards have, in microseconds since 1970 UTC. ``begin_offset`` is the oldest offset that the log
+    still has; it is None for other sources.
     """
 
     collection: str
@@ -103,6 +104,7 @@ class PartitionLag:
     end_offset: int | None
     lag_s: float | None = None
     applied_log_time_us: int | None = None
+    begin_offset: int | None = None
 
     @property
     def lag_records(self) -> int:
@@ -121,6 +123,7 @@ class PartitionLag:
             end,
             message.lag_us / US_PER_S if message.HasField("lag_us") else None,
             message.applied_log_time_us or None,
+            message.begin_offset if message.HasField("begin_offset") else None,
         )
 
 

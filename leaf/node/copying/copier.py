@@ -57,6 +57,7 @@ class Copier:
         self._tasks: dict[ShardKey, asyncio.Task[bool]] = {}
         self._replacing = asyncio.Semaphore(REPLACED_AT_ONCE)
         self._rest_until_s: dict[ShardKey, float] = {}
+        self._without_copy: set[ShardKey] = set()
         self._closed = False
         self.progress: dict[ShardKey, str] = {}
         """The progress of each running build, as text that continues "shard 3 ..."."""
@@ -69,6 +70,7 @@ class Copier:
         """Starts and cancels builds to match the placement. Call it after a catalog change."""
         owned = self._shards.owned()
         self.failures = {key: why for key, why in self.failures.items() if key in owned}
+        self._without_copy &= owned.keys()
         for key in self._tasks.keys() - owned.keys():
             self._cancel(key)
         for key in filter(self._shards.is_unbuilt, owned):
@@ -80,6 +82,10 @@ class Copier:
         """True if a copy of the replica may be available from a live peer or a checkpoint."""
         placement = self._shards.placement
         return self._tools.store is not None or any(map(placement.is_live, placement.peers(key)))
+
+    def may_replace(self, key: ShardKey) -> bool:
+        """True while the replica is being copied, or a possible copy has not been tried yet."""
+        return key in self._tasks or (self.has_sources(key) and key not in self._without_copy)
 
     async def replace(self, key: ShardKey, beyond: PositionVector | None = None) -> bool:
         """Tries once to replace a replica with a copy; True on success.
@@ -173,10 +179,13 @@ class Copier:
             )
             path = await build.from_peers(key[1], peers) or await build.from_store()
             if path is not None:
+                self._without_copy.discard(key)
                 await self._install(build, path)
-            elif build.damaged:
+                return True
+            self._without_copy.add(key)
+            if build.damaged:
                 self._rest_until_s[key] = time.monotonic() + self._tools.settings.repair_retry_s
-        return path is not None
+        return False
 
     async def _install(self, build: Build, path: Path) -> None:
         installing = asyncio.create_task(self._shards.install(build.key, path))

@@ -23,6 +23,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Topic
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import Collection
 from alder.catalog.sources import SourcePartition
+from alder.contract.log_reach import seek_past_gap
 from alder.errors import AlderError, Reason
 from alder.kafka.brokers import unreadable
 from tailer.sources.kafka.clients import KafkaClients
@@ -254,7 +255,7 @@ class KafkaSource(PartitionSource):
             return loss(offset, lost.begin, reason)
         raise AlderError(
             Reason.OUT_OF_RANGE,
-            f"{reason}; to continue without them, pause the source and seek to earliest, or set "
+            f"{reason}; {seek_past_gap('NAME', 'SOURCE')}, or set "
             "kafka.lost_records to quarantine and restart the tailers; a longer retention "
             "on the topic prevents such losses",
         )

@@ -155,7 +155,7 @@ def test_records_that_the_sources_lost_are_reported_and_not_skipped(tmp_path: Pa
     sources.gone = "the log begins at offset 7"
 
     async def hopeless(leaf: Leaf, _: StillCatalog) -> None:
-        await until_refused(leaf, "because the log begins at offset 7; replace ")
+        await until_refused(leaf, "because the log begins at offset 7. To keep all rows of ")
         await put(leaf, 0, 20)
         assert "begins at offset 7" in await refusal(leaf)
 

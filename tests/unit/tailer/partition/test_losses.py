@@ -53,7 +53,7 @@ def test_reading_stops_at_expired_records_until_the_catalog_skips_them() -> None
         async with world.running() as tailers:
             error = await stalled_with(world, tailers)
             assert "offsets 0 to 3 were removed" in error
-            assert "`alder source events seek log 4 --partition 0`" in error
+            assert "`alder source events seek log earliest`" in error
             skip(world, 0, 4)
             await until(lambda: world.reached("log", 0, 10))
         assert [row["_offset"] for row in world.rows()] == [4, 5, 6, 7, 8, 9]
