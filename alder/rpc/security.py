@@ -1,7 +1,7 @@
 """gRPC channels with an access token or TLS, and diagnosis of TLS connection failures."""
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partialmethod
 from typing import Any, Final, Self, cast
@@ -103,13 +103,15 @@ class _SecuredChannel:
         )
 
     def _method(self, kind: str, path: str, **codecs: Any) -> Callable[..., Any]:
-        def call(request: Any, timeout: float | None = None) -> Any:
+        def call(
+            request: Any, timeout: float | None = None, metadata: Iterable[tuple[str, Any]] = ()
+        ) -> Any:
             if self._tls and (pem := self._tls.pem()) is not self._pem:
                 self._open(pem)
             method = getattr(self._channel, kind)(path, **codecs)
-            user = on_behalf_of(path)
-            metadata = (*self._metadata, (ON_BEHALF_KEY, user)) if user else self._metadata
-            return method(request, timeout=timeout, metadata=metadata)
+            if user := on_behalf_of(path):
+                metadata = (*metadata, (ON_BEHALF_KEY, user))
+            return method(request, timeout=timeout, metadata=(*self._metadata, *metadata))
 
         return call
 

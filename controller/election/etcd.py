@@ -5,7 +5,6 @@ The version of a value is its etcd revision, and compare-and-swap is an etcd tra
 
 import os
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 import grpc
@@ -13,7 +12,10 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from alder.common_errors import invalid, unavailable
+from alder.config import TlsSettings
 from alder.rpc.methods import NODE_CHANNEL_OPTIONS
+from alder.rpc.security import ChannelSecurity
+from alder.rpc.tls import TlsFiles
 from alder.v1.etcd_pb2 import EtcdKeys, EtcdTransaction, EtcdTransactionResult, EtcdValues
 from controller.election.shared_store import Versioned
 
@@ -30,7 +32,8 @@ class EtcdSharedStore:
         self.url = f"etcd://{','.join(members)}/{prefix}"
         self._prefix = f"/{prefix}/" if prefix else "/"
         self._timeout_s = timeout_s
-        self._channels = [_channel(member) for member in members]
+        security = _security()
+        self._channels = [security.open_channel(one, NODE_CHANNEL_OPTIONS) for one in members]
         self._member = 0
 
     async def get(self, key: str) -> Versioned | None:
@@ -73,27 +76,33 @@ class EtcdSharedStore:
         except grpc.aio.AioRpcError as error:
             self._member = (member + 1) % len(self._channels)
             raise unavailable(
-                f"{self.url} can't be used ({error.details()}); check that a majority of etcd "
-                f"members is running, and for TLS check {', '.join(_TLS_VARIABLES)} in the "
-                "controller's environment"
+                f"{self.url} can't be used ({error.details()}); {_advice(error)}"
             ) from error
 
 
-def _channel(member: str) -> grpc.aio.Channel:
-    authority, key, certificate = map(_file_named_by, _TLS_VARIABLES)
-    if authority is key is certificate is None:
-        return grpc.aio.insecure_channel(member, NODE_CHANNEL_OPTIONS)
-    if (key is None) != (certificate is None):
+def _advice(error: grpc.aio.AioRpcError) -> str:
+    details = error.details() or ""
+    if "database space exceeded" in details:
+        return (
+            "etcd is full: run `etcdctl compact`, `etcdctl defrag` on each member and `etcdctl "
+            "alarm disarm`, and turn on etcd's auto-compaction-retention"
+        )
+    if "permission denied" in details or "user name is empty" in details:
+        return (
+            "etcd requires a login: set ETCDCTL_CERT to a certificate whose common name is an "
+            "etcd user who may read and write this prefix"
+        )
+    if details.startswith("etcdserver:"):  # etcd answered, so the connection works.
+        return "check that a majority of etcd members is running, and see their logs"
+    return (
+        "check that a majority of etcd members is running, and for TLS check "
+        f"{', '.join(_TLS_VARIABLES)} in the controller's environment"
+    )
+
+
+def _security() -> ChannelSecurity:
+    """The TLS files that the environment names. They are read again when they change."""
+    ca, key, cert = (os.environ.get(variable, "") for variable in _TLS_VARIABLES)
+    if bool(key) != bool(cert):
         raise invalid("set both ETCDCTL_CERT and ETCDCTL_KEY, or none")
-    credentials = grpc.ssl_channel_credentials(authority, key, certificate)
-    return grpc.aio.secure_channel(member, credentials, NODE_CHANNEL_OPTIONS)
-
-
-def _file_named_by(variable: str) -> bytes | None:
-    name = os.environ.get(variable)
-    try:
-        return Path(name).read_bytes() if name else None
-    except OSError as error:
-        raise invalid(
-            f"can't read {name}, the file given in {variable}: {error.strerror}"
-        ) from error
+    return ChannelSecurity(tls=TlsFiles(TlsSettings(cert, key, ca)) if ca or cert else None)

@@ -204,6 +204,51 @@ def test_etcd_that_requires_a_client_certificate(tmp_path, monkeypatch):
             run(etcd.url, check_conditions)
 
 
+def test_renewed_certificates_for_etcd_are_used_without_a_restart(tmp_path, monkeypatch):
+    def issue(authority, name):
+        issued = authority.issue_cert("127.0.0.1")
+        issued.cert_chain_pems[0].write_to_path(tmp_path / f"{name}CERT")
+        issued.private_key_pem.write_to_path(tmp_path / f"{name}KEY")
+
+    async def scenario(store):
+        async def works():
+            with suppress(AlderError):
+                return await store.get("key") is None
+
+        assert await works()
+        issue(trustme.CA(), "")
+        with pytest.raises(AlderError, match="ETCDCTL_CERT"):
+            await store.get("key")
+        issue(authority, "")
+        await until(works)
+
+    monkeypatch.setattr("alder.rpc.tls.RELOAD_S", 0)
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "CACERT")
+    issue(authority, "")
+    issue(authority, "SERVER_")
+    for name in ("CACERT", "CERT", "KEY"):
+        monkeypatch.setenv(f"ETCDCTL_{name}", str(tmp_path / name))
+    files = {"trusted-ca": "CACERT", "cert": "SERVER_CERT", "key": "SERVER_KEY"}
+    tls = [f"--{option}-file={tmp_path / name}" for option, name in files.items()]
+    with running(Etcd(tmp_path, [free_port()], [*tls, "--client-cert-auth"])) as etcd:
+        run(etcd.url, scenario)
+
+
+def test_a_full_etcd_is_reported_with_the_commands_that_free_space(tmp_path, monkeypatch):
+    async def fill(store):
+        for number in range(100):
+            await store.swap(f"key{number}", None, bytes(500_000))
+
+    monkeypatch.setenv("ETCD_QUOTA_BACKEND_BYTES", "2000000")
+    with (
+        running(Etcd(tmp_path, [free_port()])) as etcd,
+        pytest.raises(AlderError, match=r"is full.*etcdctl alarm disarm") as refused,
+    ):
+        run(etcd.url, fill)
+    assert "TLS" not in refused.value.message
+
+
 def test_a_store_that_ignores_write_conditions_is_refused(s3_server, monkeypatch):
     for name, value in s3_server.environment.items():
         monkeypatch.setenv(name, value)
