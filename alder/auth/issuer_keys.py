@@ -16,6 +16,7 @@ import orjson
 from joserfc.errors import JoseError
 from joserfc.jwk import ECKey, OKPKey, RSAKey
 
+from alder import __version__
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 
@@ -107,11 +108,12 @@ def _check_url(url: str) -> None:
 
 
 def _read(place: str) -> tuple[Key, ...]:
+    opener = urllib.request.build_opener(_NoRedirects)
+    # The firewalls of some issuers refuse urllib's default User-Agent.
+    opener.addheaders = [("User-Agent", f"alder/{__version__}")]
     try:
         with (
-            urllib.request.build_opener(_NoRedirects).open(place, timeout=_READ_S_MAX)
-            if "://" in place
-            else Path(place).open("rb")
+            opener.open(place, timeout=_READ_S_MAX) if "://" in place else Path(place).open("rb")
         ) as file:
             keys = keys_in(file.read(_BYTES_MAX))
     except (OSError, HTTPException, ValueError) as error:

@@ -3,23 +3,23 @@
 Import this module only when it is needed, because its cryptography library loads slowly.
 """
 
+import base64
 import logging
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import Any, Final
 
+import orjson
 from joserfc import jws, jwt
 from joserfc.errors import ExpiredTokenError, JoseError
 
 from alder.auth.access_list import expired, is_name
 from alder.auth.issuer_keys import IssuerKeys, Key
-from alder.auth.model import JWT, Principal, not_accepted
+from alder.auth.model import JWT, TOKEN_CHARACTERS_MAX, Principal, not_accepted
 from alder.auth.settings import JwtSettings
 from alder.errors import AlderError
 from alder.runtime.lru import LruCache
 
 logger = logging.getLogger(__name__)
-CHARACTERS_MAX: Final = 16_384
 CLOCK_SKEW_S: Final = 60
 """How far the issuer's clock may be ahead of ours. This tolerance does not apply to expiry."""
 _VERIFIED_MAX: Final = 1_000
@@ -33,6 +33,8 @@ _REGISTRY: Final = jws.JWSRegistry(
     # Issuers add headers of their own.
     strict_check_header=False,
 )
+# The default of 512 bytes is too small for a header with a certificate chain (x5c).
+_REGISTRY.max_header_length = TOKEN_CHARACTERS_MAX
 _MALFORMED: Final = (JoseError, ValueError, TypeError, KeyError, AttributeError, RecursionError)
 
 
@@ -46,7 +48,6 @@ class Jwts:
         self._claims = jwt.JWTClaimsRegistry(
             leeway=CLOCK_SKEW_S,
             iss={"essential": True, "value": settings.issuer},
-            aud={"essential": True, "value": settings.audience},
             exp={"essential": True},
         )
 
@@ -73,6 +74,15 @@ class Jwts:
             raise expired() from None
         except JoseError as error:
             raise _refused(error.description) from None
+        name = self._settings.audience_claim
+        audiences = _claim(claims, name)
+        if self._settings.audience not in (
+            audiences if isinstance(audiences, list) else [audiences]
+        ):
+            raise _refused(
+                f"its claim {name} is {audiences!r:.200}; check auth.jwt.audience and "
+                "auth.jwt.audience_claim"
+            )
         user = _claim(claims, self._settings.user_claim)
         if not is_name(user):
             raise _refused(f"its claim {self._settings.user_claim} is not a valid user name")
@@ -82,18 +92,23 @@ class Jwts:
 
 
 def _key_id(token: str) -> object:
-    if len(token) <= CHARACTERS_MAX:
-        with suppress(*_MALFORMED):
-            return jws.extract_compact(token.encode()).headers().get("kid")
-    raise not_accepted()
+    if len(token) > TOKEN_CHARACTERS_MAX:
+        raise _refused(f"it has {len(token):,} characters, the limit is {TOKEN_CHARACTERS_MAX:,}")
+    try:
+        return orjson.loads(base64.urlsafe_b64decode(token.partition(".")[0] + "==")).get("kid")
+    except _MALFORMED:
+        raise _refused("its header is not a JSON object in base64") from None
 
 
 def _signed_claims(token: str, key_id: object, keys: Sequence[Key]) -> dict[str, Any]:
+    cause = "no key has its kid"
     for key in keys:
         if key_id is None or key.kid in (None, key_id):
-            with suppress(*_MALFORMED):
+            try:
                 return jwt.decode(token, key, registry=_REGISTRY).claims
-    raise _refused("it is not signed by any key in auth.jwt.keys")
+            except _MALFORMED as error:
+                cause = f"{str(error)!r:.200}"
+    raise _refused(f"it is not signed by any key in auth.jwt.keys ({cause})")
 
 
 def _claim(claims: object, name: str) -> Any:

@@ -12,6 +12,8 @@ from alder.errors import AlderError, Reason
 ALL: Final = "*"
 ADMIN: Final = "admin"
 """The built-in role that has every privilege on all names."""
+TOKEN_CHARACTERS_MAX: Final = 16_384
+"""The maximum length of a token. A JWT that lists 200 groups has about 12,000 characters."""
 
 
 class Right(enum.StrEnum):

@@ -10,18 +10,27 @@ MODES: Final = ("off", "required")
 
 @dataclass(frozen=True, slots=True)
 class JwtSettings:
-    """Which JWTs are accepted. ``keys`` is a file or URL with the issuer's public keys."""
+    """Which JWTs are accepted. ``keys`` is a file or URL with the issuer's public keys.
+
+    ``audience_claim`` is the claim that must contain ``audience``.
+    """
 
     issuer: str = ""
     audience: str = ""
     keys: str = ""
     user_claim: str = "sub"
     roles_claim: str = "roles"
+    audience_claim: str = "aud"
 
     def __post_init__(self) -> None:
         needed = self.issuer, self.audience, self.keys
         if any(needed) and not all(needed):
             raise invalid("auth.jwt needs all of issuer, audience and keys")
+        if self.audience_claim in ("", "iss", "exp"):
+            raise invalid(
+                f"auth.jwt.audience_claim can't be {self.audience_claim!r}; name the claim that "
+                "says which application a JWT is for, such as aud or client_id"
+            )
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from alder.auth.model import TOKEN_CHARACTERS_MAX
 from alder.client.errors import as_client_error, invalid_argument
 from alder.config import TlsSettings, is_address, load_table
 from alder.errors import AlderError
@@ -19,8 +20,7 @@ from alder.rpc.tls import TlsFiles
 Given = str | os.PathLike[str] | None
 FILE_VARIABLE: Final = "ALDER_CREDENTIALS"
 TOKEN_FILE_VARIABLE: Final = "ALDER_TOKEN_FILE"
-TOKEN_LENGTH_MAX: Final = 7_000
-"""The maximum length of an access token. gRPC may drop calls with more than 8 KiB of headers."""
+TOKEN_LENGTH_MAX: Final = TOKEN_CHARACTERS_MAX
 _NAMES: Final = ("token", "tls_cert", "tls_key", "tls_ca")
 _TOKEN: Final = re.compile(rf"[!-~]{{0,{TOKEN_LENGTH_MAX}}}")
 

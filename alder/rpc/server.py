@@ -21,7 +21,7 @@ from grpc_health.v1 import health_pb2
 from grpc_health.v1.health import aio as health_aio
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
-from alder.auth.model import Credentials
+from alder.auth.model import TOKEN_CHARACTERS_MAX, Credentials
 from alder.common_errors import invalid, unavailable
 from alder.errors import DETAILS_KEY, AlderError, Reason
 from alder.rpc.caller import CALLER, CREDENTIALS, ON_BEHALF_KEY
@@ -48,6 +48,8 @@ given up.
 """
 SERVER_OPTIONS: Final = (
     *CHANNEL_OPTIONS,
+    # By default gRPC rejects calls at random if their headers exceed 8 KiB, as a long JWT does.
+    ("grpc.max_metadata_size", 2 * TOKEN_CHARACTERS_MAX),
     ("grpc.server.max_pending_requests", PENDING_CALLS_MAX),
     ("grpc.server.max_pending_requests_hard_limit", 2 * PENDING_CALLS_MAX),
     ("grpc.http2.min_ping_interval_without_data_ms", 10_000),

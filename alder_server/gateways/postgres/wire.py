@@ -11,7 +11,7 @@ from pygwire.messages import PGMessage
 
 from alder_server.gateways.postgres.errors import Fatal, PgError, State
 
-LOGIN_BYTES_MAX: Final = 16 << 10
+LOGIN_BYTES_MAX: Final = 17 << 10
 """The maximum message size before the client has logged in."""
 MESSAGE_BYTES_MAX: Final = 17 << 20
 """The maximum message size after login. The largest allowed document fits."""

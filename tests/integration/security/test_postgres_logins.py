@@ -166,6 +166,15 @@ def test_each_token_of_a_user_logs_in_and_all_failures_look_alike(plain):
     assert "password authentication failed" in error
 
 
+def test_a_jwt_with_many_groups_works_on_both_protocols(secure):
+    token = signed(roles=["admin", *(f"{number:036}" for number in range(309))])
+    assert 16_300 < len(token) <= 16_384
+    assert login(secure, user="jwt", password=token) == "ana"
+    with secure.connect(token=token) as ana:
+        # Above its soft limit on headers, gRPC rejects only a random share of the calls.
+        assert [ana.execute("SELECT 1").fetchall() for _ in range(10)] == [[(1,)]] * 10
+
+
 def test_a_jwt_logs_in_over_tls_only(plain, secure):
     assert login(secure, user="jwt", password=signed()) == "ana"
     for wrong in (signed(FOREIGN), signed(aud="other"), signed(exp=1), secure.secret):

@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from types import SimpleNamespace
 
 import pytest
-from joserfc import jwt
+from joserfc import jws, jwt
 from joserfc.jwk import ECKey, OKPKey, RSAKey
 
 from alder.auth.access_list import AccessList
@@ -66,7 +66,9 @@ def issuer():
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
             state.reads += 1
-            self.send_response(state.status)
+            # As some firewalls in front of issuers do.
+            is_blocked = self.headers["User-Agent"].startswith("Python-urllib")
+            self.send_response(403 if is_blocked else state.status)
             self.send_header("Location", "/elsewhere")
             self.end_headers()
             self.wfile.write(state.body)
@@ -120,6 +122,40 @@ def test_invalid_expired_and_foreign_tokens_are_rejected(file):
 def test_roles_are_read_from_the_configured_claim(file, name, claimed, roles):
     principal = asyncio.run(checker(file, roles_claim=name).principal_of(signed(**claimed)))
     assert principal.claimed_roles == roles
+
+
+def test_a_header_may_carry_a_certificate_chain(file):
+    header = part({"alg": "ES256", "kid": "a", "x5c": ["A" * 2_000] * 2})
+    body = f"{header}.{part(claims())}"
+    signature = jws.JWSRegistry.algorithms["ES256"].sign(body.encode(), KEY)
+    assert asyncio.run(outcome(checker(file), f"{body}.{part(signature)}")) == "ana"
+
+
+@pytest.mark.parametrize(
+    ("token", "why"),
+    [
+        (signed(padding="x" * 20_000), "the limit is 16,384"),
+        ("not.a.jwt", "header"),
+        (f"{part({'alg': 'HS256', 'kid': 'a'})}.{part(claims())}.AA", "HS256"),
+        (signed(aud=None), "audience_claim"),
+        (signed(FOREIGN), "not signed by any key"),
+    ],
+    ids=["long", "malformed", "algorithm", "audience", "signature"],
+)
+def test_the_log_says_why_a_token_was_refused(file, caplog, token, why):
+    with caplog.at_level("INFO", "alder.auth.jwts"):
+        assert asyncio.run(outcome(checker(file), token)) is Reason.UNAUTHENTICATED
+    assert why in caplog.text
+
+
+def test_another_claim_can_name_the_audience(file):
+    jwts = checker(file, audience_claim="client_id")
+    assert asyncio.run(outcome(jwts, signed(aud=None, client_id="alder"))) == "ana"
+    for wrong in (signed(), signed(client_id="other"), signed(client_id="ald")):
+        assert asyncio.run(outcome(jwts, wrong)) is Reason.UNAUTHENTICATED
+    for name in ("", "iss", "exp"):
+        with pytest.raises(AlderError, match="audience_claim"):
+            checker(file, audience_claim=name)
 
 
 def test_damaged_tokens_and_keys_cause_no_other_error(file):

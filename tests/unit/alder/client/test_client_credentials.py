@@ -47,7 +47,7 @@ def test_a_file_that_others_have_access_to_is_refused(file, mode):
         (f"a:1?token={SECRET}", None, ""),
         ("a:1", f"Bearer {SECRET}", ""),
         ("a:1", f"{SECRET}é", ""),
-        pytest.param("a:1", SECRET * 2_000, "", id="long"),
+        pytest.param("a:1", SECRET * 5_000, "", id="long"),
         ("a:1", None, SECRET),
     ],
 )
