@@ -16,7 +16,6 @@ import orjson
 from joserfc.errors import JoseError
 from joserfc.jwk import ECKey, OKPKey, RSAKey
 
-from alder import __version__
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 
@@ -110,7 +109,7 @@ def _check_url(url: str) -> None:
 def _read(place: str) -> tuple[Key, ...]:
     opener = urllib.request.build_opener(_NoRedirects)
     # The firewalls of some issuers refuse urllib's default User-Agent.
-    opener.addheaders = [("User-Agent", f"alder/{__version__}")]
+    opener.addheaders = [("User-Agent", "alder")]
     try:
         with (
             opener.open(place, timeout=_READ_S_MAX) if "://" in place else Path(place).open("rb")
