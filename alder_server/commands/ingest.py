@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext, suppress
 from typing import Final
 
 import click
@@ -34,7 +34,8 @@ from alder_server.ingest.resuming import Uploads
 from alder_server.ingest.sent_records import Before, SentFile, count_refused
 
 WAIT_S: Final = 600
-WAIT_STEP_S: Final = 1.0
+LAG_EVERY_S: Final = 1.0
+RETRY_S: Final = 0.1
 
 
 @click.command()
@@ -201,30 +202,48 @@ def _reporting_progress(uploads: Uploads) -> Iterator[None]:
 def _wait_until_visible(
     connection: Connection, name: str, token: Token, timeout_s: float, display: "_Display"
 ) -> None:
-    """Waits until queries see all appended documents. Raises CommandError on timeout."""
+    """Waits until queries see all appended documents. Raises CommandError on timeout.
+
+    One query gets all the time, because the server logs each query that runs into its deadline.
+    """
     deadline = time.monotonic() + timeout_s
-    step_s = WAIT_STEP_S
     while (left_s := deadline - time.monotonic()) > 0:
         try:
-            connection.execute(
-                f"SELECT count(*) FROM {quote(name)}",
-                min_positions=token,
-                timeout_s=min(step_s, left_s),
-            ).fetchall()
+            with _showing_lag(connection, name, display):
+                connection.execute(
+                    f"SELECT count(*) FROM {quote(name)}", min_positions=token, timeout_s=left_s
+                ).fetchall()
         except AlderError as error:
             if error.reason is not Reason.DEADLINE:
                 raise
-            # A busy server may need longer than this timeout just to run the query.
-            step_s *= 2
+            time.sleep(max(0.0, min(RETRY_S, deadline - time.monotonic())))
         else:
             display.lag(0)
             return
-        display.lag(connection.status().lag_records(name))
     lag = connection.status().lag_records(name)
     raise CommandError(
         f"the events are stored, but {lag:,} of them are not visible after {timeout_s:g} s; see "
         "`alder status`, or wait longer with --timeout"
     )
+
+
+@contextmanager
+def _showing_lag(connection: Connection, name: str, display: "_Display") -> Iterator[None]:
+    """Updates the lag in the progress bar while the ``with`` block runs."""
+    ended = threading.Event()
+
+    def show() -> None:
+        while not ended.wait(LAG_EVERY_S):
+            with suppress(AlderError):
+                display.lag(connection.status(LAG_EVERY_S).lag_records(name))
+
+    thread = threading.Thread(target=show, name="ingest-lag", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
 
 
 class _Display:

@@ -3,6 +3,7 @@
 import gzip
 import json
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ import volume
 from deployment import Deployment, standalone
 from waiting import eventually
 
+from alder.catalog.model import CollectionSettings
 from alder.client import Connection, Error
 
 LINE_BYTES = 100 << 20
@@ -78,6 +80,41 @@ def test_bad_records_are_quarantined_and_the_others_ingested(connection: Connect
         assert reason in record.reason, record.reason
         assert record.value == line[: len(record.value)]
         assert record.size_bytes == len(line)
+
+
+@pytest.mark.parametrize("envelope", ["", "debezium"])
+def test_a_log_sequence_number_out_of_range_is_named(connection: Connection, envelope: str) -> None:
+    name, settings = f"lsn{envelope}", CollectionSettings(version_path="s.lsn", envelope=envelope)
+    connection.create_collection(name, key_path="id", settings=settings)
+    numbers = ["03ffffff:03ffffff:0fff", "04000000:00000001:0001", "00000001:00000001:1000", None]
+    row = {"op": "u", "after": {"id": 1}} if envelope else {"id": 1}
+    token = connection.append(name, [row | {"s": {"lsn": one}} for one in numbers])
+    connection.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
+    *beyond, absent = (record.reason for record in connection.quarantine(name))
+    for number, reason in zip(numbers[1:3], beyond, strict=True):
+        assert reason.startswith(f"the log sequence number {number} is too large to be a version")
+    assert absent.startswith("no version at path 's.lsn'")
+
+
+def test_a_long_wait_of_ingest_logs_no_failed_query(
+    deployment: Deployment, connection: Connection, tmp_path: Path
+) -> None:
+    connection.create_collection("slow")
+    connection.change_sources("slow", paused=True)
+    (tmp_path / "a.jsonl").write_text('{"a": 1}\n')
+    log = deployment.processes["serve"].log_path
+    before = len(log.read_text())
+    with ThreadPoolExecutor() as thread:
+        done = thread.submit(
+            deployment.alder, "ingest", "slow", str(tmp_path / "a.jsonl"), "--wait"
+        )
+        eventually(connection.queries, "the query that waits for the document")
+        # The leaf's own waits end after five seconds, and this one must outlast them.
+        with pytest.raises(TimeoutError):
+            done.result(6)
+        connection.change_sources("slow", paused=False)
+        assert done.result().returncode == 0
+    assert "failed" not in log.read_text()[before:]
 
 
 def test_ingest_reports_which_records_of_a_file_the_server_refused(

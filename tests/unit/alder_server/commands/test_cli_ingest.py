@@ -20,7 +20,6 @@ from waiting import WAIT_S_MAX, eventually
 from alder.cli.main import cli
 from alder.client import TruncatedDocument
 from alder.client.documents import DOCUMENT_BYTES_MAX, PREFIX_BYTES
-from alder_server.commands.ingest import WAIT_STEP_S
 from alder_server.ingest.document_input import DocumentInput
 
 LINES = b"".join(b'{"n": %d, "text": "%s"}\n' % (n, b"x" * (n % 50)) for n in range(20_000))
@@ -220,16 +219,15 @@ def test_wait_polls_until_everything_is_visible(
     assert "visible after" in result.stderr
 
 
-def test_wait_extends_the_timeout_of_slow_queries(
+def test_wait_gives_its_query_all_the_time(
     server: tuple[str, Model], model: Model, tmp_path: Path
 ) -> None:
+    """The server logs each query that runs into its deadline, even if the ingest succeeds."""
     path = tmp_path / "a.jsonl"
     path.write_bytes(b"{}\n")
-    model.invisible_answers = 8
     assert run(server, "gh", str(path), "--wait", "--timeout", "1000").exit_code == 0
-    last_s = model.timeouts_s[-1]
-    assert last_s is not None
-    assert last_s > 16 * WAIT_STEP_S
+    (timeout_s,) = model.timeouts_s
+    assert timeout_s > 900
 
 
 def test_wait_gives_up(server: tuple[str, Model], model: Model, tmp_path: Path) -> None:
