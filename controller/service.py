@@ -21,14 +21,14 @@ from alder.catalog.model import (
 from alder.cluster.source_history import SourceHistory
 from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
-from alder.contract.log_reach import missing_in_log
+from alder.contract.log_reach import expired_in, missing_in_log
 from alder.contract.log_validator import LogValidator
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller.access.service import Access
 from controller.catalog import Catalog, Decision, Store
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
-from controller.collections import definitions, rebuild, requests, sources
+from controller.collections import definitions, log_trimming, rebuild, requests, sources
 from controller.collections.creation import created
 from controller.collections.partitions import registered
 from controller.jobs.service import Cluster
@@ -41,6 +41,8 @@ from controller.settings import ControllerSettings
 _ANSWER_MARGIN_S: Final = 0.1
 _LEAF_WAIT_S: Final = 10.0
 """How long creating a collection waits for a live leaf, if the request has no deadline."""
+_REBUILD_HOLD_MS: Final = 60_000
+"""How long the log's start is held while a rebuild begins. Afterwards its new copy holds it."""
 
 
 class Controller:
@@ -270,6 +272,21 @@ class Controller:
             await self._guard.new_generation(collection)
         return catalog_pb2.NewGenerationResponse(revision=self.snapshot.revision)
 
+    async def set_log_trimming(
+        self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.SetLogTrimmingResponse:
+        """Sets which old records the embedded log removes from the topic of a collection.
+
+        Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT).
+        """
+        self._catalog.check_open()
+        state = await self._redefine(
+            lambda state: log_trimming.chosen(
+                state.snapshot, self._collection(state, request.collection), request.trimming
+            )
+        )
+        return catalog_pb2.SetLogTrimmingResponse(revision=state.snapshot.revision)
+
     async def register_partitions(
         self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RegisterPartitionsResponse:
@@ -387,10 +404,11 @@ class Controller:
         if request.HasField("transform_sql"):
             transform_sql = request.transform_sql
         ordinal_bits = await asyncio.to_thread(ordinal_bits_of, transform_sql)
-        asked = log_pb2.OffsetsRequest(topic=request.name)
+        asked = log_pb2.OffsetsRequest(topic=request.name, hold_ms=_REBUILD_HOLD_MS)
         offsets = await self._log.offsets(asked, timeout_s)
         if not request.accept_loss:
-            rebuild.check_sources(request.name, missing_in_log(serving, offsets))
+            missing = missing_in_log(serving, offsets, expired_in(offsets))
+            rebuild.check_sources(request.name, missing)
         for one in offsets.partitions:
             if one.begin_offset:
                 # Tailers pass over expired offsets only if the catalog marks them as skipped.

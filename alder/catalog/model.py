@@ -6,6 +6,7 @@ A snapshot is immutable: each change of the catalog creates a new one with a hig
 epoch of a collection increases when its shards move to other leaves.
 """
 
+import enum
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -40,6 +41,18 @@ def next_name(name: str) -> str:
     Users can't create a collection with such a name, so there are no name collisions.
     """
     return name + _NEXT
+
+
+class LogTrimming(enum.IntEnum):
+    """Which old records the embedded log removes from the topic of a collection."""
+
+    UNDECIDED = catalog_pb2.LOG_TRIMMING_UNSPECIFIED
+    """None, because the collection is from a release that never trimmed."""
+    KEEP = catalog_pb2.LOG_TRIMMING_KEEP
+    EXPIRED = catalog_pb2.LOG_TRIMMING_EXPIRED
+    """Those that are older than the collection's retention."""
+    CHECKPOINTED = catalog_pb2.LOG_TRIMMING_CHECKPOINTED
+    """Those that checkpoints cover, even if they have not expired."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +125,7 @@ class Collection:
     - ``in_transit``: replicas that are being added or removed.
     - ``next_shard``: the lowest shard number that a split or merge may assign.
     - ``restore_id``: a random number that identifies the last restore from a backup.
+    - ``log_trimming``: which old records the embedded log removes.
     """
 
     name: str
@@ -129,6 +143,7 @@ class Collection:
     in_transit: tuple[Replica, ...] = ()
     next_shard: int = 0
     restore_id: int = 0
+    log_trimming: LogTrimming = LogTrimming.UNDECIDED
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -141,6 +156,7 @@ class Collection:
             settings=CollectionSettings.from_proto(message.settings),
             replicas=message.replicas or 1,
             in_transit=tuple(map(Replica.from_proto, message.in_transit)),
+            log_trimming=LogTrimming(message.log_trimming),
         )
 
     def to_proto(self) -> catalog_pb2.Collection:

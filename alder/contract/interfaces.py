@@ -113,6 +113,10 @@ class CatalogClient(Protocol):
         self, request: catalog_pb2.RebuildRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RebuildResponse: ...
 
+    async def set_log_trimming(
+        self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.SetLogTrimmingResponse: ...
+
     async def new_generation(
         self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
     ) -> catalog_pb2.NewGenerationResponse: ...

@@ -14,6 +14,12 @@ from alder.v1 import log_pb2
 BEGINNING: Final = PositionVector()
 
 
+def expired_in(offsets: log_pb2.OffsetsResponse) -> PositionVector:
+    """The offsets before which the log was trimmed because all rows had expired."""
+    ends = {(LOG_SOURCE, one.partition): one.expired_offset for one in offsets.partitions}
+    return PositionVector({key: end for key, end in ends.items() if end})
+
+
 def missing_in_log(
     collection: Collection, offsets: log_pb2.OffsetsResponse, since: PositionVector = BEGINNING
 ) -> str:

@@ -22,6 +22,13 @@ class ReplicaState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REPLICA_STATE_DRAINING: _ClassVar[ReplicaState]
     REPLICA_STATE_DROPPED: _ClassVar[ReplicaState]
 
+class LogTrimming(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    LOG_TRIMMING_UNSPECIFIED: _ClassVar[LogTrimming]
+    LOG_TRIMMING_KEEP: _ClassVar[LogTrimming]
+    LOG_TRIMMING_EXPIRED: _ClassVar[LogTrimming]
+    LOG_TRIMMING_CHECKPOINTED: _ClassVar[LogTrimming]
+
 class DefinitionKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     DEFINITION_KIND_UNSPECIFIED: _ClassVar[DefinitionKind]
@@ -42,6 +49,10 @@ REPLICA_STATE_SERVING: ReplicaState
 REPLICA_STATE_JOINING: ReplicaState
 REPLICA_STATE_DRAINING: ReplicaState
 REPLICA_STATE_DROPPED: ReplicaState
+LOG_TRIMMING_UNSPECIFIED: LogTrimming
+LOG_TRIMMING_KEEP: LogTrimming
+LOG_TRIMMING_EXPIRED: LogTrimming
+LOG_TRIMMING_CHECKPOINTED: LogTrimming
 DEFINITION_KIND_UNSPECIFIED: DefinitionKind
 DEFINITION_KIND_VIEW: DefinitionKind
 DEFINITION_KIND_QUERY: DefinitionKind
@@ -179,7 +190,7 @@ class CollectionSettings(_message.Message):
     def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -195,6 +206,7 @@ class Collection(_message.Message):
     IN_TRANSIT_FIELD_NUMBER: _ClassVar[int]
     NEXT_SHARD_FIELD_NUMBER: _ClassVar[int]
     RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
+    LOG_TRIMMING_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -210,7 +222,8 @@ class Collection(_message.Message):
     in_transit: _containers.RepeatedCompositeFieldContainer[Replica]
     next_shard: int
     restore_id: int
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ...) -> None: ...
+    log_trimming: LogTrimming
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ...) -> None: ...
 
 class QueryParameter(_message.Message):
     __slots__ = ("name", "default_sql")
@@ -359,6 +372,20 @@ class NewGenerationRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ...) -> None: ...
 
 class NewGenerationResponse(_message.Message):
+    __slots__ = ("revision",)
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    def __init__(self, revision: _Optional[int] = ...) -> None: ...
+
+class SetLogTrimmingRequest(_message.Message):
+    __slots__ = ("collection", "trimming")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    TRIMMING_FIELD_NUMBER: _ClassVar[int]
+    collection: str
+    trimming: LogTrimming
+    def __init__(self, collection: _Optional[str] = ..., trimming: _Optional[_Union[LogTrimming, str]] = ...) -> None: ...
+
+class SetLogTrimmingResponse(_message.Message):
     __slots__ = ("revision",)
     REVISION_FIELD_NUMBER: _ClassVar[int]
     revision: int

@@ -636,21 +636,23 @@ class KeepPartialsResponse(_message.Message):
     def __init__(self, segments_ready: _Optional[int] = ..., segments_total: _Optional[int] = ...) -> None: ...
 
 class ReplicasRequest(_message.Message):
-    __slots__ = ("revision", "collection_id", "with_digests", "wait_ms", "with_fragments")
+    __slots__ = ("revision", "collection_id", "with_digests", "wait_ms", "with_fragments", "with_log_needs")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     WITH_DIGESTS_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     WITH_FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
+    WITH_LOG_NEEDS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     collection_id: int
     with_digests: bool
     wait_ms: int
     with_fragments: bool
-    def __init__(self, revision: _Optional[int] = ..., collection_id: _Optional[int] = ..., with_digests: _Optional[bool] = ..., wait_ms: _Optional[int] = ..., with_fragments: _Optional[bool] = ...) -> None: ...
+    with_log_needs: bool
+    def __init__(self, revision: _Optional[int] = ..., collection_id: _Optional[int] = ..., with_digests: _Optional[bool] = ..., wait_ms: _Optional[int] = ..., with_fragments: _Optional[bool] = ..., with_log_needs: _Optional[bool] = ...) -> None: ...
 
 class ReplicaReport(_message.Message):
-    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes")
+    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes", "log_needs")
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -662,6 +664,7 @@ class ReplicaReport(_message.Message):
     LOAD_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     RECENT_PUSHES_FIELD_NUMBER: _ClassVar[int]
+    LOG_NEEDS_FIELD_NUMBER: _ClassVar[int]
     collection_id: int
     shard: int
     open: bool
@@ -673,7 +676,18 @@ class ReplicaReport(_message.Message):
     load: float
     digest: bytes
     recent_pushes: _containers.RepeatedCompositeFieldContainer[PushDigest]
-    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ...) -> None: ...
+    log_needs: LogNeeds
+    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ..., log_needs: _Optional[_Union[LogNeeds, _Mapping]] = ...) -> None: ...
+
+class LogNeeds(_message.Message):
+    __slots__ = ("synced", "unexpired", "checkpointed")
+    SYNCED_FIELD_NUMBER: _ClassVar[int]
+    UNEXPIRED_FIELD_NUMBER: _ClassVar[int]
+    CHECKPOINTED_FIELD_NUMBER: _ClassVar[int]
+    synced: _common_pb2.PositionVector
+    unexpired: _common_pb2.PositionVector
+    checkpointed: _common_pb2.PositionVector
+    def __init__(self, synced: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., unexpired: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., checkpointed: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class PushDigest(_message.Message):
     __slots__ = ("source", "partition", "from_offset", "added")

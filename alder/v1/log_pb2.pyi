@@ -92,28 +92,34 @@ class ReadResponse(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., records: _Optional[bytes] = ..., end_offset: _Optional[int] = ..., waited_us: _Optional[int] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class OffsetsRequest(_message.Message):
-    __slots__ = ("topic", "at_timestamp_us")
+    __slots__ = ("topic", "at_timestamp_us", "hold_ms")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     AT_TIMESTAMP_US_FIELD_NUMBER: _ClassVar[int]
+    HOLD_MS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     at_timestamp_us: int
-    def __init__(self, topic: _Optional[str] = ..., at_timestamp_us: _Optional[int] = ...) -> None: ...
+    hold_ms: int
+    def __init__(self, topic: _Optional[str] = ..., at_timestamp_us: _Optional[int] = ..., hold_ms: _Optional[int] = ...) -> None: ...
 
 class PartitionOffsets(_message.Message):
-    __slots__ = ("partition", "begin_offset", "end_offset", "at_offset", "lost", "generation")
+    __slots__ = ("partition", "begin_offset", "end_offset", "at_offset", "lost", "generation", "expired_offset", "held_by")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BEGIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     AT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LOST_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    HELD_BY_FIELD_NUMBER: _ClassVar[int]
     partition: int
     begin_offset: int
     end_offset: int
     at_offset: int
     lost: _containers.RepeatedCompositeFieldContainer[LostRange]
     generation: int
-    def __init__(self, partition: _Optional[int] = ..., begin_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., at_offset: _Optional[int] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ..., generation: _Optional[int] = ...) -> None: ...
+    expired_offset: int
+    held_by: str
+    def __init__(self, partition: _Optional[int] = ..., begin_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., at_offset: _Optional[int] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ..., generation: _Optional[int] = ..., expired_offset: _Optional[int] = ..., held_by: _Optional[str] = ...) -> None: ...
 
 class LostRange(_message.Message):
     __slots__ = ("begin", "end")
@@ -124,16 +130,18 @@ class LostRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class OffsetsResponse(_message.Message):
-    __slots__ = ("topic_id", "partitions", "ahead_us", "problem")
+    __slots__ = ("topic_id", "partitions", "ahead_us", "problem", "warning")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     AHEAD_US_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     topic_id: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionOffsets]
     ahead_us: int
     problem: _common_pb2.Problem
-    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ...) -> None: ...
+    warning: str
+    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class ProducerRequest(_message.Message):
     __slots__ = ("topic", "producer", "forget")

@@ -10,7 +10,7 @@ from typing import Any, Final
 from alder.auth.model import ADMIN, Identity, Right
 from alder.catalog.definitions import unpinned
 from alder.common_errors import forbidden
-from alder.v1 import catalog_pb2, cluster_pb2
+from alder.v1 import catalog_pb2, cluster_pb2, log_pb2
 from alder_server.guard import visible
 
 Check = Callable[[Identity, str, Any], None]
@@ -45,8 +45,10 @@ def _needs(*rights: Right) -> Check:
     return check
 
 
-def _any_right(caller: Identity, name: str, _: object) -> None:
-    if not caller.sees(name):
+def _offsets(caller: Identity, name: str, request: log_pb2.OffsetsRequest) -> None:
+    if request.hold_ms:
+        caller.require(OPERATE, name)
+    elif not caller.sees(name):
         caller.require(QUERY, name)
 
 
@@ -130,7 +132,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Query.DropQuarantined": Rule(_needs(OPERATE), "collection", is_change=True),
     "Log.Append": Rule(_needs(APPEND), "topic"),
     "Log.Producer": Rule(_needs(APPEND), "topic"),
-    "Log.Offsets": Rule(_any_right, "topic"),
+    "Log.Offsets": Rule(_offsets, "topic"),
     "Log.Read": Rule(_RECORDS, "topic"),
     "Log.CreateTopic": NODES_ONLY,
     "Log.DeleteTopic": NODES_ONLY,
@@ -142,6 +144,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.Accelerate": Rule(_needs(DEFINE), "name", is_change=True),
     "Catalog.Rebuild": Rule(_rebuild, "name", is_change=True, trim=visible.collection),
     "Catalog.NewGeneration": Rule(_needs(OPERATE), "collection", is_change=True),
+    "Catalog.SetLogTrimming": Rule(_needs(OPERATE), "collection", is_change=True),
     "Catalog.ChangeSources": Rule(
         _change_sources, "collection", is_change=True, trim=visible.collection
     ),

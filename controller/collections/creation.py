@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, Snapshot
+from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, LogTrimming, Snapshot
 from alder.common_errors import over_limit
 from alder.v1 import catalog_pb2, log_pb2
 from controller.changes import CatalogState, Change, PutCollection
@@ -51,6 +51,7 @@ def created(
         shards=place_shards(state.snapshot, shards, replicas),
         replicas=replicas,
         rules=RULES_NEWEST,
+        log_trimming=LogTrimming.EXPIRED,
     )
     return (PutCollection(collection),)
 

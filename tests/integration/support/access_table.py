@@ -30,7 +30,7 @@ _RPCS = {
         "Watch": ANY_USER,
         "CreateCollection DropCollection Define Undefine Accelerate": DEFINE,
         "Rebuild": DEFINE | OPERATE,
-        "NewGeneration ChangeSources": OPERATE,
+        "NewGeneration SetLogTrimming ChangeSources": OPERATE,
         "RegisterPartitions Heartbeat": NODES,
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},

@@ -117,6 +117,7 @@ class FakeCatalog:
 
     create_collection = drop_collection = register_partitions = heartbeat = unused
     define = undefine = accelerate = rebuild = change_sources = new_generation = unused
+    set_log_trimming = unused
 
 
 Scenario = Callable[[grpc.aio.Channel, FakeLog, FakeCatalog], Awaitable[None]]
