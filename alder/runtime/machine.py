@@ -8,15 +8,18 @@ import asyncio
 import os
 import shutil
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from alder.config import SYSTEM_CA
+from alder.runtime.disk_forecast import Sample, full_in_s, with_sample
 from alder.runtime.resources import memory
 from alder.v1 import common_pb2
+
+DISK_SAMPLE_INTERVAL_S: Final = 10.0
 
 
 @dataclass(slots=True)
@@ -30,6 +33,7 @@ class Host:
     data: str = ""
     certificates: Sequence[str] = ()
     version: str = ""
+    _free_space: Mapping[str, Sequence[Sample]] = field(default_factory=dict, init=False)
 
     def use(self, node: str, data: str, *certificates: str) -> None:
         """Sets the node's name, data directory and certificate files.
@@ -37,6 +41,14 @@ class Host:
         A server calls this once, before it forks.
         """
         self.node, self.data, self.certificates = node, data, certificates
+
+    def sample_disks(self, now_s: float) -> None:
+        """Records the free space of each disk for the forecast. This call blocks."""
+        # The mapping is replaced and never changed, because other threads read it.
+        self._free_space = {
+            disk.path: with_sample(self._free_space.get(disk.path, ()), now_s, disk.free_bytes)
+            for disk in _disks(Path(self.data).absolute())
+        }
 
     def measure(self) -> common_pb2.Machine:
         """Measures the machine's resources. Don't call this on the event loop: it reads files."""
@@ -51,6 +63,9 @@ class Host:
             machine.memory_available_bytes, machine.memory_bytes = memory()
         if self.data:
             machine.disks.extend(_disks(Path(self.data).absolute()))
+        for disk in machine.disks:
+            if (left_s := full_in_s(self._free_space.get(disk.path, ()))) is not None:
+                disk.full_in_s = left_s
         for path in sorted(set(self.certificates) - {"", SYSTEM_CA}):
             machine.certificates.append(_certificate(path))
         machine.time_us = time.time_ns() // 1_000
@@ -58,6 +73,13 @@ class Host:
 
 
 THIS_HOST: Final = Host()
+
+
+async def sample_disks_forever() -> None:
+    """Samples this node's disks, if it has a data directory, until the task is cancelled."""
+    while THIS_HOST.data:
+        await asyncio.to_thread(THIS_HOST.sample_disks, time.monotonic())
+        await asyncio.sleep(DISK_SAMPLE_INTERVAL_S)
 
 
 async def machine_if(asked: bool) -> common_pb2.Machine | None:

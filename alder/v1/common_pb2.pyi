@@ -85,16 +85,18 @@ class Problem(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., part: _Optional[str] = ..., state: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class Disk(_message.Message):
-    __slots__ = ("path", "free_bytes", "size_bytes", "writable")
+    __slots__ = ("path", "free_bytes", "size_bytes", "writable", "full_in_s")
     PATH_FIELD_NUMBER: _ClassVar[int]
     FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     WRITABLE_FIELD_NUMBER: _ClassVar[int]
+    FULL_IN_S_FIELD_NUMBER: _ClassVar[int]
     path: str
     free_bytes: int
     size_bytes: int
     writable: bool
-    def __init__(self, path: _Optional[str] = ..., free_bytes: _Optional[int] = ..., size_bytes: _Optional[int] = ..., writable: _Optional[bool] = ...) -> None: ...
+    full_in_s: float
+    def __init__(self, path: _Optional[str] = ..., free_bytes: _Optional[int] = ..., size_bytes: _Optional[int] = ..., writable: _Optional[bool] = ..., full_in_s: _Optional[float] = ...) -> None: ...
 
 class Certificate(_message.Message):
     __slots__ = ("path", "expires_us")

@@ -17,7 +17,7 @@ import uvloop
 from alder import __version__
 from alder.runtime.logs.lines import is_defect
 from alder.runtime.logs.setup import configure_logs, log_lost_exception, summarize_repeats
-from alder.runtime.machine import THIS_HOST
+from alder.runtime.machine import THIS_HOST, sample_disks_forever
 from alder.runtime.memory_allocator import share_memory
 from alder.runtime.traces import exporting
 
@@ -104,7 +104,7 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
     for number in signals:
         loop.add_signal_handler(number, stop.set)
     loop.set_exception_handler(log_lost_exception)
-    summaries = asyncio.create_task(summarize_repeats())
+    tasks = [asyncio.create_task(one()) for one in (summarize_repeats, sample_disks_forever)]
     async with AsyncExitStack() as stack:
         line = await build(stack)
         # Exclude modules and services from garbage collection, because they live as long as the
@@ -115,6 +115,7 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
         ready(line)
         await stop.wait()
         logger.info("draining")
-    summaries.cancel()
-    await asyncio.wait([summaries])
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks)
     logger.info("stopped")

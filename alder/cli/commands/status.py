@@ -8,6 +8,7 @@ import click
 
 from alder.catalog.model import Node
 from alder.cli.connecting import connect
+from alder.cli.health.checks import full_in_text
 from alder.cli.health.problems import NO_PROBLEMS, problem_lines
 from alder.cli.health.screen import screen
 from alder.cli.options import plain, print_json, print_table, server_option
@@ -104,6 +105,22 @@ def _print_tables(state: ClusterStatus, partitions: bool) -> None:
         ),
         right=("MB", "of MB", "hits", "misses", "evictions"),
     )
+    if disks := [(one.node, disk) for one in state.machines for disk in one.disks]:
+        click.echo()
+        print_table(
+            ("node", "disk", "free MB", "of MB", "full in"),
+            (
+                (
+                    node,
+                    disk.path,
+                    f"{disk.free_bytes / 1e6:,.0f}",
+                    f"{disk.size_bytes / 1e6:,.0f}",
+                    full_in_text(disk),
+                )
+                for node, disk in disks
+            ),
+            right=("free MB", "of MB"),
+        )
     if state.unreachable:
         print(f"no answer from: {', '.join(state.unreachable)}", file=sys.stderr)
 
@@ -140,6 +157,17 @@ def _as_json(state: ClusterStatus) -> dict[str, object]:
         "leaves": plain(state.leaves),
         "tailers": plain(state.tailers),
         "lags": plain(state.lags),
+        "disks": [
+            {
+                "node": one.node,
+                "path": disk.path,
+                "free_bytes": disk.free_bytes,
+                "size_bytes": disk.size_bytes,
+                "full_in_s": disk.full_in_s if disk.HasField("full_in_s") else None,
+            }
+            for one in state.machines
+            for disk in one.disks
+        ],
         "problems": plain(state.problems),
         "unreachable": list(state.unreachable),
         "warnings": list(state.warnings),

@@ -14,6 +14,7 @@ DISK_BYTES_MIN: Final = 256 << 20
 
 The disk check fails below this amount, and warns below twice this amount.
 """
+DISK_FULL_IN_S_MIN: Final = 86_400
 MEMORY_SHARE_MIN: Final = 0.05
 FILES_SHARE_MAX: Final = 0.8
 FILES_MIN: Final = 4_096
@@ -87,7 +88,21 @@ def _disk(node: str, disk: Disk) -> Finding:
     fact = f"{_size(disk.free_bytes)} of {_size(disk.size_bytes)} free for {disk.path}"
     is_low = disk.free_bytes < max(disk.size_bytes * DISK_SHARE_MIN, 2 * DISK_BYTES_MIN)
     is_full = disk.free_bytes < DISK_BYTES_MIN
-    return _finding("disk", node, fact, "free some space, or grow the disk", is_low, is_full)
+    remedy = "free some space, or grow the disk"
+    if disk.HasField("full_in_s"):
+        fact += f", full in {full_in_text(disk)} at the current rate"
+        is_low |= disk.full_in_s < DISK_FULL_IN_S_MIN
+    return _finding("disk", node, fact, remedy, is_low, is_full)
+
+
+def full_in_text(disk: Disk) -> str:
+    """Formats the time until a disk is full, such as "about 5 hours"; empty without a forecast."""
+    if not disk.HasField("full_in_s"):
+        return ""
+    for unit, unit_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
+        if disk.full_in_s >= 2 * unit_s:
+            return f"about {disk.full_in_s / unit_s:,.0f} {unit}"
+    return "about a minute"
 
 
 def _memory(machine: Machine) -> Finding:

@@ -4,6 +4,7 @@ import json
 import random
 import socket
 from datetime import UTC, datetime, timedelta
+from unittest.mock import MagicMock
 
 import pytest
 import trustme
@@ -20,12 +21,9 @@ from alder.v1 import catalog_pb2, common_pb2, query_pb2
 GIB, DAY_US = 1 << 30, 86_400_000_000
 
 
-def disk(free_bytes, size_bytes=100 * GIB, writable=True):
-    return {
-        "disks": [
-            {"path": "/d", "free_bytes": free_bytes, "size_bytes": size_bytes, "writable": writable}
-        ]
-    }
+def disk(free_bytes, size_bytes=100 * GIB, writable=True, **more):
+    sizes = {"free_bytes": free_bytes, "size_bytes": size_bytes}
+    return {"disks": [{"path": "/d", "writable": writable, **sizes, **more}]}
 
 
 def machine(**changes):
@@ -37,7 +35,7 @@ def machine(**changes):
         "memory_available_bytes": GIB,
         "open_files_max": 10_000,
         "certificates": [{"expires_us": 16 * DAY_US}],
-        **disk(11 * GIB),
+        **disk(11 * GIB, full_in_s=25 * 3_600),
     }
     return common_pb2.Machine(**sound | changes)
 
@@ -52,6 +50,8 @@ def doctor(*arguments):
     ("changes", "level", "said"),
     [
         (disk(9 * GIB), Level.WARNING, "9.0 GiB of 100.0 GiB free for /d; free some space"),
+        (disk(50 * GIB, full_in_s=5 * 3_600), Level.WARNING, "full in about 5 hours at the"),
+        (disk(50 * GIB, full_in_s=0), Level.WARNING, "full in about a minute"),
         (disk(300 << 20, GIB), Level.WARNING, "300 MiB"),
         (disk(200 << 20, GIB), Level.FAILED, "200 MiB"),
         (disk(50 * GIB, writable=False), Level.FAILED, "not a writable directory"),
@@ -111,3 +111,16 @@ def test_any_status_fits_the_screen_and_begins_with_problems(seed):
     assert lines[0].startswith("zoo, log: damaged: 0" if answer.problems else "No problems.")
     head = next(number for number, line in enumerate(lines) if line.startswith("collection"))
     assert lines[head + 1].startswith("zoo" if answer.problems else "c0")
+
+
+def test_status_shows_the_forecast_of_each_disk(monkeypatch):
+    machines = [machine(**disk(50 * GIB, full_in_s=3 * 86_400)), machine(**disk(50 * GIB))]
+    connect = MagicMock()
+    state = ClusterStatus.from_proto(query_pb2.StatusResponse(machines=machines))
+    connect.return_value.__enter__.return_value.status.return_value = state
+    monkeypatch.setattr("alder.cli.commands.status.connect", connect)
+    text = CliRunner().invoke(cli, ["status"]).stdout
+    assert text.startswith("No problems.")
+    assert text.count("about 3 days") == 1
+    found = json.loads(CliRunner().invoke(cli, ["status", "--format", "json"]).stdout)
+    assert [one["full_in_s"] for one in found["disks"]] == [3 * 86_400, None]
