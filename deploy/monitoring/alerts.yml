@@ -10,6 +10,14 @@ groups:
           summary: "{{ $labels.instance }} does not serve metrics"
           description: "Start the process if it is not running. Otherwise check the port and the metrics token."
 
+      - alert: AlderNoTargets
+        expr: absent(up{job=~"alder.*"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus knows no Alder node, so no other alert can fire"
+          description: "Check that the nodes exist, and that the name of their job begins with alder."
+
       - alert: AlderLeafGone
         expr: max by (job, node_id) (alder_node_live{role="leaf"}) == 0
         for: 1m
@@ -18,13 +26,25 @@ groups:
           summary: "The leaf {{ $labels.node_id }} is down"
           description: "Restart the leaf. If its data is lost, see docs/recovery/lost-leaf.md."
 
+      # The controller forgets dead tailers and aggregators, and their series then disappear.
       - alert: AlderNoTailer
-        expr: max by (job) (alder_node_live{role="tailer"}) == 0
+        expr: count by (job) (alder_catalog_revision) unless on (job) alder_node_live{role="tailer"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No tailer is running, so queries see no new records"
           description: "Start a tailer. Until then, records wait in their sources."
+
+      - alert: AlderNoAggregator
+        expr: |
+          count by (job) (alder_catalog_revision)
+            unless on (job) alder_node_live{role="aggregator"} == 1
+            unless on (job) alder_build_info{node_id="serve"}
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No aggregator is running, so no query can run"
+          description: "Start an aggregator."
 
       - alert: AlderNoController
         expr: count by (job) (alder_build_info) unless count by (job) (alder_catalog_revision)
@@ -50,15 +70,17 @@ groups:
           summary: "The source {{ $labels.collection }}/{{ $labels.source }} is stalled"
           description: "Run `alder status`, which shows the offset and the cause."
 
+      # There is no lag in seconds until the backlog that a tailer found at its start has been read.
       - alert: AlderSourceLags
         expr: |
-          max by (job, collection, source) (
-            alder_tailer_lag_seconds and ignoring (state) alder_tailer_state{state="reading"}
-          ) > 300
+          count by (job, collection, source) (
+            (alder_tailer_lag_seconds > 300 or (alder_tailer_lag_records > 0 unless alder_tailer_lag_seconds))
+              and ignoring (state) alder_tailer_state{state="reading"}
+          )
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The source {{ $labels.collection }}/{{ $labels.source }} is {{ $value | humanizeDuration }} behind"
+          summary: "The source {{ $labels.collection }}/{{ $labels.source }} is more than five minutes behind"
           description: "Unless old records are being loaded, add tailers or leaves. alder_push_seconds shows which tier is slow."
 
       - alert: AlderErrorRate
