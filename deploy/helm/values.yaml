@@ -2,7 +2,7 @@
 image:
   # Build the image from deploy/Dockerfile, and push it to your own registry.
   repository: ""
-  # Defaults to the chart's appVersion.
+  # Defaults to the chart's appVersion. A role's imageTag overrides it, to upgrade one role at a time.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -42,6 +42,7 @@ zoneSpread: ScheduleAnyway
 # limit, and takes 80 % of the memory limit as its memory budget.
 controller:
   pods: 1
+  imageTag: ""
   settings: |
     replicas_default = 2
   startupSeconds: 600
@@ -53,9 +54,14 @@ controller:
 
 leaf:
   pods: 3
+  imageTag: ""
   settings: ""
   # A leaf that has not caught up by then is restarted, and resumes from its position.
   startupSeconds: 21600
+  # With OrderedReady, one unready leaf holds back all updates, but also the start of all later leaves.
+  podManagementPolicy: Parallel
+  # Allows an upgrade that restarts the leaves although some of them are not ready.
+  restartWhileUnready: false
   storage: {size: 100Gi, className: ""}
   resources:
     requests: {cpu: "2", memory: 4Gi}
@@ -64,6 +70,7 @@ leaf:
 
 tailer:
   pods: 2
+  imageTag: ""
   settings: ""
   startupSeconds: 300
   resources:
@@ -73,6 +80,7 @@ tailer:
 
 aggregator:
   pods: 2
+  imageTag: ""
   # Ports in addition to gRPC. Add `http: 7780` for the HTTP API and the web console.
   ports: {pg: 5433}
   settings: ""

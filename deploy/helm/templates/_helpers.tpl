@@ -74,3 +74,21 @@ resources:
   requests:
     storage: {{ quote .size }}
 {{- end }}
+
+{{/*
+The values that Kubernetes does not let an upgrade change. Takes the argument (list $ running): they
+come from the running StatefulSet of the leaves, or from the chart's values if that is empty.
+*/}}
+{{- define "alder.immutableLeafFields" -}}
+{{- $leaf := (first .).Values.leaf }}
+{{- with last . }}
+{{- $claim := (first .spec.volumeClaimTemplates).spec }}
+policy: {{ .spec.podManagementPolicy }}
+size: {{ quote $claim.resources.requests.storage }}
+className: {{ $claim.storageClassName | default "" | quote }}
+{{- else }}
+policy: {{ $leaf.podManagementPolicy | default "Parallel" }}
+size: {{ quote $leaf.storage.size }}
+className: {{ $leaf.storage.className | default "" | quote }}
+{{- end }}
+{{- end }}

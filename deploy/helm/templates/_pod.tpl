@@ -58,7 +58,7 @@ spec:
 {{- $own := get $values $role }}
 {{- $image := required "set image.repository to an image built from deploy/Dockerfile" $values.image.repository -}}
 name: {{ $role }}
-image: "{{ $image }}:{{ $values.image.tag | default (first .).Chart.AppVersion }}"
+image: "{{ $image }}:{{ $own.imageTag | default $values.image.tag | default (first .).Chart.AppVersion }}"
 imagePullPolicy: {{ $values.image.pullPolicy }}
 args:
   - {{ $role }}

@@ -1,7 +1,9 @@
 """Validates the Helm chart and the Compose file with their tools, Kubernetes' schemas and Alder."""
 
+import json
 import re
 import shlex
+import shutil
 import subprocess
 import tomllib
 from contextlib import nullcontext
@@ -52,9 +54,34 @@ def tool(package: str, version: str, program: str, *arguments, stdin: str = "") 
     return ran.stdout
 
 
-def helm(values: str, *command: str) -> str:
+def helm(values: str, *command: str, chart: Path = CHART) -> str:
     given = ("--values", "-", "--set", "image.repository=alder", "--kubeconfig", "/dev/null")
-    return tool("kubernetes-helm", "4.2.0", "helm", *command, CHART, *given, stdin=values)
+    return tool("kubernetes-helm", "4.2.0", "helm", *command, chart, *given, stdin=values)
+
+
+def objects_of(values: str, chart: Path = CHART) -> dict[tuple[str, str], dict]:
+    rendered = filter(None, yaml.safe_load_all(helm(values, "template", "a", chart=chart)))
+    return {(one["kind"], one["metadata"]["name"]): one for one in rendered}
+
+
+def upgraded(running: dict, values: str, folder: Path) -> tuple[dict, str]:
+    """The leaves' StatefulSet and the notes, if Kubernetes already has the set ``running``.
+
+    `helm template` asks no cluster and prints no notes, so a copy of the chart is changed for both.
+    """
+    templates = shutil.copytree(CHART, folder / "chart", dirs_exist_ok=True) / "templates"
+    found = f"fromJson {json.dumps(json.dumps(running))}"
+    for file in templates.iterdir():
+        text = re.sub(
+            r'lookup "apps/v1" "StatefulSet".*?"leaf"\)\)', lambda _: found, file.read_text()
+        )
+        file.write_text(text)
+    (templates / "notes.yaml").write_text(
+        "kind: Notes\nmetadata: {name: a}\n"
+        'text: {{ include (print .Template.BasePath "/NOTES.txt") . | toJson }}'
+    )
+    objects = objects_of(values, templates.parent)
+    return objects["StatefulSet", "a-leaf"], objects["Notes", "a"]["text"]
 
 
 def node_of(arguments: list[str]) -> NodeConfig:
@@ -112,8 +139,7 @@ def node_in_pod(pod: dict, objects: dict, folder: Path) -> NodeConfig:
 def test_leaves_and_aggregators_are_sized_by_their_limits(tmp_path: Path) -> None:
     """Without limits they would start a thread for each core of a large machine."""
     values = 'leaf: {resources: {requests: {memory: 16Gi}, limits: {cpu: "8"}}}'
-    rendered = filter(None, yaml.safe_load_all(helm(values, "template", "a")))
-    objects = {(one["kind"], one["metadata"]["name"]): one for one in rendered}
+    objects = objects_of(values)
     for key, limits in {
         ("StatefulSet", "a-leaf"): {"cpu": "8", "memory": "16Gi"},
         ("Deployment", "a-aggregator"): {"cpu": "1", "memory": "2Gi"},
@@ -127,8 +153,7 @@ def test_leaves_and_aggregators_are_sized_by_their_limits(tmp_path: Path) -> Non
 @pytest.mark.parametrize("values", [EXTRAS, SHARED], ids=["one controller", "three"])
 def test_the_chart_gives_valid_objects_and_nodes(values: str, tmp_path: Path) -> None:
     helm(values, "lint", "--strict")
-    rendered = filter(None, yaml.safe_load_all(helm(values, "template", "a")))
-    objects = {(one["kind"], one["metadata"]["name"]): one for one in rendered}
+    objects = objects_of(values)
     for one in objects.values():
         kubernetes_validate.validate(one, "1.35", strict=True)
     shared = values is SHARED
@@ -158,6 +183,52 @@ def test_the_chart_refuses_several_controllers_on_one_disk() -> None:
         helm("controller: {pods: 2}", "template")
 
 
+def test_each_role_can_have_its_own_image_tag() -> None:
+    objects = objects_of("image: {tag: old}\nleaf: {imageTag: new}\naggregator: {imageTag: new}")
+    containers = (
+        one["spec"]["template"]["spec"]["containers"][0]
+        for (kind, _), one in objects.items()
+        if kind in ("StatefulSet", "Deployment")
+    )
+    assert {one["name"]: one["image"] for one in containers} == {
+        "leaf": "alder:new",
+        "aggregator": "alder:new",
+        "tailer": "alder:old",
+        "controller": "alder:old",
+    }
+
+
+def test_an_upgrade_keeps_the_immutable_fields_of_the_leaves(tmp_path: Path) -> None:
+    values = "leaf: {storage: {size: 200Gi}, podManagementPolicy: OrderedReady}"
+    running = objects_of("")["StatefulSet", "a-leaf"]
+    after, notes = upgraded(running, values, tmp_path)
+    assert after["spec"] == running["spec"]
+    recreate = "kubectl delete statefulset a-leaf --namespace default --cascade=orphan"
+    assert recreate in notes
+    assert "kubectl patch pvc data-a-leaf-2" in notes
+    assert "kubectl patch" not in upgraded(running, "", tmp_path)[1]
+
+    created, notes = upgraded({}, values, tmp_path)
+    (claim,) = created["spec"]["volumeClaimTemplates"]
+    assert claim["spec"]["resources"]["requests"]["storage"] == "200Gi"
+    assert created["spec"]["podManagementPolicy"] == "OrderedReady"
+    assert recreate not in notes
+
+
+def test_leaves_are_not_restarted_while_one_is_not_ready(tmp_path: Path) -> None:
+    running = objects_of("")["StatefulSet", "a-leaf"]
+    ready, degraded = (running | {"status": {"readyReplicas": count}} for count in (3, 2))
+    with pytest.raises(AssertionError, match=r"2 of 3 leaves are ready.*restartWhileUnready"):
+        upgraded(degraded, "leaf: {imageTag: new}", tmp_path)
+    for before, values, restarts in (
+        (ready, "leaf: {imageTag: new}", True),
+        (degraded, "leaf: {imageTag: new, restartWhileUnready: true}", True),
+        (degraded, "leaf: {pods: 4}\ntailer: {imageTag: new}", False),
+    ):
+        after, _ = upgraded(before, values, tmp_path)
+        assert (after["spec"]["template"] != running["spec"]["template"]) == restarts
+
+
 def test_compose_gives_nodes_that_find_each_other() -> None:
     file = ROOT / "deploy/compose.yaml"
     text = tool("docker-compose", "5.5.1", "docker-compose", "--file", file, "config")
@@ -177,10 +248,21 @@ def test_compose_gives_nodes_that_find_each_other() -> None:
     assert set(published) == {"127.0.0.1"}
 
 
-def test_the_image_gets_all_files_that_the_package_is_built_from() -> None:
+def copied_files() -> set[str]:
     lines = re.findall(r"^COPY (\w.*)", (ROOT / "deploy/Dockerfile").read_text(), re.MULTILINE)
-    copied = {name for line in lines for name in shlex.split(line)[:-1]}
+    return {name for line in lines for name in shlex.split(line)[:-1]}
+
+
+def test_the_image_gets_all_files_that_the_package_is_built_from() -> None:
+    copied = copied_files()
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     packages = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
     assert {*packages, project["project"]["readme"]} <= copied
     assert all((ROOT / name).exists() for name in copied)
+
+
+def test_the_build_context_has_only_the_files_of_the_image() -> None:
+    """Data directories, keys and environments in a checkout must not be sent to the builder."""
+    first, *patterns = re.findall(r"^[^#\n].*", (ROOT / ".dockerignore").read_text(), re.MULTILINE)
+    assert first == "*"
+    assert {one[1:] for one in patterns if one.startswith("!")} == copied_files()
