@@ -87,7 +87,7 @@ def test_new_records_do_not_get_offsets_that_a_seek_has_skipped(root: Path) -> N
 
 
 @pytest.mark.parametrize("shard", [0, 1])
-@pytest.mark.parametrize("state", ["refilling", "damaged"])
+@pytest.mark.parametrize("state", ["cannot_refill", "damaged"])
 def test_no_shard_is_filled_from_a_log_that_was_rolled_back(
     root: Path, shard: int, state: str
 ) -> None:
