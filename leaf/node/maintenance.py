@@ -70,6 +70,7 @@ class Maintenance:
         self._active: set[ShardKey] = set()
         self._turns: list[ShardKey] = []
         self._sealed = False
+        self._draining = False
         self._gave_back_s = clock()
 
     async def run_forever(self) -> None:
@@ -151,6 +152,7 @@ class Maintenance:
 
     async def drain(self) -> None:
         """Aborts any running merge, and waits until no seal or merge runs."""
+        self._draining = True
         self._workers.stop()
         while running := [*self._seals.values(), *([self._merge] if self._merge else [])]:
             await asyncio.wait(running)
@@ -231,7 +233,8 @@ class Maintenance:
                 try:
                     await asyncio.get_running_loop().run_in_executor(self._merge_thread, call)
                 except AlderError as error:
-                    if self._shards.get(key) is not shard:
+                    is_aborted = self._draining and error.reason is Reason.UNAVAILABLE
+                    if is_aborted or self._shards.get(key) is not shard:
                         return
                     logger.error("segments of shard %s could not be merged: %s", key, error)
                     self._merge_from_s[key] = self._clock() + MERGE_RETRY_S

@@ -32,6 +32,7 @@ from leaf.format import keyspace
 from leaf.format.segment_meta import META_SUFFIX
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
+from leaf.shard.compaction import Compaction
 from leaf.shard.shard import Shard
 
 QUICK = LeafSettings(
@@ -141,6 +142,31 @@ def test_segments_are_merged_while_rows_arrive(tmp_path: Path) -> None:
         assert await total(leaf) == sum(range(120))
 
     with_leaf(tmp_path, body, replace(QUICK, merge_factor=3))
+
+
+def test_a_stop_during_a_merge_is_no_error(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    began, merge = threading.Event(), Compaction.merge
+
+    async def body(leaf: Leaf, bounds: Bounds) -> None:
+        def merge_at_the_stop(*arguments: object) -> None:
+            began.set()
+            assert leaf._workers._stopping.wait(WAIT_S_MAX)
+            merge(*arguments)
+
+        monkeypatch.setattr(Compaction, "merge", merge_at_the_stop)
+        for n in range(2):
+            await leaf.apply(push({0: rows(n * 10, n * 10 + 10)}, n * 10, n * 10 + 10))
+
+            async def sealed(n: int = n) -> bool:
+                return await segments(leaf) > n
+
+            await until(sealed)
+        assert await asyncio.to_thread(began.wait, WAIT_S_MAX)
+
+    with_leaf(tmp_path, body, replace(QUICK, merge_factor=2))
+    assert [one.message for one in caplog.records if one.levelname == "ERROR"] == []
 
 
 def tail_bytes(leaf: Leaf) -> list[int]:
