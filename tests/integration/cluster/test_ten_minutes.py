@@ -102,6 +102,9 @@ def test_the_page_shows_the_real_output(reader: Reader) -> None:
     assert re.findall(r"leaf-\d .* live +(\d+)", added[-1]) == ["2", "2", "2"]
     assert re.findall(r"events/(\d)", split[-2]) == ["3", "4", "1", "2"]
     assert split[-1] == killed[-1]
+    for shards in (created[-2], split[-2]):
+        rows = [int(one.replace(",", "")) for one in re.findall(r"2 of 2 +([\d,]+)", shards)]
+        assert min(rows) > 3_000
 
 
 def test_leaves_restart_one_by_one_and_no_query_fails(reader: Reader) -> None:
