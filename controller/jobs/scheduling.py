@@ -4,7 +4,7 @@ from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from alder.catalog.model import Collection, Snapshot
+from alder.catalog.model import Collection, Snapshot, next_name
 from alder.cluster.jobs import Job, JobKind, JobState, Operation, Step
 from alder.common_errors import conflict, invalid
 from controller.changes import CatalogState, Change, PutCollection, PutJob, RemoveJob
@@ -56,9 +56,9 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
             continue
         collection = changed.get(one.collection_id) or collection_of(snapshot, one)
         if collection is None:
-            operations[index] = replace(one, step=Step.DONE, detail="the collection is gone")
+            operations[index] = _without_collection(job, one)
             continue
-        if why := _undo_reason(snapshot, job, one, lost):
+        if why := _undo_reason(snapshot, collection, job, one, lost):
             step = Step.UNDOING if one.is_running else Step.UNDONE
         elif (
             free[one.orphaned] > 0 and job.state is JobState.RUNNING and _can_begin(collection, one)
@@ -71,6 +71,15 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
         changed[one.collection_id] = at_step(collection, one, step)
     after = replace(job, operations=tuple(operations))
     return () if after == job else (PutJob(after), *map(PutCollection, changed.values()))
+
+
+def _without_collection(job: Job, operation: Operation) -> Operation:
+    """Ends an operation whose collection is gone. It is done only if its goal is reached."""
+    # Drains and repairs want a replica gone or replaced. Other jobs want a layout that is lost.
+    needs_no_result = job.kind in (JobKind.DRAIN, JobKind.REPLICATE)
+    has_switched = operation.step in (Step.DRAINING, Step.DROPPING)
+    step = Step.DONE if needs_no_result or has_switched else Step.UNDONE
+    return replace(operation, step=step, detail=f"{operation.collection} was dropped or rebuilt")
 
 
 def _free_capacity(job: Job) -> dict[bool, int]:
@@ -94,12 +103,19 @@ def _can_begin(collection: Collection, operation: Operation) -> bool:
     return operation.step is Step.WAITING and without(collection, operation.added) == collection
 
 
-def _undo_reason(snapshot: Snapshot, job: Job, operation: Operation, lost: Container[str]) -> str:
+def _undo_reason(
+    snapshot: Snapshot, collection: Collection, job: Job, operation: Operation, lost: Container[str]
+) -> str:
     """The reason why an operation must be undone; empty if it can continue."""
     if not operation.is_undecided:
         return ""
     if job.state is JobState.CANCELLING:
         return "it was cancelled"
+    if operation.reshards and next_name(collection.name) in snapshot.collections:
+        return (
+            f"{collection.name} is being rebuilt with its present shards; split or merge them "
+            "after the rebuild"
+        )
     # A paused manual operation, a split or a merge would block the job that replaces a lost
     # replica. These operations are therefore undone if any of their leaves is lost.
     blocks_repair = (job.state is JobState.PAUSED and not job.automatic) or operation.reshards

@@ -8,7 +8,7 @@ from collections.abc import Container, Mapping
 from contextlib import suppress
 from typing import Final
 
-from alder.catalog.model import Snapshot
+from alder.catalog.model import Snapshot, next_name
 from alder.cluster.jobs import JobKind
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2, cluster_pb2
@@ -80,6 +80,8 @@ def balance(layout: Layout, resting: ShardKeys) -> JobKind:
 def _needs_split(layout: Layout, placed: Placed) -> bool:
     """True if a shard is too large, or is hot and there are enough leaves to spread its load."""
     collection, settings = placed.collection, layout.settings
+    if next_name(collection.name) in layout.snapshot.collections:
+        return False  # The rebuild would discard the split.
     can_spread = len(collection.shards) * collection.replicas < 2 * len(layout.usable_bytes) > 2
     is_hot = layout.by == cluster_pb2.MEASURE_LOAD and placed.load > settings.split_load
     return placed.size_bytes > settings.split_bytes or (is_hot and can_spread)

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 from cluster_model import END, Copy, ModelCluster
 
-from alder.catalog.model import Node
+from alder.catalog.model import Node, next_name
 from alder.catalog.slots import SLOTS
 from alder.cluster.jobs import Job, JobKind, JobState, Step
 from alder.errors import AlderError, Reason
@@ -144,6 +144,36 @@ def test_a_job_ends_with_its_collection_and_old_jobs_are_forgotten(cluster: Mode
         cluster.submit(Job(JobKind.REBALANCE))
         cluster.run()
     assert list(cluster.state.jobs) == list(range(2, ENDED_JOBS_MAX + 2))
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "outcome"),
+    [
+        (JobKind.SPLIT, {}, JobState.FAILED),
+        (JobKind.MOVE, {"to_leaf": "a1"}, JobState.FAILED),
+        (JobKind.DRAIN, {"from_leaves": ["a0"]}, JobState.DONE),
+    ],
+)
+def test_a_job_whose_collection_is_gone_is_done_only_if_its_goal_is_reached(
+    cluster: ModelCluster, kind: JobKind, options: dict, outcome: JobState
+) -> None:
+    cluster.submit(cluster.plan(kind, *([] if kind is JobKind.DRAIN else [0]), **options))
+    cluster.run(1)
+    steer(cluster, JobState.PAUSED)
+    cluster.commit(RemoveCollection("t"))
+    job = cluster.run()
+    assert (job.state, job.operations[0].detail) == (outcome, "t was dropped or rebuilt")
+
+
+def test_a_split_that_a_rebuild_would_discard_fails(cluster: ModelCluster) -> None:
+    before = cluster.t.shards
+    cluster.submit(cluster.plan(JobKind.SPLIT, 0))
+    cluster.run(1)
+    steer(cluster, JobState.PAUSED)
+    cluster.create(1, 2, name=next_name("t"))
+    job = cluster.run()
+    assert (job.state, cluster.t.shards, cluster.t.in_transit) == (JobState.FAILED, before, ())
+    assert "t is being rebuilt" in job.operations[0].detail
 
 
 def test_a_plan_runs_once_and_not_when_it_is_out_of_date(cluster: ModelCluster) -> None:
