@@ -18,11 +18,13 @@ from alder.catalog.model import (
     Snapshot,
     next_name,
 )
+from alder.catalog.positions import PositionVector
 from alder.cluster.source_history import SourceHistory
 from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_reach import expired_in, missing_in_log
 from alder.contract.log_validator import LogValidator
+from alder.rpc.caller import IDENTITY
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller.access.service import Access
@@ -31,6 +33,7 @@ from controller.changes import CatalogState, Change, PutCollection, RemoveCollec
 from controller.collections import definitions, log_trimming, rebuild, requests, sources
 from controller.collections.creation import created
 from controller.collections.partitions import registered
+from controller.collections.redefinition import check_reveals_nothing, redefined
 from controller.jobs.service import Cluster
 from controller.jobs.survey import Survey
 from controller.liveness import Liveness
@@ -316,7 +319,7 @@ class Controller:
     async def change_sources(
         self, request: catalog_pb2.ChangeSourcesRequest, timeout_s: float | None = None
     ) -> catalog_pb2.ChangeSourcesResponse:
-        """Adds, pauses, resumes or seeks sources. Raises the errors of :func:`sources.changed`."""
+        """Adds, removes, pauses, resumes or seeks sources; see :func:`sources.changed`."""
         self._catalog.check_open()
         state = await self._redefine(
             lambda state: sources.changed(
@@ -400,29 +403,31 @@ class Controller:
         self, request: catalog_pb2.RebuildRequest, timeout_s: float | None
     ) -> Decision:
         serving = self._collection(self._catalog.state, request.name)
-        transform_sql = serving.settings.transform_sql
-        if request.HasField("transform_sql"):
-            transform_sql = request.transform_sql
-        ordinal_bits = await asyncio.to_thread(ordinal_bits_of, transform_sql)
+        ordinal_bits = await asyncio.to_thread(ordinal_bits_of, request.transform_sql)
+
+        def changed(collection: Collection) -> Collection:
+            wanted = redefined(collection, request, ordinal_bits)
+            check_reveals_nothing(IDENTITY.get(), collection, wanted)
+            return wanted
+
+        wanted = changed(serving)
         asked = log_pb2.OffsetsRequest(topic=request.name, hold_ms=_REBUILD_HOLD_MS)
         offsets = await self._log.offsets(asked, timeout_s)
         if not request.accept_loss:
-            missing = missing_in_log(serving, offsets, expired_in(offsets))
-            rebuild.check_sources(request.name, missing)
-        for one in offsets.partitions:
-            if one.begin_offset:
-                # Tailers pass over expired offsets only if the catalog marks them as skipped.
-                one.lost.add(begin=0, end=one.begin_offset)
-        if self._reach is not None and any(one.url != LOG_SOURCE for one in serving.sources):
-            missing = await self._reach.missing(serving, timeout_s)
-            rebuild.check_sources(request.name, missing)
+            since = rebuild.log_begins(offsets) if request.from_earliest else expired_in(offsets)
+            rebuild.check_sources(request.name, missing_in_log(serving, offsets, since))
+        begins = PositionVector()
+        if self._reach is not None and any(one.url != LOG_SOURCE for one in wanted.sources):
+            if request.from_earliest:
+                begins = await self._reach.begins(wanted, timeout_s)
+            wanted = rebuild.without_lost(wanted, offsets, begins)
+            rebuild.check_sources(request.name, await self._reach.missing(wanted, timeout_s))
         await self._wait_for_leaf(timeout_s)
 
         def decide(state: CatalogState) -> Sequence[Change]:
-            now = self._collection(state, request.name)
-            sources.check_none_paused(now)
-            settings = replace(now.settings, transform_sql=transform_sql, ordinal_bits=ordinal_bits)
-            return rebuild.begun(state, rebuild.without_lost(now, offsets), settings)
+            wanted = changed(self._collection(state, request.name))
+            sources.check_none_paused(wanted)
+            return rebuild.begun(state, rebuild.without_lost(wanted, offsets, begins))
 
         return decide
 

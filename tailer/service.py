@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Coroutine, Hashable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
 
@@ -35,7 +36,7 @@ from alder.runtime.machine import machine_if
 from alder.v1 import catalog_pb2, quarantine_pb2, tailer_pb2
 from tailer.discovery.discoveries import Discoveries, DiscoveryId
 from tailer.discovery.end_offsets import EndOffsets, FollowedPartition
-from tailer.discovery.reach import missing_of
+from tailer.discovery.reach import gaps_of
 from tailer.partition.audit import Audit
 from tailer.partition.driver import Feed
 from tailer.partition.fence import Fence
@@ -199,10 +200,11 @@ class Tailer:
         Raises AlderError: UNKNOWN_COLLECTION, or UNAVAILABLE if the brokers don't respond.
         """
         collection = self._known(request.collection, request.collection_id)
+        if request.sources:
+            collection = replace(collection, sources=tuple(map(Source.from_proto, request.sources)))
         if resumes := bool(request.since.positions):
             collection = topics_since(collection, PositionVector.from_proto(request.since))
-        missing = await asyncio.to_thread(missing_of, collection, self._kafka, resumes)
-        return tailer_pb2.ReachResponse(missing=missing)
+        return await asyncio.to_thread(gaps_of, collection, self._kafka, resumes)
 
     def _with_other_errors(
         self, reports: Iterable[tailer_pb2.PartitionProgress]

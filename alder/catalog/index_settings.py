@@ -14,7 +14,7 @@ A setting is written ``PATH=KIND``, with one of these kinds:
 A path may have several of the kinds that add an index, or else one setting.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -62,6 +62,14 @@ def wanted_kind(settings: Iterable[IndexSetting], path: str) -> str:
     Several kinds are joined by commas.
     """
     return ",".join(setting.kind for setting in settings if setting.path == path) or AUTO
+
+
+def with_index_settings(
+    settings: Sequence[IndexSetting], changes: Sequence[IndexSetting]
+) -> tuple[IndexSetting, ...]:
+    """Replaces the settings of the paths that ``changes`` names, and keeps all others."""
+    changed = {one.path for one in changes}
+    return (*(one for one in settings if one.path not in changed), *changes)
 
 
 def check_index_settings(

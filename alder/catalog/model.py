@@ -8,7 +8,7 @@ epoch of a collection increases when its shards move to other leaves.
 
 import enum
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -29,6 +29,8 @@ RULES_NEWEST: Final = 3
 """The rules version that new collections get; see :attr:`Collection.rules`."""
 PROTOCOL: Final = 1
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
+HISTORY_SHARE: Final = 8
+"""If ``history`` is not set, it is 1/N of the retention period."""
 _DEBEZIUM_DELETED: Final = "__deleted"
 """The deletion flag in rows that the connector has already unwrapped from Debezium envelopes."""
 _NEXT: Final = "#next"
@@ -57,7 +59,7 @@ class LogTrimming(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class CollectionSettings:
-    """How a collection stores its documents. These settings can't be changed later.
+    """How a collection stores its documents. Only a rebuild can change these settings.
 
     - ``cluster_by_paths``: the fields by which rows are sorted on disk; empty for log order.
     - ``indexes``: index settings for fields that should not get the default index.
@@ -90,6 +92,11 @@ class CollectionSettings:
     envelope: str = ""
     transform_sql: str = ""
     ordinal_bits: int = 0
+
+    @property
+    def effective_history_us(self) -> int:
+        """How far back queries with ``AS OF`` can read; 0 if there is no limit."""
+        return self.history_us or self.retain_us // HISTORY_SHARE
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.CollectionSettings) -> "CollectionSettings":
@@ -126,6 +133,7 @@ class Collection:
     - ``next_shard``: the lowest shard number that a split or merge may assign.
     - ``restore_id``: a random number that identifies the last restore from a backup.
     - ``log_trimming``: which old records the embedded log removes.
+    - ``removed_sources``: the names of former sources, which are never used again.
     """
 
     name: str
@@ -144,6 +152,7 @@ class Collection:
     next_shard: int = 0
     restore_id: int = 0
     log_trimming: LogTrimming = LogTrimming.UNDECIDED
+    removed_sources: tuple[str, ...] = ()
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -157,6 +166,7 @@ class Collection:
             replicas=message.replicas or 1,
             in_transit=tuple(map(Replica.from_proto, message.in_transit)),
             log_trimming=LogTrimming(message.log_trimming),
+            removed_sources=tuple(message.removed_sources),
         )
 
     def to_proto(self) -> catalog_pb2.Collection:
@@ -208,6 +218,10 @@ class Collection:
             if source.name == name:
                 return source
         raise KeyError(name)
+
+    def with_found(self, names: Container[str]) -> list[Source]:
+        """Returns the named sources, and the topics that named patterns have found."""
+        return [one for one in self.sources if one.name in names or one.found_by in names]
 
     def shards_by_leaf(self) -> dict[str, list[int]]:
         """Maps each leaf to the numbers of the shards that it serves."""

@@ -9,7 +9,7 @@ As text a vector is ``log/0:12, log/1:7``, and vectors of several collections ar
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -75,6 +75,10 @@ class PositionVector:
     def advanced(self, key: PartitionKey, next_offset: int) -> "PositionVector":
         """Returns a copy of the vector in which one partition has the given offset."""
         return PositionVector({**self.offsets, key: next_offset})
+
+    def without(self, sources: Container[str]) -> "PositionVector":
+        """Returns a copy of the vector without the partitions of these sources."""
+        return PositionVector({key: self[key] for key in self if key[0] not in sources})
 
     def reaches(self, other: "PositionVector") -> bool:
         """True if this vector is at or beyond ``other`` in every partition."""

@@ -9,12 +9,15 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 import orjson
 
 from alder.defaults import DEFAULT_ADDRESS, SERVER_VARIABLE
+
+if TYPE_CHECKING:
+    from alder.catalog.index_settings import IndexSetting
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -171,6 +174,19 @@ def period_value(context: click.Context, parameter: click.Parameter, value: str 
         return parse_period(value) if value is not None else 0
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
+
+
+def index_settings_value(
+    context: click.Context, parameter: click.Parameter, values: tuple[str, ...]
+) -> tuple["IndexSetting", ...]:
+    """Parses the values of a repeatable option such as 'tags=none'."""
+    from alder.catalog.index_settings import IndexSetting
+    from alder.errors import AlderError
+
+    try:
+        return tuple(IndexSetting.parse(value) for value in values)
+    except AlderError as error:
+        raise click.BadParameter(error.message) from error
 
 
 def plain(value: object) -> object:

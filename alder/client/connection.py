@@ -10,6 +10,7 @@ import threading
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.client import errors
@@ -268,6 +269,11 @@ class Connection(QuarantineCalls):
         step: catalog_pb2.RebuildStep,
         *,
         transform_sql: str | None = None,
+        retain_us: int | None = None,
+        history_us: int | None = None,
+        indexes: Sequence[IndexSetting] = (),
+        remove_sources: Sequence[str] = (),
+        from_earliest: bool = False,
         collection_id: int = 0,
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
@@ -276,18 +282,40 @@ class Connection(QuarantineCalls):
         Queries use the old copy until the rebuild is finished. ``step`` selects the action: begin,
         finish (the new copy replaces the old copy) or abort (the new copy is deleted).
 
-        When beginning, ``transform_sql`` sets the transformation of the new copy: None keeps the
-        current transformation, and "" removes it. When finishing, ``collection_id`` must be the id
-        of the new copy.
+        When beginning, ``transform_sql``, ``retain_us`` and ``history_us`` set these settings of
+        the new copy: None keeps a setting, and "" or 0 removes it. ``indexes`` replace the index
+        settings of their paths. The new copy lacks the sources in ``remove_sources`` and their
+        rows. With ``from_earliest``, it also lacks the oldest records of the log and of topics if
+        those have removed them. When finishing, ``collection_id`` must be the id of the new copy.
 
         The first step returns the new copy. The other two steps return the copy that queries now
         use.
         """
         request = catalog_pb2.RebuildRequest(
-            name=name, step=step, transform_sql=transform_sql, collection_id=collection_id
+            name=name,
+            step=step,
+            transform_sql=transform_sql,
+            retain_us=retain_us,
+            history_us=history_us,
+            indexes=[catalog_pb2.IndexSetting(path=one.path, kind=one.kind) for one in indexes],
+            remove_sources=remove_sources,
+            from_earliest=from_earliest,
+            collection_id=collection_id,
         )
         response = self._open_channel().unary("Catalog.rebuild", request, timeout_s)
-        return Collection.from_proto(response.collection)
+        made = Collection.from_proto(response.collection)
+        if step == catalog_pb2.REBUILD_STEP_BEGIN and not (
+            retain_us in (None, made.settings.retain_us)
+            and history_us in (None, made.settings.history_us)
+            and set(indexes) <= set(made.settings.indexes)
+            and not made.with_found(remove_sources)
+        ):
+            raise errors.NotSupportedError(
+                Reason.UNSUPPORTED,
+                f"the server is too old for this change, and is rebuilding {name} without it; run "
+                f"`alder rebuild {name} --abort`, and upgrade the server",
+            )
+        return made
 
     def change_sources(
         self,
@@ -298,13 +326,15 @@ class Connection(QuarantineCalls):
         seeks: Iterable[catalog_pb2.PartitionSeek] = (),
         epoch: int = 0,
         add_urls: Iterable[str] = (),
+        remove_sources: Sequence[str] = (),
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
-        """Adds, pauses, resumes or seeks the sources of a collection, and returns the collection.
+        """Adds, removes, pauses, resumes or seeks sources, and returns the collection.
 
         ``sources`` holds the names of the sources to change; an empty list means all sources.
         ``paused`` is True to pause, False to resume, or None to do neither. ``add_urls`` lists new
-        sources to read.
+        sources to read. ``remove_sources`` names sources in which no file or partition was found
+        yet; :meth:`rebuild` removes the others.
 
         ``seeks`` moves the read positions of a single paused source. A seek also needs the argument
         ``epoch``. Pass the collection's epoch from the time when the shards reported their current
@@ -317,9 +347,15 @@ class Connection(QuarantineCalls):
             seeks=seeks,
             epoch=epoch,
             add_urls=add_urls,
+            remove_sources=remove_sources,
         )
         response = self._open_channel().unary("Catalog.change_sources", request, timeout_s)
-        return Collection.from_proto(response.collection)
+        changed = Collection.from_proto(response.collection)
+        if changed.with_found(remove_sources):
+            raise errors.NotSupportedError(
+                Reason.UNSUPPORTED, "the server is too old to remove sources; upgrade it"
+            )
+        return changed
 
     def drop_collection(self, name: str, timeout_s: float = CATALOG_TIMEOUT_S) -> None:
         """Drops a collection with all its documents."""

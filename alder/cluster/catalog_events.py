@@ -47,6 +47,8 @@ def _of_collections(before: Snapshot, after: Snapshot) -> Iterator[str]:
 
 def _of_sources(before: Collection, after: Collection) -> Iterator[str]:
     was_paused = {source.name: source.paused for source in before.sources}
+    for name in sorted(was_paused.keys() & after.removed_sources):
+        yield f"source {after.name}/{name} is removed"
     for source in after.sources:
         if source.name not in was_paused:
             yield f"source {after.name}/{source.name} is added"

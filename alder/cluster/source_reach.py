@@ -33,6 +33,15 @@ class TailersReach:
 
         Raises AlderError(UNAVAILABLE) if no tailer is running.
         """
+        return (await self._reach(collection, timeout_s, since)).missing
+
+    async def begins(self, collection: Collection, timeout_s: float | None) -> PositionVector:
+        """The first offset of each topic partition that has removed records of the collection."""
+        return PositionVector.from_proto((await self._reach(collection, timeout_s, None)).begins)
+
+    async def _reach(
+        self, collection: Collection, timeout_s: float | None, since: PositionVector | None
+    ) -> tailer_pb2.ReachResponse:
         tailers = self._follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
         if not tailers:
             raise unavailable(
@@ -43,9 +52,9 @@ class TailersReach:
             collection=collection.name,
             collection_id=collection.collection_id,
             since=None if since is None else since.to_proto(),
+            sources=[one.to_proto() for one in collection.sources],
         )
-        answer = await self._directory.tailer(tailers[0].node_id).reach(request, timeout_s)
-        return answer.missing
+        return await self._directory.tailer(tailers[0].node_id).reach(request, timeout_s)
 
     async def ends(self, collection: Collection, timeout_s: float) -> PositionVector:
         """The end offset of each partition whose end is known now.

@@ -267,6 +267,10 @@ class SourceReach(Protocol):
         """
         ...
 
+    async def begins(self, collection: Collection, timeout_s: float | None) -> PositionVector:
+        """The first offset of each topic partition that has removed records of the collection."""
+        ...
+
     async def ends(self, collection: Collection, timeout_s: float) -> PositionVector:
         """The end offset of each partition whose end is known now."""
         ...

@@ -190,7 +190,7 @@ class CollectionSettings(_message.Message):
     def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -207,6 +207,7 @@ class Collection(_message.Message):
     NEXT_SHARD_FIELD_NUMBER: _ClassVar[int]
     RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
     LOG_TRIMMING_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_SOURCES_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -223,7 +224,8 @@ class Collection(_message.Message):
     next_shard: int
     restore_id: int
     log_trimming: LogTrimming
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ...) -> None: ...
+    removed_sources: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueryParameter(_message.Message):
     __slots__ = ("name", "default_sql")
@@ -344,18 +346,28 @@ class DropCollectionResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class RebuildRequest(_message.Message):
-    __slots__ = ("name", "step", "transform_sql", "collection_id", "accept_loss")
+    __slots__ = ("name", "step", "transform_sql", "collection_id", "accept_loss", "retain_us", "history_us", "indexes", "remove_sources", "from_earliest")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     TRANSFORM_SQL_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     ACCEPT_LOSS_FIELD_NUMBER: _ClassVar[int]
+    RETAIN_US_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_US_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_SOURCES_FIELD_NUMBER: _ClassVar[int]
+    FROM_EARLIEST_FIELD_NUMBER: _ClassVar[int]
     name: str
     step: RebuildStep
     transform_sql: str
     collection_id: int
     accept_loss: bool
-    def __init__(self, name: _Optional[str] = ..., step: _Optional[_Union[RebuildStep, str]] = ..., transform_sql: _Optional[str] = ..., collection_id: _Optional[int] = ..., accept_loss: _Optional[bool] = ...) -> None: ...
+    retain_us: int
+    history_us: int
+    indexes: _containers.RepeatedCompositeFieldContainer[IndexSetting]
+    remove_sources: _containers.RepeatedScalarFieldContainer[str]
+    from_earliest: bool
+    def __init__(self, name: _Optional[str] = ..., step: _Optional[_Union[RebuildStep, str]] = ..., transform_sql: _Optional[str] = ..., collection_id: _Optional[int] = ..., accept_loss: _Optional[bool] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., from_earliest: _Optional[bool] = ...) -> None: ...
 
 class RebuildResponse(_message.Message):
     __slots__ = ("collection", "revision")
@@ -476,7 +488,7 @@ class PartitionSeek(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., position: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ChangeSourcesRequest(_message.Message):
-    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed")
+    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCES_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
@@ -484,6 +496,7 @@ class ChangeSourcesRequest(_message.Message):
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     ADD_URLS_FIELD_NUMBER: _ClassVar[int]
     LISTED_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_SOURCES_FIELD_NUMBER: _ClassVar[int]
     collection: str
     sources: _containers.RepeatedScalarFieldContainer[str]
     paused: bool
@@ -491,7 +504,8 @@ class ChangeSourcesRequest(_message.Message):
     epoch: int
     add_urls: _containers.RepeatedScalarFieldContainer[str]
     listed: ListedTopics
-    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ...) -> None: ...
+    remove_sources: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ListedTopics(_message.Message):
     __slots__ = ("source", "topics")

@@ -1,3 +1,4 @@
+from alder.v1 import catalog_pb2 as _catalog_pb2
 from alder.v1 import common_pb2 as _common_pb2
 from alder.v1 import quarantine_pb2 as _quarantine_pb2
 from google.protobuf.internal import containers as _containers
@@ -9,20 +10,24 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ReachRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "since")
+    __slots__ = ("collection", "collection_id", "since", "sources")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
+    SOURCES_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     since: _common_pb2.PositionVector
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., since: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
+    sources: _containers.RepeatedCompositeFieldContainer[_catalog_pb2.Source]
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., since: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., sources: _Optional[_Iterable[_Union[_catalog_pb2.Source, _Mapping]]] = ...) -> None: ...
 
 class ReachResponse(_message.Message):
-    __slots__ = ("missing",)
+    __slots__ = ("missing", "begins")
     MISSING_FIELD_NUMBER: _ClassVar[int]
+    BEGINS_FIELD_NUMBER: _ClassVar[int]
     missing: str
-    def __init__(self, missing: _Optional[str] = ...) -> None: ...
+    begins: _common_pb2.PositionVector
+    def __init__(self, missing: _Optional[str] = ..., begins: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class DescribeTailerRequest(_message.Message):
     __slots__ = ("collection", "look", "with_machine")

@@ -99,8 +99,12 @@ def _define(caller: Identity, name: str, request: catalog_pb2.DefineRequest) -> 
 
 
 def _rebuild(caller: Identity, name: str, request: catalog_pb2.RebuildRequest) -> None:
-    if request.HasField("transform_sql") or not caller.may(OPERATE, name):
+    changes = any(map(request.HasField, ("transform_sql", "retain_us", "history_us")))
+    if changes or request.indexes or request.remove_sources or not caller.may(OPERATE, name):
         caller.require(DEFINE, name)
+    if request.remove_sources or request.from_earliest:
+        # Without the records that replaced or deleted them, earlier documents are visible again.
+        caller.require(OPERATE, name)
 
 
 def _describe_cluster(

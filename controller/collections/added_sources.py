@@ -1,6 +1,7 @@
 """Adds sources to a collection, at a user's request or because topics match a pattern.
 
-Stored positions refer to a source by its name, so a name is never reused.
+Stored positions refer to a source by its name, so a name is never reused, not even one of
+the ``removed`` sources.
 """
 
 import re
@@ -15,7 +16,7 @@ from controller.collections.requests import check_urls, new_source
 Sources = tuple[Source, ...]
 
 
-def with_urls(sources: Sources, urls: Sequence[str]) -> Sources:
+def with_urls(sources: Sources, urls: Sequence[str], removed: Sequence[str]) -> Sources:
     """Adds a source for each URL. Raises AlderError: INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS."""
     check_urls(urls)
     for known in sources:
@@ -25,11 +26,13 @@ def with_urls(sources: Sources, urls: Sequence[str]) -> Sources:
                 f"{known.url} is read already, as the source {known.name}; leave this URL out",
             )
     for url in urls:
-        sources += (new_source(url, sources),)
+        sources += (new_source(url, sources, removed),)
     return sources
 
 
-def with_topics(sources: Sources, listed: Source, topics: Sequence[str]) -> Sources:
+def with_topics(
+    sources: Sources, listed: Source, topics: Sequence[str], removed: Sequence[str]
+) -> Sources:
     """Adds a source for each new Kafka topic that matches a topic pattern.
 
     The argument ``listed`` is the source that contains the pattern. ``topics`` are all topics on
@@ -43,7 +46,7 @@ def with_topics(sources: Sources, listed: Source, topics: Sequence[str]) -> Sour
     by_name = {one.name: one for one in sources} | {listed.name: replace(listed, listed=True)}
     for topic in sorted(filter(url.matches, new)):
         name = re.sub(r"\W", "_", f"{listed.name}_{topic}")
-        while name in by_name:
+        while name in by_name or name in removed:
             name += "_"
         own_url = with_topic(listed.url, topic)
         by_name[name] = replace(listed, name=name, url=own_url, found_by=listed.name)

@@ -9,35 +9,47 @@ collection, never a mixture.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from alder.auth.model import Identity, Right
-from alder.catalog.model import LOG_SOURCE, RULES_NEWEST, Collection, CollectionSettings, next_name
+from alder.catalog.model import LOG_SOURCE, RULES_NEWEST, Collection, next_name
+from alder.catalog.positions import PositionVector
 from alder.catalog.sources import SkippedRange, SourcePartition
-from alder.common_errors import conflict, forbidden, invalid
+from alder.common_errors import conflict, invalid
 from alder.errors import AlderError, Reason
-from alder.rpc.caller import IDENTITY
 from alder.v1 import log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
-from controller.collections.requests import check_transformed
 from controller.collections.sources import joined
 from controller.placement.new_shards import place_shards
 
 
-def without_lost(collection: Collection, offsets: log_pb2.OffsetsResponse) -> Collection:
-    """Returns a copy of the collection in which the log's lost offsets are marked as skipped.
+def without_lost(
+    collection: Collection, offsets: log_pb2.OffsetsResponse, topic_begins: PositionVector
+) -> Collection:
+    """Returns a copy of the collection in which the offsets that are gone are marked as skipped.
 
+    These are the log's lost offsets, and all before the log's start and before ``topic_begins``.
     All replicas then skip the same offsets, so the collection's content stays deterministic
     (invariant I1).
     """
-    lost = {one.partition: one.lost for one in offsets.partitions}
+    begins = topic_begins.merged(log_begins(offsets))
+    lost = {(LOG_SOURCE, one.partition): one.lost for one in offsets.partitions}
 
-    def skipping(entry: SourcePartition) -> SourcePartition:
-        ranges = (SkippedRange(one.begin, one.end) for one in lost.get(entry.partition, ()))
-        return replace(entry, skipped=tuple(joined([*entry.skipped, *ranges])))
+    def skipping(source: str, entry: SourcePartition) -> SourcePartition:
+        key = source, entry.partition
+        gone = [SkippedRange(one.begin, one.end) for one in lost.get(key, ())]
+        gone.append(SkippedRange(entry.begin_offset, begins[key]))
+        return replace(entry, skipped=tuple(joined([*entry.skipped, *gone])))
 
-    log = collection.source(LOG_SOURCE)
-    changed = replace(log, partitions=tuple(map(skipping, log.partitions)))
-    sources = tuple(changed if one is log else one for one in collection.sources)
-    return replace(collection, sources=sources)
+    sources = (
+        replace(source, partitions=tuple(skipping(source.name, one) for one in source.partitions))
+        for source in collection.sources
+    )
+    return replace(collection, sources=tuple(sources))
+
+
+def log_begins(offsets: log_pb2.OffsetsResponse) -> PositionVector:
+    """The first offset that each partition of the log still has."""
+    return PositionVector(
+        {(LOG_SOURCE, one.partition): one.begin_offset for one in offsets.partitions}
+    )
 
 
 def check_sources(name: str, missing: str) -> None:
@@ -49,8 +61,9 @@ def check_sources(name: str, missing: str) -> None:
     if missing:
         raise AlderError(
             Reason.OUT_OF_RANGE,
-            f"{name} can't be rebuilt without losing rows: {missing}. It is left as it is; `alder "
-            "collection create NEW --source URL` reads what a topic or a folder still has",
+            f"{name} can't be rebuilt without losing rows: {missing}. It is left as it is. The "
+            "option --from-earliest gives up the oldest records of the log and of topics, and "
+            f"`alder source {name} remove SOURCE` gives up a whole source",
         )
 
 
@@ -63,63 +76,42 @@ def check_serves(collection: Collection) -> None:
         )
 
 
-def begun(
-    state: CatalogState, serving: Collection, settings: CollectionSettings
-) -> Sequence[Change]:
+def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
     """Returns the catalog change that starts a rebuild by adding a new copy of the collection.
 
-    Returns no change if the same rebuild is already running. Raises AlderError: CONFLICT if a
-    rebuild with another transformation is running, UNSUPPORTED if the transformation conflicts with
-    the collection's settings, FORBIDDEN if it could reveal data that is hidden from the caller.
+    ``wanted`` is the serving collection with the settings and sources of the new copy. Returns no
+    change if the same rebuild is already running. Raises AlderError(CONFLICT) if another one is.
     """
-    _check_may_transform(IDENTITY.get(), serving, settings.transform_sql)
-    known = state.snapshot.collections.get(next_name(serving.name))
+    known = state.snapshot.collections.get(next_name(wanted.name))
     if known is not None:
-        if known.settings.transform_sql != settings.transform_sql:
+        if (known.settings, known.removed_sources) != (wanted.settings, wanted.removed_sources):
             raise conflict(
-                f"{serving.name} is being rebuilt with another transformation; abort that rebuild "
-                f"first with `alder rebuild {serving.name} --abort`"
+                f"{wanted.name} is being rebuilt with another transformation, other settings or "
+                "other sources; repeat the command that began that rebuild, or abort it with "
+                f"`alder rebuild {wanted.name} --abort`"
             )
-        if known.source(LOG_SOURCE).partitions != serving.source(LOG_SOURCE).partitions:
+        if known.source(LOG_SOURCE).partitions != wanted.source(LOG_SOURCE).partitions:
             raise conflict(
-                f"{serving.name} is being rebuilt with records that have since been lost; abort "
-                f"that rebuild first with `alder rebuild {serving.name} --abort`"
+                f"{wanted.name} is being rebuilt with records that have since been lost; abort "
+                f"that rebuild first with `alder rebuild {wanted.name} --abort`"
             )
         return ()
-    check_transformed(settings)
     built = replace(
-        serving,
-        name=next_name(serving.name),
+        wanted,
+        name=next_name(wanted.name),
         collection_id=state.next_collection_id,
         sources=tuple(
             replace(one, first_partitions=sum(not entry.name for entry in one.partitions))
-            for one in serving.sources
+            for one in wanted.sources
         ),
-        shards=place_shards(state.snapshot, len(serving.shards), serving.replicas),
+        shards=place_shards(state.snapshot, len(wanted.shards), wanted.replicas),
         in_transit=(),
         next_shard=0,
         epoch=1,
-        settings=settings,
-        topic=serving.name,
+        topic=wanted.name,
         rules=RULES_NEWEST,
     )
     return (PutCollection(built),)
-
-
-def _check_may_transform(caller: Identity, serving: Collection, transform_sql: str) -> None:
-    """A transformation reads the original records, which can contain more than queries show."""
-    kept = serving.settings
-    hides = kept.transform_sql or serving.key_path or kept.retain_us
-    if (
-        hides
-        and transform_sql != kept.transform_sql
-        and not caller.may(Right.OPERATE, serving.name)
-    ):
-        raise forbidden(
-            f"{caller.user} needs the privilege operate on {serving.name!r} to change its "
-            "transformation, because that can reveal dropped fields and deleted rows; ask an "
-            "operator to grant it"
-        )
 
 
 def finished(state: CatalogState, serving: Collection, collection_id: int) -> Sequence[Change]:

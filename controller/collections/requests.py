@@ -1,6 +1,7 @@
 """Validates a request to create a collection, and builds the list of sources. Does no I/O."""
 
 import difflib
+import itertools
 import re
 import time
 from collections.abc import Iterable, Sequence
@@ -8,7 +9,7 @@ from typing import Final
 
 from alder.catalog import paths
 from alder.catalog.file_url import check_options
-from alder.catalog.index_settings import IndexSetting, check_index_settings
+from alder.catalog.index_settings import check_index_settings
 from alder.catalog.kafka_url import KAFKA_SCHEME, check_new
 from alder.catalog.model import (
     DEBEZIUM,
@@ -58,15 +59,16 @@ def check_create(
         )
     _check_keyed(request)
     _check_cluster_by(request.settings.cluster_by_paths)
-    check_index_settings(
-        [IndexSetting(entry.path, entry.kind) for entry in request.settings.indexes],
-        INDEX_SETTINGS_MAX,
-        TEXT_CHARACTERS_MAX,
-    )
-    _check_period("the retention period", request.settings.retain_us)
-    _check_period("the history period", request.settings.history_us)
+    check_storage(CollectionSettings.from_proto(request.settings))
     check_source_count(len(request.source_urls), settings)
     check_urls(request.source_urls)
+
+
+def check_storage(kept: CollectionSettings) -> None:
+    """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the indexes or the periods are invalid."""
+    check_index_settings(kept.indexes, INDEX_SETTINGS_MAX, TEXT_CHARACTERS_MAX)
+    _check_period("the retention period", kept.retain_us)
+    _check_period("the history period", kept.history_us)
 
 
 def check_replicas(replicas: int) -> None:
@@ -208,14 +210,15 @@ def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[So
     return tuple(found)
 
 
-def new_source(url: str, others: Sequence[Source]) -> Source:
+def new_source(url: str, others: Sequence[Source], removed: Sequence[str] = ()) -> Source:
     """Creates a source for a URL, with the next free name such as ``file2`` or ``kafka1``.
 
     A Kafka source also stores the time at which it was added. With the option ``start=latest``,
     reading begins at that time.
     """
     kind = "kafka" if url.startswith(KAFKA_SCHEME) else "file"
-    number = 1 + sum(one.name.startswith(kind) and not one.found_by for one in others)
+    taken = {*removed, *(one.name for one in others)}
+    number = next(number for number in itertools.count(1) if f"{kind}{number}" not in taken)
     added_us = time.time_ns() // 1_000 if kind == "kafka" else 0
     return Source(f"{kind}{number}", url, added_us=added_us)
 

@@ -1,4 +1,4 @@
-"""Computes the catalog changes that add, pause, resume and seek sources. Does no I/O.
+"""Computes the catalog changes that add, remove, pause, resume and seek sources. Does no I/O.
 
 Pause, resume and seek start a new epoch of the collection. Once a leaf has received the new epoch,
 it rejects rows from tailers that still use an older epoch. After a pause, the leaf's positions in
@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from alder.catalog.model import Collection, next_name
+from alder.catalog.model import LOG_SOURCE, Collection, next_name
 from alder.catalog.shards import ReplicaState
 from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.common_errors import conflict, invalid, over_limit
@@ -37,14 +37,14 @@ def changed(
     settings: ControllerSettings,
     ranges_max: int = SKIPPED_RANGES_MAX,
 ) -> Sequence[Change]:
-    """Returns the catalog change that adds, pauses, resumes or seeks sources, as requested.
+    """Returns the catalog change that adds, removes, pauses, resumes or seeks sources.
 
     Returns no change if the sources are already in the requested state.
 
     Raises AlderError: INVALID_ARGUMENT for an unknown source or partition, or a seek to an offset
     that was already read; CONFLICT during a rebuild of the collection, for a seek in a source that
-    is not paused, or for a seek that is based on an outdated epoch; ALREADY_EXISTS for a duplicate
-    URL; LIMIT.
+    is not paused, for a seek that is based on an outdated epoch, or for the removal of a source
+    that has partitions; ALREADY_EXISTS for a duplicate URL; LIMIT.
     """
     if next_name(collection.name) in state.snapshot.collections or collection.topic:
         raise conflict(
@@ -63,7 +63,13 @@ def changed(
     after = collection
     if tuple(sources) != collection.sources:
         after = replace(collection, sources=tuple(sources), epoch=collection.epoch + 1)
-    after = _extended(after, request, settings)
+    for source in after.with_found(request.remove_sources):
+        if source.partitions and source.name != LOG_SOURCE:
+            raise conflict(
+                f"{after.name} may have rows of {source.name}, so only a rebuild can remove that "
+                f"source; run `alder source {after.name} remove {' '.join(request.remove_sources)}`"
+            )
+    after = _extended(without_sources(after, request.remove_sources), request, settings)
     return () if after == collection else (PutCollection(after),)
 
 
@@ -71,13 +77,34 @@ def _extended(
     collection: Collection, request: catalog_pb2.ChangeSourcesRequest, settings: ControllerSettings
 ) -> Collection:
     check_source_count(len(request.add_urls), settings)
-    sources = with_urls(collection.sources, request.add_urls)
+    sources = with_urls(collection.sources, request.add_urls, collection.removed_sources)
     if request.HasField("listed"):
         listed = found_source(collection, request.listed.source)
-        sources = with_topics(sources, listed, request.listed.topics)
+        sources = with_topics(sources, listed, request.listed.topics, collection.removed_sources)
     if len(sources) > len(collection.sources):
         check_source_count(len(sources) - 1, settings)
     return replace(collection, sources=sources)
+
+
+def without_sources(collection: Collection, names: Sequence[str]) -> Collection:
+    """Removes sources, with the topics that their patterns found. Ignores those already removed.
+
+    Raises AlderError(INVALID_ARGUMENT) for the log, and for an unknown name.
+    """
+    if LOG_SOURCE in names:
+        raise invalid(
+            f"the log of {collection.name} can't be removed; to stop reading it, run `alder source "
+            f"{collection.name} pause {LOG_SOURCE}`"
+        )
+    names = [name for name in names if name not in collection.removed_sources]
+    if not names:
+        return collection
+    gone = _chosen(collection, names)
+    return replace(
+        collection,
+        sources=tuple(one for one in collection.sources if one.name not in gone),
+        removed_sources=(*collection.removed_sources, *sorted(gone)),
+    )
 
 
 def check_none_paused(collection: Collection) -> None:
@@ -113,8 +140,7 @@ def _chosen(collection: Collection, names: Sequence[str]) -> frozenset[str]:
             f"the collection {collection.name} has no source {unknown[0]!r}; it has "
             f"{', '.join(known)}"
         )
-    of_patterns = (one.name for one in collection.sources if one.found_by in names)
-    return frozenset([*names, *of_patterns]) or frozenset(known)
+    return frozenset(one.name for one in collection.with_found(names)) or frozenset(known)
 
 
 def _check_seekable(

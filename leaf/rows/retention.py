@@ -24,8 +24,6 @@ from leaf.rows.row_ids import PLACE_BITS, PLACE_MAX, RowIds
 
 STEPS: Final = 16
 """The number of log time steps that the history period is divided into."""
-HISTORY_SHARE: Final = 8
-"""If ``history`` is not set, it is 1/N of the retention period."""
 STEP_US_MIN: Final = 1_000_000
 Integers = NDArray[np.int64]
 Mask = NDArray[np.bool_]
@@ -62,7 +60,7 @@ class LogTime:
     @classmethod
     def of(cls, settings: CollectionSettings, streams: Sequence[Sequence[StepStart]]) -> "LogTime":
         """Builds a shard's retention clock from the collection's settings and its stored state."""
-        history_us = settings.history_us or settings.retain_us // HISTORY_SHARE
+        history_us = settings.effective_history_us
         step_us = max(STEP_US_MIN, history_us // STEPS) if history_us else 0
         return cls(settings.retain_us, history_us, step_us, tuple(map(tuple, streams)))
 

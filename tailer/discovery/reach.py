@@ -10,8 +10,10 @@ from typing import Final
 
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source
 from alder.contract.log_reach import seek_past_gap
+from alder.v1 import tailer_pb2
 from tailer.sources.files.storage import stored_file
 from tailer.sources.kafka.clients import KafkaClients
 
@@ -51,8 +53,10 @@ def reach_of(source: Source, clients: KafkaClients) -> Iterator[Reach]:
         yield Reach(source.name, entry.partition, lost=_file_problem(entry.name, entry.identity))
 
 
-def missing_of(collection: Collection, clients: KafkaClients, resumes: bool) -> str:
-    """Returns a message about the records that a collection's topics and files no longer have.
+def gaps_of(
+    collection: Collection, clients: KafkaClients, resumes: bool
+) -> tailer_pb2.ReachResponse:
+    """Reports the records that a collection's topics and files no longer have.
 
     The message is empty if nothing is missing. If ``resumes`` is true, a replica wants to resume
     at the partitions' start offsets, and the message says how to skip the gap. This call blocks.
@@ -70,7 +74,8 @@ def missing_of(collection: Collection, clients: KafkaClients, resumes: bool) -> 
         text += f", and {more} more partitions lack records"
     if resumes and gaps and not any(one.lost for _, one in gaps):
         text += f" ({seek_past_gap(collection.name, gaps[0][0].name)})"
-    return text
+    begins = {(one.source, one.partition): one.begin_offset for _, one in gaps if not one.lost}
+    return tailer_pb2.ReachResponse(missing=text, begins=PositionVector(begins).to_proto())
 
 
 def _reach_of_topic(source: Source, clients: KafkaClients) -> Iterator[Reach]:

@@ -9,6 +9,7 @@ from alder.cli.connecting import connect
 from alder.cli.new_sources import checked_url, warn_of_missing_topics
 from alder.cli.options import (
     format_option,
+    index_settings_value,
     period_value,
     plain,
     print_json,
@@ -16,16 +17,6 @@ from alder.cli.options import (
     server_option,
     text_or_file,
 )
-from alder.errors import AlderError
-
-
-def _index_settings(
-    context: click.Context, parameter: click.Parameter, values: tuple[str, ...]
-) -> tuple[IndexSetting, ...]:
-    try:
-        return tuple(IndexSetting.parse(value) for value in values)
-    except AlderError as error:
-        raise click.BadParameter(error.message) from error
 
 
 @click.group()
@@ -91,7 +82,7 @@ def collection() -> None:
     "indexes",
     metavar="PATH=KIND",
     multiple=True,
-    callback=_index_settings,
+    callback=index_settings_value,
     help=f"Override the default index of PATH. KIND is one of {', '.join(KINDS)}; repeatable.",
 )
 @click.option(

@@ -7,16 +7,33 @@ from typing import Final
 
 import click
 
+from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import next_name
 from alder.catalog.positions import PositionVector, cut
 from alder.cli.connecting import connect
-from alder.cli.options import server_option, text_or_file
+from alder.cli.options import index_settings_value, period_value, server_option, text_or_file
 from alder.client import ClusterStatus, Connection
 from alder.contract.health import State
 from alder.contract.source_state import problems
 from alder.v1 import catalog_pb2
 
 POLL_S: Final = 0.5
+from_earliest_option: Final = click.option(
+    "--from-earliest",
+    is_flag=True,
+    help="Rebuild even if the log or a topic has removed its oldest records. Their rows are lost.",
+)
+
+
+def _new_period(context: click.Context, option: click.Parameter, value: str | None) -> int | None:
+    """Converts a period to microseconds; 0 for 'none', and None if the option is not given."""
+    if value is None:
+        return None
+    period_us = 0 if value == "none" else period_value(context, option, value)
+    if not period_us and value != "none":
+        # The server takes 0 for no limit, which is the opposite of what the user wrote.
+        raise click.BadParameter(f"{value!r} is too short; give at least a minute, or 'none'")
+    return period_us
 
 
 @click.command()
@@ -27,25 +44,65 @@ POLL_S: Final = 0.5
     help="A new transformation; @FILE reads it from a file (default: keep the current one).",
 )
 @click.option("--no-transform", is_flag=True, help="Rebuild without a transformation.")
+@click.option(
+    "--retain",
+    metavar="PERIOD",
+    callback=_new_period,
+    help="A new retention, such as '30 days'; 'none' keeps all documents.",
+)
+@click.option(
+    "--history",
+    metavar="PERIOD",
+    callback=_new_period,
+    help="A new history; 'none' selects the default: forever, or an eighth of the retention.",
+)
+@click.option(
+    "--index",
+    "indexes",
+    metavar="PATH=KIND",
+    multiple=True,
+    callback=index_settings_value,
+    help="A new index for PATH; 'auto' selects the default. Other paths keep theirs; repeatable.",
+)
+@from_earliest_option
 @click.option("--abort", is_flag=True, help="Abort the running rebuild and keep the old copy.")
 @server_option
 def rebuild(
-    name: str, transform: str | None, no_transform: bool, abort: bool, server: str | None
+    name: str,
+    transform: str | None,
+    no_transform: bool,
+    retain: int | None,
+    history: int | None,
+    indexes: tuple[IndexSetting, ...],
+    from_earliest: bool,
+    abort: bool,
+    server: str | None,
 ) -> None:
-    """Rebuild the collection NAME from the beginning of its log, then replace the old copy.
+    """Rebuild the collection NAME from its sources, optionally with new settings.
 
     Queries continue meanwhile, and see either the complete old copy or the complete new one. If
     this command is interrupted, the rebuild continues; run the same command again to wait for it.
     """
     if (transform is not None) + no_transform + abort > 1:
         raise click.UsageError("use at most one of --transform, --no-transform and --abort")
+    if abort and (retain is not None or history is not None or indexes or from_earliest):
+        raise click.UsageError("--abort changes no settings; leave the other options out")
     with connect(server) as connection:
         if abort:
             connection.rebuild(name, catalog_pb2.REBUILD_STEP_ABORT)
             click.echo(f"aborted the rebuild of {name}")
             return
         sql = "" if no_transform else None if transform is None else text_or_file(transform)
-        finish_rebuild(connection, name, _begin(connection, name, sql))
+        built = connection.rebuild(
+            name,
+            catalog_pb2.REBUILD_STEP_BEGIN,
+            transform_sql=sql,
+            retain_us=retain,
+            history_us=history,
+            indexes=indexes,
+            from_earliest=from_earliest,
+        )
+        finish_rebuild(connection, name, built.collection_id)
     click.echo(f"rebuilt {name}")
 
 
@@ -60,12 +117,8 @@ def finish_rebuild(connection: Connection, name: str, collection_id: int) -> Non
 
 def building(connection: Connection, name: str, transform_sql: str | None) -> Iterator[str]:
     """Runs a rebuild to its end, and yields messages about its progress."""
-    yield from _finishing(connection, name, _begin(connection, name, transform_sql))
-
-
-def _begin(connection: Connection, name: str, transform_sql: str | None) -> int:
-    step = catalog_pb2.REBUILD_STEP_BEGIN
-    return connection.rebuild(name, step, transform_sql=transform_sql).collection_id
+    built = connection.rebuild(name, catalog_pb2.REBUILD_STEP_BEGIN, transform_sql=transform_sql)
+    yield from _finishing(connection, name, built.collection_id)
 
 
 def _finishing(connection: Connection, name: str, collection_id: int) -> Iterator[str]:
@@ -76,7 +129,7 @@ def _finishing(connection: Connection, name: str, collection_id: int) -> Iterato
         if silent := _silent_leaves(state, name):
             yield f"waiting for {', '.join(silent)}: no answer; see `alder status`"
         else:
-            target, at = _cut(state, name), _cut_of_all(connection.status(), next_name(name))
+            target, at = _target(state, name), _cut_of_all(connection.status(), next_name(name))
             if target is None or _has_lost_rows(state, name):
                 # The positions that queries have seen are unknown, so wait for the current end.
                 target = ends = _ends(state, next_name(name)) if ends is None else ends
@@ -112,6 +165,12 @@ def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
     if collection is None or len(shards) < len(collection.shards):
         return None
     return cut([shard.positions for shard in shards])
+
+
+def _target(state: ClusterStatus, name: str) -> PositionVector | None:
+    """Returns the old copy's cut, without the sources that the new copy does not read."""
+    at, built = _cut(state, name), state.catalog.collections.get(next_name(name))
+    return at if at is None or built is None else at.without(built.removed_sources)
 
 
 def _cut_of_all(state: ClusterStatus, name: str) -> PositionVector | None:

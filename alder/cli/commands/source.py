@@ -1,4 +1,4 @@
-"""``alder source``: adds, pauses and resumes the sources of a collection, and skips records."""
+"""``alder source``: adds, removes, pauses and resumes sources, and skips records."""
 
 import time
 from typing import Final
@@ -7,6 +7,7 @@ import click
 
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.sources import Source
+from alder.cli.commands.rebuild import finish_rebuild, from_earliest_option
 from alder.cli.connecting import connect
 from alder.cli.new_sources import checked_url, warn_of_missing_topics
 from alder.cli.options import print_table, server_option
@@ -14,6 +15,7 @@ from alder.cli.seeks import EARLIEST, past_removed, seek_text, seeks_to
 from alder.client import ClusterStatus, Connection
 from alder.common_errors import conflict, invalid, unavailable
 from alder.errors import AlderError, Reason
+from alder.v1.catalog_pb2 import REBUILD_STEP_BEGIN
 
 POLL_S: Final = 0.2
 PAUSE_WAIT_S_MAX: Final = 30.0
@@ -70,6 +72,35 @@ def add(name: str, urls: tuple[str, ...], server: str | None) -> None:
         for one in added:
             click.echo(f"added {one.name} to {name}: {one.shown_url}")
         warn_of_missing_topics(connection, collection, urls)
+
+
+@source.command()
+@click.argument("sources", metavar="SOURCE...", nargs=-1, required=True)
+@from_earliest_option
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
+@server_option
+@click.pass_obj
+def remove(
+    name: str, sources: tuple[str, ...], from_earliest: bool, yes: bool, server: str | None
+) -> None:
+    """Remove sources, and all rows that came from them. To keep the rows, use `pause`.
+
+    Unless no file or partition of these sources was ever found, this rebuilds the collection from
+    its other sources. If the command is interrupted, run it again to wait for the rebuild.
+    """
+    listed = ", ".join(sources)
+    with connect(server) as connection:
+        found = _collection(connection, name).with_found(set(sources) - {LOG_SOURCE})
+        if any(one.partitions for one in found):
+            if not yes:
+                click.confirm(f"rebuild {name} without the rows of {listed}?", abort=True, err=True)
+            built = connection.rebuild(
+                name, REBUILD_STEP_BEGIN, remove_sources=sources, from_earliest=from_earliest
+            )
+            finish_rebuild(connection, name, built.collection_id)
+        else:
+            connection.change_sources(name, remove_sources=sources)
+    click.echo(f"removed {listed} from {name}")
 
 
 @source.command()

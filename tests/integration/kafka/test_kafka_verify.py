@@ -144,7 +144,7 @@ def test_tampered_shards_of_topics_are_reported_and_rebuilt(
     check_equal(verified(place.deployment.target, "plain"), ROWS, quarantined=1)
 
 
-def test_records_that_a_topic_has_lost_are_reported_and_neither_verified_nor_rebuilt(
+def test_records_that_a_topic_has_lost_are_reported_and_left_out_only_on_request(
     kafka: KafkaCluster, place: Place
 ) -> None:
     with place.deployment.connect() as connection:
@@ -167,6 +167,11 @@ def test_records_that_a_topic_has_lost_are_reported_and_neither_verified_nor_reb
     place.damage("cut_off")
     with place.deployment.connect() as connection:
         eventually(lambda: gone in refusal(connection, "cut_off"), "naming what is lost")
+        done = place.deployment.alder("rebuild", "cut_off", "--from-earliest", "--retain", "9w")
+        assert done.returncode == 0, done.stderr
+        assert connection.execute("SELECT count(*) FROM cut_off").fetchone() == (ROWS - 60,)
+        settled(connection)
+    check_equal(verified(place.deployment.target, "cut_off"), ROWS - 60, quarantined=1)
 
 
 def test_a_compacted_topic_verifies_nothing_and_is_read_again(

@@ -9,6 +9,7 @@ from listening_server import ListeningServer, listening
 from waiting import eventually
 
 import alder
+from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import CollectionSettings
 from alder.client import Connection
 from alder.errors import Reason
@@ -395,6 +396,36 @@ def test_replacing_a_transformation_needs_the_privilege_to_read_the_log(
         admin.access.grant(f"{name}_owner", ["operate"], on=name)
         owner.rebuild(name, catalog_pb2.REBUILD_STEP_BEGIN, transform_sql=reveals)
         owner.rebuild(name, catalog_pb2.REBUILD_STEP_ABORT)
+
+
+def test_a_rebuild_that_can_bring_rows_back_needs_the_privilege_to_read_the_log(
+    server: ListeningServer, admin: Connection
+) -> None:
+    settings = CollectionSettings(retain_us=8 * 10**9, history_us=10**8)
+    admin.create_collection("aged", shards=1, settings=settings, source_urls=["file:///none/*"])
+    shorter = [{"retain_us": 10**9}, {"history_us": 9 * 10**7}]
+    longer = [{"retain_us": 0}, {"retain_us": 10**10}, {"history_us": 0}, {"history_us": 10**9}]
+    removal, earliest = {"remove_sources": ["file1"]}, {"from_earliest": True}
+    indexes = {"indexes": [IndexSetting("a", "none")]}
+    changes = [*shorter, *longer, removal, earliest, indexes]
+
+    def allowed(name: str, **grants: str) -> list[dict]:
+        found = []
+        with user(server, name, **grants) as caller:
+            for change in changes:
+                try:
+                    caller.rebuild("aged", catalog_pb2.REBUILD_STEP_BEGIN, **change)
+                except alder.Error as error:
+                    if error.reason is not Reason.FORBIDDEN:
+                        raise
+                else:
+                    found.append(change)
+                    caller.rebuild("aged", catalog_pb2.REBUILD_STEP_ABORT)
+        return found
+
+    assert allowed("aged_owner", define="aged") == [*shorter, indexes]
+    assert allowed("aged_operator", operate="aged") == [earliest]
+    assert allowed("aged_both", define="aged", operate="aged") == changes
 
 
 def test_an_inner_view_gets_no_privileges_from_an_outer_one(
