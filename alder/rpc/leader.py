@@ -31,7 +31,7 @@ ELECTION_WAIT_S: Final = 10.0
 """How long a call waits for a leader to be elected while standby controllers are reachable."""
 _ASK_TIMEOUT_S: Final = 1.0
 _ASK_PAUSE_S: Final = 0.1
-_STANDBY: Final = "standby"
+STANDBY: Final = "standby"
 """The metadata key that marks a standby's rejection. The call can safely be retried elsewhere."""
 _REFUSED: Final = (
     "it does not accept this process as a node; give all nodes the same --secret-file, or use "
@@ -79,7 +79,7 @@ class _Limit:
         """
         wait_s = min(ELECTION_WAIT_S, math.inf if self._timeout_s is None else self._timeout_s)
         waited_s = time.monotonic() - self._begun_s
-        if _STANDBY not in error.metadata or waited_s + 2 * _ASK_PAUSE_S > wait_s:
+        if STANDBY not in error.metadata or waited_s + 2 * _ASK_PAUSE_S > wait_s:
             raise error
         await asyncio.sleep(_ASK_PAUSE_S)
 
@@ -99,7 +99,7 @@ def while_leading(
                 Reason.UNAVAILABLE,
                 f"controller {node_id} is not the leader; if no other controller takes over, see "
                 "the controllers' logs, and check that each node's settings list all controllers",
-                **{_STANDBY: node_id},
+                **{STANDBY: node_id},
             )
         return getattr(leading, name)(request, timeout_s=timeout_s)
 
@@ -144,7 +144,7 @@ class Controllers:
         client_on = lru_cache(maxsize=1)(make)
 
         def method(name: str, address: str) -> Any:
-            return getattr(client_on(self._channel(address, bulk)), name)
+            return getattr(client_on(self.channel(address, bulk)), name)
 
         calls = {
             one.name: partial(
@@ -153,6 +153,22 @@ class Controllers:
             for one in methods(service)
         }
         return cast(_Client, SimpleNamespace(**calls))
+
+    async def resolve(self) -> dict[str, str]:
+        """Returns the current address of each controller, with the configured name behind it."""
+        found = zip(self._names, await asyncio.gather(*map(_addresses, self._names)), strict=True)
+        hosts = {address: name for name, several in found for address in several}
+        self._hosts |= hosts
+        return hosts
+
+    def channel(self, address: str, bulk: bool = False) -> grpc.aio.Channel:
+        """Returns the channel to one of the addresses that :meth:`resolve` returned."""
+        if (address, bulk) not in self._channels:
+            options = NODE_CHANNEL_OPTIONS
+            if self._security.tls:
+                options = (*options, (EXPECTED_NAME, self._hosts.get(address, address)))
+            self._channels[address, bulk] = self._security.open_channel(address, options)
+        return self._channels[address, bulk]
 
     async def close(self) -> None:
         """Closes every channel."""
@@ -225,8 +241,7 @@ class Controllers:
 
     async def _ask_all(self) -> AlderError | None:
         """Probes all controllers to find the leader. Returns an error if there is no leader."""
-        found = zip(self._names, await asyncio.gather(*map(_addresses, self._names)), strict=True)
-        self._hosts = {address: name for name, several in found for address in several}
+        self._hosts = await self.resolve()
         addresses, self._refusal = set(self._hosts), ""
         # gRPC closes the channels to former addresses once no call uses them.
         self._channels = {key: one for key, one in self._channels.items() if key[0] in addresses}
@@ -256,7 +271,7 @@ class Controllers:
         return Unreachable(Reason.UNAVAILABLE, message)
 
     async def _ask(self, address: str) -> tuple[str, _Role]:
-        health = health_pb2_grpc.HealthStub(self._channel(address))
+        health = health_pb2_grpc.HealthStub(self.channel(address))
         request = health_pb2.HealthCheckRequest(service=LEADER_HEALTH)
         try:
             answer = await health.Check(request, timeout=_ASK_TIMEOUT_S)
@@ -268,7 +283,7 @@ class Controllers:
         return address, _Role.LEADER if answer.status == answer.SERVING else _Role.STANDBY
 
     def _is_connected(self) -> bool:
-        return bool(self._leader) and self._channel(self._leader).get_state() is _READY
+        return bool(self._leader) and self.channel(self._leader).get_state() is _READY
 
     def _follow(self, leader: str) -> None:
         if leader != self._leader:
@@ -277,20 +292,12 @@ class Controllers:
                     wait.reschedule(0)
         self._leader, self._in_doubt = leader, False
 
-    def _channel(self, address: str, bulk: bool = False) -> grpc.aio.Channel:
-        if (address, bulk) not in self._channels:
-            options = NODE_CHANNEL_OPTIONS
-            if self._security.tls:
-                options = (*options, (EXPECTED_NAME, self._hosts.get(address, address)))
-            self._channels[address, bulk] = self._security.open_channel(address, options)
-        return self._channels[address, bulk]
-
     def _no_leader(self) -> AlderError:
         return Unreachable(
             Reason.UNAVAILABLE,
             f"no controller at {', '.join(self._names)} is the leader; check that they are "
             "running and can reach their catalog store",
-            **{_STANDBY: "all"},
+            **{STANDBY: "all"},
         )
 
 

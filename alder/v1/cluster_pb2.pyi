@@ -94,7 +94,7 @@ class DescribeClusterRequest(_message.Message):
     def __init__(self, only_problems: _Optional[bool] = ..., with_machine: _Optional[bool] = ...) -> None: ...
 
 class DescribeClusterResponse(_message.Message):
-    __slots__ = ("catalog", "leaves", "auto_balance", "problems", "machine")
+    __slots__ = ("catalog", "leaves", "auto_balance", "problems", "controller_id", "machine")
     class LeavesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -106,13 +106,15 @@ class DescribeClusterResponse(_message.Message):
     LEAVES_FIELD_NUMBER: _ClassVar[int]
     AUTO_BALANCE_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    CONTROLLER_ID_FIELD_NUMBER: _ClassVar[int]
     MACHINE_FIELD_NUMBER: _ClassVar[int]
     catalog: _catalog_pb2.CatalogSnapshot
     leaves: _containers.MessageMap[str, _leaf_pb2.ReplicasResponse]
     auto_balance: AutoBalance
     problems: _containers.RepeatedCompositeFieldContainer[_common_pb2.Problem]
+    controller_id: str
     machine: _common_pb2.Machine
-    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Mapping[str, _leaf_pb2.ReplicasResponse]] = ..., auto_balance: _Optional[_Union[AutoBalance, _Mapping]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., machine: _Optional[_Union[_common_pb2.Machine, _Mapping]] = ...) -> None: ...
+    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Mapping[str, _leaf_pb2.ReplicasResponse]] = ..., auto_balance: _Optional[_Union[AutoBalance, _Mapping]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., controller_id: _Optional[str] = ..., machine: _Optional[_Union[_common_pb2.Machine, _Mapping]] = ...) -> None: ...
 
 class PlanJobRequest(_message.Message):
     __slots__ = ("kind", "collection", "shards", "from_leaves", "to_leaf", "by", "min_serving", "max_concurrent")

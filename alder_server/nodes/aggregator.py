@@ -17,6 +17,7 @@ from alder_server.nodes.budget import (
     memory_budget,
     with_defaults,
 )
+from alder_server.nodes.controller_states import ControllerStates
 from alder_server.nodes.gateways import WithWarnings, listening, serve_users
 from alder_server.nodes.kafka_log import with_kafka
 from alder_server.nodes.parts import (
@@ -73,7 +74,9 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     )
     warnings = warnings_of(config.listen, auth_of(config), config.tls)
     services = {
-        QUERY: WithWarnings(aggregator, warnings, follower, config.node_id),
+        QUERY: WithWarnings(
+            aggregator, warnings, follower, config.node_id, ControllerStates(controllers)
+        ),
         PROOF: aggregator.prover,
         LOG: log,
         CATALOG: catalog,

@@ -3,6 +3,7 @@
 Every process that runs an aggregator uses this module.
 """
 
+import asyncio
 import logging
 import os
 import socket
@@ -20,6 +21,7 @@ from alder.errors import AlderError
 from alder.rpc.ports import listening_socket
 from alder.v1 import query_pb2
 from alder_server.gateways.backend import Backend
+from alder_server.nodes.controller_states import ControllerStates
 from alder_server.nodes.parts import CATALOG, CLUSTER, LOG, QUERY, serve
 from alder_server.nodes.security import UNPROTECTED, Security, Services
 
@@ -116,13 +118,14 @@ class WithWarnings:
     """Wraps an aggregator so that its status responses include security warnings.
 
     The warnings are about insecure settings of this node, and about other nodes that run without
-    authentication.
+    authentication. In a cluster, the responses also include the state of the ``controllers``.
     """
 
     aggregator: Any
     own: Sequence[str]
     follower: CatalogFollower
     node_id: str = ""
+    controllers: ControllerStates | None = None
 
     def __getattr__(self, method: str) -> Any:
         return getattr(self.aggregator, method)
@@ -131,7 +134,10 @@ class WithWarnings:
         self, request: query_pb2.StatusRequest, timeout_s: float | None = None
     ) -> query_pb2.StatusResponse:
         """Returns :meth:`Aggregator.status` with the security warnings added."""
-        response: query_pb2.StatusResponse = await self.aggregator.status(request, timeout_s)
+        asked = [self.controllers.ask(timeout_s)] if self.controllers else []
+        response = query_pb2.StatusResponse()
+        for part in await asyncio.gather(*asked, self.aggregator.status(request, timeout_s)):
+            response.MergeFrom(part)
         response.warnings.extend(self.own)
         nodes = self.follower.snapshot.nodes.values()
         if others := {one.node_id for one in nodes if one.live and one.unprotected} - {

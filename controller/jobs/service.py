@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from alder.cluster.jobs import Job, JobKind
 from alder.common_errors import invalid
-from alder.runtime.machine import machine_if
+from alder.runtime.machine import THIS_HOST, machine_if
 from alder.runtime.metrics import Sample
 from alder.v1 import cluster_pb2
 from controller import nodes
@@ -63,17 +63,20 @@ class Cluster:
     ) -> cluster_pb2.DescribeClusterResponse:
         """Describes the cluster. Contacts all leaves, unless the request is only for problems."""
         self._catalog.check_open()
-        machine = await machine_if(request.with_machine)
-        if request.only_problems:
-            return cluster_pb2.DescribeClusterResponse(problems=self.problems(), machine=machine)
-        state = self._catalog.state
-        return cluster_pb2.DescribeClusterResponse(
-            catalog=state.snapshot.to_proto(),
-            auto_balance=state.auto_balance,
+        response = cluster_pb2.DescribeClusterResponse(
+            machine=await machine_if(request.with_machine),
             problems=self.problems(),
-            machine=machine,
-            leaves=(await self._survey.reports(state.snapshot)).by_leaf,
+            controller_id=THIS_HOST.node,
         )
+        if not request.only_problems:
+            state = self._catalog.state
+            details = cluster_pb2.DescribeClusterResponse(
+                catalog=state.snapshot.to_proto(),
+                auto_balance=state.auto_balance,
+                leaves=(await self._survey.reports(state.snapshot)).by_leaf,
+            )
+            response.MergeFrom(details)
+        return response
 
     async def plan_job(
         self, request: cluster_pb2.PlanJobRequest, timeout_s: float | None = None

@@ -51,18 +51,12 @@ def status(form: str, partitions: bool, everything: bool, server: str | None) ->
 
 
 def _print_tables(state: ClusterStatus, partitions: bool) -> None:
-    print_table(
-        ("node", "role", "address", "state"),
-        (
-            (
-                node.node_id,
-                role_name(node.role),
-                node.address or "(in process)",
-                _state(state, node),
-            )
-            for node in sorted(state.catalog.nodes.values(), key=lambda node: node.node_id)
-        ),
-    )
+    nodes = [(one.node_id, "controller", one.address, one.state) for one in state.controllers]
+    nodes += [
+        (name, role_name(node.role), node.address or "(in process)", _state(state, node))
+        for name, node in sorted(state.catalog.nodes.items())
+    ]
+    print_table(("node", "role", "address", "state"), nodes)
     click.echo()
     names = sorted(state.catalog.collections)
     sources = source_rows(state, partitions)
@@ -143,6 +137,7 @@ def _as_json(state: ClusterStatus) -> dict[str, object]:
             }
             for node in state.catalog.nodes.values()
         ],
+        "controllers": plain(state.controllers),
         "collections": [
             {
                 "name": name,

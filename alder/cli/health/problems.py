@@ -62,7 +62,8 @@ def _problems(found: Sequence[Problem]) -> Iterator[str]:
     for message, (first, *others) in by_message.items():
         more = f" (and {len(others):,} more)" if others else ""
         state = first.state.replace("_", " ")
-        yield f"{first.collection}, {first.part}{more}: {state}: {message}"
+        where = ", ".join(filter(None, (first.collection, first.part)))
+        yield f"{where}{more}: {state}: {message}"
 
 
 def _quarantined(state: ClusterStatus) -> Iterator[str]:

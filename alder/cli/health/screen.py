@@ -25,7 +25,7 @@ def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
     lines = _first(
         problem_lines(state) or [NO_PROBLEMS], width, max(height - _LINES_BELOW_PROBLEMS, 4)
     )
-    lines += ["", _nodes(state), ""]
+    lines += ["", *textwrap.wrap(_nodes(state), width, subsequent_indent="  ", max_lines=2), ""]
     lines += _collections(state, width, max(height - len(lines) - 3, 2))
     lines.append("`alder status --all` shows everything.")
     return [_cut(line, width) for line in lines]
@@ -51,8 +51,11 @@ def _first(sentences: Sequence[str], width: int, height: int) -> list[str]:
 def _nodes(state: ClusterStatus) -> str:
     roles = {name: role_name(node.role) for name, node in state.catalog.nodes.items()}
     live = Counter(role for name, role in roles.items() if name not in state.unreachable)
-    counts = sorted(Counter(roles.values()).items())
-    return "nodes up: " + ", ".join(f"{role} {live[role]}/{count}" for role, count in counts)
+    live["controller"] = sum(one.live for one in state.controllers)
+    counts = sorted(Counter([*roles.values(), *["controller"] * len(state.controllers)]).items())
+    line = "nodes up: " + ", ".join(f"{role} {live[role]}/{count}" for role, count in counts)
+    leaders = [one.node_id for one in state.controllers if one.leader]
+    return f"{line}; leader: {leaders[0]}" if leaders and len(state.controllers) > 1 else line
 
 
 def _collections(state: ClusterStatus, width: int, height: int) -> list[str]:

@@ -170,10 +170,26 @@ class TailerState:
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
-    """A problem with a collection. ``message`` describes the problem and how to fix it.
+class ControllerState:
+    """A controller of a cluster. ``live`` is true if it responded."""
 
-    ``part`` says what is affected: the collection's log or one of its shards.
+    node_id: str
+    address: str
+    live: bool
+    leader: bool
+
+    @property
+    def state(self) -> str:
+        """One of ``leader``, ``standby`` and ``no answer``."""
+        return "leader" if self.leader else "standby" if self.live else "no answer"
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """A problem with a collection or a node. ``message`` describes it and how to fix it.
+
+    ``part`` says what is affected: the collection's log or one of its shards. For a problem with a
+    node, ``part`` is the node's id and ``collection`` is empty.
     """
 
     collection: str
@@ -200,6 +216,7 @@ class ClusterStatus:
     warnings: tuple[str, ...] = ()
     """Warnings about unsafe settings, each with its remedy."""
     machines: tuple[common_pb2.Machine, ...] = ()
+    controllers: tuple[ControllerState, ...] = ()
 
     @classmethod
     def from_proto(cls, message: query_pb2.StatusResponse) -> "ClusterStatus":
@@ -225,6 +242,7 @@ class ClusterStatus:
             problems=tuple(map(Problem.from_proto, message.problems)),
             warnings=tuple(message.warnings),
             machines=tuple(message.machines),
+            controllers=tuple(from_message(ControllerState, one) for one in message.controllers),
         )
 
     def replicas(self, collection: str) -> dict[tuple[int, str], ShardState]:

@@ -1,5 +1,6 @@
 """Two controllers over etcd and Kafka. The leader is killed, suspended and stopped under load."""
 
+import re
 import secrets
 import time
 
@@ -80,6 +81,29 @@ def test_another_controller_takes_over_and_nothing_is_lost(cluster):
     assert views == {f"before_{fault}" for fault in faults}
     load.check()
     assert load.failures == []
+
+
+def test_status_and_nodes_show_the_leader_and_a_dead_standby(cluster):
+    _, deployment, addresses, _ = cluster
+    leader = eventually(lambda: leader_among(addresses), "a leader")
+    (standby,) = set(CONTROLLERS) - {leader}
+
+    def shows(state):
+        printed = [deployment.alder(command).stdout for command in ("status", "nodes")]
+        return (
+            all(
+                re.search(rf"^{name} +controller +{addresses[name]} +{word}", text, re.MULTILINE)
+                for name, word in ((leader, "leader"), (standby, state))
+                for text in printed
+            )
+            and printed[0]
+        )
+
+    assert "does not respond" not in eventually(lambda: shows("standby"), "both controllers")
+    deployment.processes[standby].kill()
+    status = eventually(lambda: shows("no answer"), "the dead controller")
+    assert status.startswith(f"{standby}: unavailable: the controller does not respond")
+    deployment.processes[standby].start()
 
 
 def test_a_backup_of_the_catalog_is_restored_under_a_new_prefix(cluster):

@@ -8,7 +8,7 @@ from click.core import ParameterSource
 from alder.catalog.shards import ReplicaState
 from alder.cli.connecting import connect
 from alder.cli.options import format_option, plain, print_json, print_table, server_option
-from alder.client import Cluster
+from alder.client import Cluster, Connection
 from alder.client.cluster.model import AutoBalance, NodeInfo, ReplicaInfo, ShardInfo
 
 
@@ -67,7 +67,7 @@ def nodes(context: click.Context, form: str, server: str | None) -> None:
     """Show the nodes and what each leaf stores. Subcommands undrain or remove nodes."""
     if context.invoked_subcommand is None:
         with connect(server) as connection:
-            _print_nodes(connection.cluster, form)
+            _print_nodes(connection, form)
     elif ParameterSource.COMMANDLINE in map(context.get_parameter_source, context.params):
         # The subcommand would not see a --server given here, and would change the wrong cluster.
         raise click.UsageError(f"put the options after the subcommand {context.invoked_subcommand}")
@@ -82,21 +82,25 @@ def _add_change(name: str, change: Callable[[Cluster, str], None], summary: str)
         with connect(server) as connection:
             for node_id in node:
                 change(connection.cluster, node_id)
-            _print_nodes(connection.cluster, form)
+            _print_nodes(connection, form)
 
 
 _add_change("undrain", Cluster.undrain, "Allow drained leaves to accept replicas again.")
 _add_change("remove", Cluster.remove_node, "Remove nodes that are down and have no replicas.")
 
 
-def _print_nodes(cluster: Cluster, form: str) -> None:
-    described = cluster.describe()
+def _print_nodes(connection: Connection, form: str) -> None:
+    described = connection.cluster.describe()
     if form == "json":
         print_json(plain(described.nodes))
         return
     figures = ("replicas", "rows", "MB", "load", "free MB")
     columns = ("node", "role", "zone", "address", "state", *figures)
-    print_table(columns, map(_node_row, described.nodes), right=figures)
+    controllers = (
+        (one.node_id, "controller", "", one.address, one.state)
+        for one in connection.status().controllers
+    )
+    print_table(columns, [*controllers, *map(_node_row, described.nodes)], right=figures)
     if described.auto_balance.enabled:
         click.echo(auto_text(described.auto_balance))
 

@@ -38,7 +38,7 @@ export function problemsOf({ problems, unreachable, warnings, collections }) {
     "div",
     {},
     alike.map(([{ collection, part, message }, ...more]) =>
-      notice("bad", `${collection}, ${part}${more.length ? ` and ${more.length} more` : ""}: ${message}`),
+      notice("bad", `${collection && `${collection}, `}${part}${more.length ? ` and ${more.length} more` : ""}: ${message}`),
     ),
     collections.map(({ name, source_error: error }) => error && notice("bad", `${name}: ${error}`)),
     unreachable.length > 0 && notice("bad", `No response from ${unreachable.join(", ")}. Figures may be too low.`),
