@@ -114,7 +114,8 @@ def _check_none_empty(state: ClusterStatus, name: str, source: Source) -> None:
             last_resort = (
                 f"rebuild all shards from the remaining records with `alder log accept-loss {name}`"
                 if source.name == LOG_SOURCE
-                else f"drop the collection with `alder collection drop {name}` and create it again"
+                else f"give up the rows of the removed records with `alder rebuild {name} "
+                "--from-earliest`, after resuming the source"
             )
             raise conflict(
                 f"{name}/{shard} on {leaf} has no record of {source.name}, so a seek would leave "

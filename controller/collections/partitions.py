@@ -89,7 +89,8 @@ def registered_topic(
         raise AlderError(
             Reason.IDENTITY_CHANGED,
             f"the topic of {source.shown_url} was deleted and created again; to read the new "
-            "topic, drop the collection and create it again",
+            f"topic, remove the source with `alder source NAME remove {source.name}` and add it "
+            "again",
             source=source.name,
         )
     known = {entry.partition: entry for entry in source.partitions}

@@ -246,7 +246,8 @@ def _with_results(
             phase = Phase.STOPPED
             error = (
                 f"shard {piece.shard} was filled from a different topic or file of this name; "
-                "drop the collection and create it again to read the new topic or file"
+                "to read the new topic or file, remove the source with `alder source NAME remove "
+                "SOURCE` and add it again"
             )
         elif result.status == leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT:
             fenced = trouble = True

@@ -171,7 +171,8 @@ class KafkaSource(PartitionSource):
             raise AlderError(
                 Reason.IDENTITY_CHANGED,
                 f"the topic {self._url.topic} at {self._url.brokers} was deleted and created "
-                "again; to read the new topic, drop the collection and create it again",
+                "again; to read the new topic, remove the source with `alder source NAME remove "
+                "SOURCE` and add it again",
             )
         if self._partition not in topic.partitions:
             raise unreadable(
@@ -245,7 +246,8 @@ class KafkaSource(PartitionSource):
                 Reason.OUT_OF_RANGE,
                 f"{what} was truncated: it no longer has some records before offset {offset} "
                 f"that Alder has already read ({trouble.str()}). The collection has records "
-                "that the topic has lost; drop the collection and create it again",
+                "that the topic has lost; to give them up, remove the source with `alder source "
+                "NAME remove SOURCE` and add it again",
             )
         reason = (
             f"offsets {offset} to {lost.begin - 1} of {what} were removed by its retention before "

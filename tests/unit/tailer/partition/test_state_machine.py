@@ -205,7 +205,7 @@ def test_a_changed_source_identity_stops_the_lane_permanently() -> None:
     state, effects = step(state, Pushed(push.number, {0: changed, 1: changed}))
     assert effects == []
     assert state.phase is Phase.STOPPED
-    assert "drop the collection" in state.error
+    assert "remove the source" in state.error
     assert step(state, MapChanged(TWO_LEAVES)) == (state, [])
 
 
