@@ -97,8 +97,8 @@ def test_a_partition_stays_the_sole_one_until_a_rebuild() -> None:
     serving = Collection("x", 1, sources=(log, grown), shards=(Shard(0, 0, SLOTS, "a"),))
     state = CatalogState(Snapshot(collections={"x": serving}), 2)
     state = state.applied([PutNode(Node("a", catalog_pb2.NODE_ROLE_LEAF, ""))])
-    state = state.applied(begun(state, serving, serving.settings))
-    assert not begun(state, serving, serving.settings)
+    state = state.applied(begun(state, serving))
+    assert not begun(state, serving)
     rebuilt = state.applied(finished(state, serving, 2)).snapshot.collections["x"]
     assert [source.is_sole(0) for source in rebuilt.sources] == [True, False]
 
@@ -270,7 +270,7 @@ def test_a_collection_keeps_its_rules_until_it_is_rebuilt() -> None:
     assert serving.rules == 0
     state = CatalogState(Snapshot(collections={"x": serving}), 2)
     state = state.applied([PutNode(Node("a", catalog_pb2.NODE_ROLE_LEAF, ""))])
-    state = state.applied(begun(state, serving, serving.settings))
+    state = state.applied(begun(state, serving))
     assert state.snapshot.collections["x"].rules == 0
     state = state.applied(finished(state, serving, 2))
     rebuilt = state.snapshot.collections["x"]
