@@ -96,6 +96,7 @@ def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
                 f"that rebuild first with `alder rebuild {wanted.name} --abort`"
             )
         return ()
+    placed = place_shards(state.snapshot, len(wanted.shards), wanted.replicas)
     built = replace(
         wanted,
         name=next_name(wanted.name),
@@ -104,9 +105,11 @@ def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
             replace(one, first_partitions=sum(not entry.name for entry in one.partitions))
             for one in wanted.sources
         ),
-        shards=place_shards(state.snapshot, len(wanted.shards), wanted.replicas),
+        shards=tuple(
+            replace(old, leaf=new.leaf, other_leaves=new.other_leaves)
+            for old, new in zip(wanted.shards, placed, strict=True)
+        ),
         in_transit=(),
-        next_shard=0,
         epoch=1,
         topic=wanted.name,
         rules=RULES_NEWEST,

@@ -262,6 +262,17 @@ def test_a_valid_create_request_is_accepted() -> None:
     check_create(request, ControllerSettings())
 
 
+def test_a_rebuild_keeps_the_boundaries_of_split_shards() -> None:
+    shards = Shard(2, 0, 100, "a"), Shard(3, 100, 512, "a"), Shard(1, 512, SLOTS, "a")
+    serving = Collection("x", 1, shards=shards, next_shard=4)
+    state = CatalogState(Snapshot(collections={"x": serving}), 2)
+    state = state.applied([PutNode(Node("b", catalog_pb2.NODE_ROLE_LEAF, ""))])
+    state = state.applied(begun(state, serving))
+    rebuilt = state.applied(finished(state, serving, 2)).snapshot.collections["x"]
+    assert rebuilt.shards == tuple(replace(one, leaf="b") for one in shards)
+    assert rebuilt.unused_shard == 4
+
+
 def test_a_collection_keeps_its_rules_until_it_is_rebuilt() -> None:
     stored = Collection("x", 1, shards=(Shard(0, 0, SLOTS, "a"),))
     message = stored.to_proto()
