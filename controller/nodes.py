@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from alder.catalog.model import Node, Snapshot
 from alder.common_errors import conflict, invalid, over_limit, unsupported
+from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
 from controller.changes import CatalogState, Change, PutCollection, PutNode, RemoveNode
 from controller.collections.requests import TEXT_CHARACTERS_MAX
@@ -13,7 +14,7 @@ from controller.collections.requests import TEXT_CHARACTERS_MAX
 def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change]:
     """Returns the catalog change for a node's heartbeat, if the node is new or has changed.
 
-    Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED).
+    Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED, CONFLICT, ALREADY_EXISTS).
     """
     if not node.node_id or not node.role:
         raise invalid("a node needs an id and a role")
@@ -32,10 +33,30 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
                 "that are no longer used"
             )
         return (PutNode(replace(node, drained=False)),)
+    if holder := other_holder(snapshot, node):
+        raise conflict(
+            f"the process at {holder.address or 'the controller'} has the lease of {node.node_id}; "
+            "if it has stopped, this one takes over when that lease ends"
+        )
+    collections = snapshot.collections.values()
+    if node.role != known.role and any(node.node_id in one.shards_by_leaf() for one in collections):
+        raise AlderError(
+            Reason.ALREADY_EXISTS,
+            f"{node.node_id} is a leaf with replicas; give each process its own node_id",
+        )
     # Nodes of earlier versions send no generation. Keep the known one: leaves need it to
     # recognise outdated copies of shards.
     node = replace(node, generation=max(node.generation, known.generation), drained=known.drained)
     return () if node == known else (PutNode(node),)
+
+
+def other_holder(snapshot: Snapshot, node: Node) -> Node | None:
+    """Returns the live node that has the id of ``node`` at another address, if there is one.
+
+    A node in the controller's process has no address, and always gets its id.
+    """
+    known = snapshot.nodes.get(node.node_id)
+    return known if known and known.live and node.address not in ("", known.address) else None
 
 
 def changed(state: CatalogState, request: cluster_pb2.ChangeNodeRequest) -> Sequence[Change]:

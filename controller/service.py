@@ -34,10 +34,11 @@ from controller.collections import definitions, log_trimming, rebuild, requests,
 from controller.collections.creation import created
 from controller.collections.partitions import registered
 from controller.collections.redefinition import check_reveals_nothing, redefined
+from controller.duplicates import Duplicates
 from controller.jobs.service import Cluster
 from controller.jobs.survey import Survey
 from controller.liveness import Liveness
-from controller.nodes import announced
+from controller.nodes import announced, other_holder
 from controller.placement.new_shards import check_open_leaf
 from controller.settings import ControllerSettings
 
@@ -65,6 +66,7 @@ class Controller:
         self._log = log
         self._settings = settings or ControllerSettings()
         self._liveness = Liveness(self._settings.lease_s, monotonic_s)
+        self._duplicates = Duplicates(self._settings.lease_s, monotonic_s)
         self._catalog = Catalog(store, self._settings.snapshot_bytes_max, self._liveness.holds)
         self._defining = asyncio.Lock()
         self._reach: SourceReach | None = None
@@ -96,7 +98,7 @@ class Controller:
         """
         history = SourceHistory(self._log, reach)
         survey = Survey(directory, history, self._revisions_in_use, self._monotonic_s)
-        return Cluster(self._catalog, survey, self._settings.placement)
+        return Cluster(self._catalog, survey, self._settings.placement, self._duplicates.problems)
 
     def aggregators_have(self, revision: int) -> bool:
         """True if all live aggregators use at least this catalog revision (as last reported)."""
@@ -337,13 +339,17 @@ class Controller:
         """Renews a node's lease, or ends it if the node leaves.
 
         Commits to the catalog only if the node is new or changed. Raises AlderError:
-        INVALID_ARGUMENT for a node without id or role, LIMIT.
+        INVALID_ARGUMENT for a node without id or role, LIMIT, CONFLICT while the id is leased to
+        another address, ALREADY_EXISTS if the process there is running.
         """
         # A drained controller still accepts heartbeats, because the nodes in its own process leave
         # only after the drain.
         if not self._catalog.is_open:
             self._catalog.check_open()
         node = replace(Node.from_proto(request.node), live=not request.leaving)
+        if request.leaving and other_holder(self.snapshot, node):
+            return catalog_pb2.HeartbeatResponse(revision=self.snapshot.revision)
+        self._duplicates.check(self.snapshot, node)
         nodes_max = self._settings.nodes_max
         is_news = announced(self.snapshot, node, nodes_max)
         self._revisions_in_use[node.node_id] = request.revision_in_use

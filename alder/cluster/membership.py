@@ -71,11 +71,15 @@ class CatalogFollower:
         node: Node | None = None,
         lease: Lease | None = None,
         revision_in_use: Callable[[], int] | None = None,
+        on_duplicate: Callable[[AlderError], None] = lambda _: None,
     ) -> None:
         """Creates the follower. Only aggregators pass ``revision_in_use``.
 
         That callback returns the oldest catalog revision that a running query uses.
+        ``on_duplicate`` is called if another process runs with the node's id. The follower then
+        stops asking for a lease, so that it can't take the id when the other process restarts.
         """
+        self._on_duplicate = on_duplicate
         self._revision_in_use = revision_in_use
         self.snapshot = Snapshot()
         self._catalog = catalog
@@ -171,6 +175,11 @@ class CatalogFollower:
             except Unreachable:
                 pass  # The task that follows the catalog fails too, and logs the outage.
             except AlderError as error:
+                if error.reason is Reason.ALREADY_EXISTS:
+                    self._node = None
+                    self._lease.end()
+                    self._on_duplicate(error)
+                    return
                 outage.failed(error)
             with suppress(TimeoutError):
                 async with asyncio.timeout(delay_s):

@@ -16,7 +16,7 @@ LOG_PART: Final = "log"
 
 
 class State(enum.StrEnum):
-    """The ways in which a replica or the log can be unhealthy.
+    """The ways in which a replica, the log or a node can be unhealthy.
 
     An AlderError carries the state in its metadata, under the key ``state``. The key is omitted if
     the error's reason already implies the state.
@@ -45,6 +45,8 @@ class State(enum.StrEnum):
     """A shard has fewer live replicas than it should."""
     DIVERGED = "diverged"
     """Two replicas of a shard have different digests at the same positions."""
+    DUPLICATE = "duplicate"
+    """A second process tried to run with the id of a live node."""
 
 
 class Keeper(Protocol):

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
 
-from alder.catalog.model import Node
+from alder.catalog.model import Node, Snapshot
 from alder.cluster.lease import Lease
 from alder.cluster.membership import CatalogFollower, Directory
 from alder.common_errors import invalid, unavailable
@@ -33,7 +33,7 @@ from alder.v1 import (
 )
 from alder_server.guard.service import OthersHave
 from alder_server.nodes.metrics import Probes, serve_metrics
-from alder_server.nodes.process import IS_STOPPING
+from alder_server.nodes.process import FAIL, IS_STOPPING
 from alder_server.nodes.security import (
     Security,
     Services,
@@ -78,12 +78,19 @@ async def follow(
     """Starts a catalog follower, which keeps a local copy of the catalog up to date.
 
     Waits until the first copy has arrived. If ``node`` is given, the follower also registers that
-    node in the catalog.
+    node in the catalog, and the process fails if another one runs with that node's id.
     """
-    follower = CatalogFollower(catalog, node, lease, revision_in_use)
+    follower = CatalogFollower(catalog, node, lease, revision_in_use, FAIL.get())
     await start(stack, follower.start, follower.stop)
+
+    def has_joined(snapshot: Snapshot) -> bool:
+        if node is None or not node.address:
+            return snapshot.revision > 0
+        known = snapshot.nodes.get(node.node_id)
+        return known is not None and (known.role, known.address) == (node.role, node.address)
+
     begun_s = time.monotonic()
-    while not await follower.wait_until(lambda snapshot: snapshot.revision > 0, 1):
+    while not await follower.wait_until(has_joined, 1):
         waited_s = time.monotonic() - begun_s
         if waited_s >= SNAPSHOT_S_MAX or IS_STOPPING.get()():
             raise unavailable(

@@ -35,6 +35,8 @@ IS_STOPPING: Final[ContextVar[Callable[[], bool]]] = ContextVar("stopping", defa
 
 A signal does not interrupt startup, so long waits during startup must poll this function.
 """
+FAIL: Final[ContextVar[Callable[[Exception], None]]] = ContextVar("fail", default=lambda _: None)
+"""Holds a function that stops the process in an orderly way, and ends it with the given error."""
 
 
 def run_until_signal(build: Build, warnings: Sequence[str] = ()) -> None:
@@ -100,12 +102,20 @@ def allow_open_files() -> None:
 async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
     stop = asyncio.Event()
     IS_STOPPING.set(stop.is_set)
+    failures: list[Exception] = []
+
+    def fail(error: Exception) -> None:
+        failures.append(error)
+        stop.set()
+
+    FAIL.set(fail)
     loop = asyncio.get_running_loop()
     for number in signals:
         loop.add_signal_handler(number, stop.set)
     loop.set_exception_handler(log_lost_exception)
     tasks = [asyncio.create_task(one()) for one in (summarize_repeats, sample_disks_forever)]
     async with AsyncExitStack() as stack:
+        stack.callback(_raise_first, failures)
         line = await build(stack)
         # Exclude modules and services from garbage collection, because they live as long as the
         # process. Scanning them would pause all threads for tens of milliseconds each time.
@@ -119,3 +129,8 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
         task.cancel()
     await asyncio.wait(tasks)
     logger.info("stopped")
+
+
+def _raise_first(failures: Sequence[Exception]) -> None:
+    if failures:
+        raise failures[0]

@@ -3,7 +3,7 @@
 import asyncio
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ from alder.cluster.jobs import Job, JobKind
 from alder.common_errors import invalid
 from alder.runtime.machine import THIS_HOST, machine_if
 from alder.runtime.metrics import Sample
-from alder.v1 import cluster_pb2
+from alder.v1 import cluster_pb2, common_pb2
 from controller import nodes
 from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutAutoBalance, PutCollection
@@ -35,13 +35,23 @@ class Cluster:
     Use it between :meth:`start` and :meth:`close`, while the catalog is open.
     """
 
-    def __init__(self, catalog: Catalog, survey: Survey, settings: PlacementSettings) -> None:
+    def __init__(
+        self,
+        catalog: Catalog,
+        survey: Survey,
+        settings: PlacementSettings,
+        node_problems: Callable[[], list[common_pb2.Problem]],
+    ) -> None:
         self._catalog = catalog
         self._survey = survey
         self._settings = settings
         self._runner = JobRunner(catalog, survey, settings.grace_s)
         self._audit = Audit(catalog, survey, settings.audit_interval_s)
-        self.problems = self._audit.problems
+        self._node_problems = node_problems
+
+    def problems(self) -> list[common_pb2.Problem]:
+        """The current problems of nodes and shards."""
+        return [*self._node_problems(), *self._audit.problems()]
 
     async def start(self) -> None:
         """Starts the background tasks, which resume the jobs in the catalog."""
