@@ -15,6 +15,7 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder_log.appending import Submission
 from alder_log.group import Group
+from alder_log.place import Refusal
 
 
 class Timestamps:
@@ -104,8 +105,15 @@ class GroupCommitter:
         try:
             await self.write(group)
         except AlderError as error:
-            for entry, _ in placed:
-                self._fail(entry, error)
+            unwritten = [entry for entry, _ in placed]
+            if isinstance(error, Refusal) and (half := len(unwritten) // 2):
+                # The store does not say which payload it refused. Halving finds it, and stores the
+                # others in their order.
+                await self._commit(unwritten[:half])
+                await self._commit(unwritten[half:])
+            else:
+                for entry in unwritten:
+                    self._fail(entry, error)
             return
         group.publish()
         for entry, ends in placed:

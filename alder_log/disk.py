@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
-from alder_log.place import Place, Recovered, Storage
+from alder_log.place import Place, Recovered, Refusal, Storage
 from alder_log.settings import LogSettings
 
 logger = logging.getLogger(__name__)
@@ -78,12 +78,14 @@ class LogDisk:
             raise self._with_advice(error) from error
 
     async def write(self, work: Callable[[Storage], _Result]) -> _Result:
-        """Runs ``work`` on the writer thread. Raises AlderError(UNAVAILABLE, CORRUPT)."""
+        """Runs ``work`` on the writer thread. Raises Refusal, AlderError(UNAVAILABLE, CORRUPT)."""
         if self.failure is not None:
             raise self.failure.with_traceback(None)
         storage = self._open()
         try:
             return await self._on_writer(lambda: work(storage))
+        except Refusal:
+            raise
         except AlderError as error:
             raise self._fail(self._with_advice(error)) from error
         except Exception as error:

@@ -9,11 +9,19 @@ from typing import NamedTuple, Protocol
 import pyarrow as pa
 
 from alder.contract import arrow_ipc
+from alder.errors import AlderError
 from alder_log.appending import Payload
 from alder_log.block import COMPRESSION, Block
 from alder_log.history import Bounds, History
 from alder_log.records import joined
 from alder_log.topics import TopicSpec
+
+
+class Refusal(AlderError):
+    """The store refused one change, and a retry won't help.
+
+    Unlike after any other error of a write, nothing was changed and the store remains usable.
+    """
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ from alder_log.disk import LogDisk
 from alder_log.group import Group
 from alder_log.history import Bounds, next_generation
 from alder_log.newest_blocks import NewestBlocks
-from alder_log.place import Recovered
+from alder_log.place import Recovered, Refusal
 from alder_log.producers import Producer, Producers
 from alder_log.registry import Topics
 from alder_log.topics import Partition, Topic, TopicSpec
@@ -95,8 +95,14 @@ class Writes:
         histories = {partition.key: history for partition, history in group.histories.items()}
         for partition, end in group.ends.items():
             partition.sent_end = max(partition.sent_end, end)
-        with LATENCIES.timing(Timed.APPEND_WRITE):
-            await self._disk.write(lambda store: store.write(blocks, histories, group.producers))
+        producers = group.producers
+        try:
+            with LATENCIES.timing(Timed.APPEND_WRITE):
+                await self._disk.write(lambda store: store.write(blocks, histories, producers))
+        except Refusal:
+            for partition in group.ends:
+                partition.sent_end = partition.bounds.end
+            raise
         for block in blocks:
             self._newest.add(block)
             APPENDED_RECORDS.add(block.records)

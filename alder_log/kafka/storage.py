@@ -18,8 +18,8 @@ from alder_log.kafka.messages import KafkaPartition, Outgoing
 from alder_log.kafka.search import FETCH_WAIT_MS, settle, until_end
 from alder_log.kafka.state import INT64, Changes, State
 from alder_log.kafka.url import LogUrl
-from alder_log.kafka.writer import Writer
-from alder_log.place import PlacedBlock, ReadRange, Recovered, Storage
+from alder_log.kafka.writer import IdExpired, Writer
+from alder_log.place import PlacedBlock, ReadRange, Recovered, Refusal, Storage
 from alder_log.settings import LogSettings
 from alder_log.topics import TopicSpec
 
@@ -47,7 +47,7 @@ class KafkaPlace:
 
     def open(self) -> "KafkaStorage":
         """Creates the Kafka clients, with the current credentials."""
-        return KafkaStorage(self._url, self._largest_bytes + _SLACK_BYTES)
+        return KafkaStorage(self._url, self._largest_bytes + _SLACK_BYTES, self._leads)
 
     def check_reopening(self, failed: Storage | None) -> None:
         """Raises AlderError(UNAVAILABLE) if this controller is no longer the leader.
@@ -70,8 +70,10 @@ class KafkaPlace:
 class KafkaStorage:
     """An open log in Kafka. :meth:`recover` makes this instance the log's only writer."""
 
-    def __init__(self, url: LogUrl, message_bytes_max: int) -> None:
+    def __init__(self, url: LogUrl, message_bytes_max: int, leads: Callable[[], bool]) -> None:
         self._url = url
+        self._message_bytes_max = message_bytes_max
+        self._leads = leads
         self._brokers = Brokers(url.config_file, url.timeout_s)
         self._writer = Writer(self._brokers, url, message_bytes_max)
         self._cursors = Cursors(self._brokers)
@@ -79,12 +81,8 @@ class KafkaStorage:
 
     def recover(self) -> Recovered:
         """Fences earlier writers of the log, then loads the committed state."""
-        names, url = self._writer.take_over(), self._url.state
-        settle(self._brokers, url, 0)
-        with closing(self._brokers.consumer(url, _STATE_QUEUE_BYTES, FETCH_WAIT_MS)) as consumer:
-            consumer.assign([TopicPartition(url.topic, 0, OFFSET_BEGINNING)])
-            messages = until_end(self._brokers, url, consumer)
-            self._state.update({one.key() or b"": one.value() for one in messages})
+        names = self._writer.take_over()
+        self._state.update(self._state_changes(OFFSET_BEGINNING))
         # Skip topics that were deleted in Kafka. A write to such a topic would fail the whole
         # transaction, including the writes to other topics.
         recovered = self._state.recovered(lambda topic: self._url.topic(topic).topic in names)
@@ -172,7 +170,11 @@ class KafkaStorage:
             "retention.ms": str(topic.retention_ms or -1),
             "retention.bytes": "-1",
         }
-        self._writer.create(self._url.topic(topic), topic.partitions, config)
+        try:
+            self._writer.create(self._url.topic(topic), topic.partitions, config)
+        except Refusal:
+            self._commit(self._state.without(topic))
+            raise
 
     def delete_topic(self, topic: TopicSpec, next_timestamp_us: int) -> None:
         """Removes a topic and its records."""
@@ -190,8 +192,46 @@ class KafkaStorage:
 
     def _commit(self, changes: Changes, blocks: Sequence[Outgoing] = ()) -> None:
         name = self._url.state.topic
-        self._writer.commit([*blocks, *(Outgoing(name, 0, *one) for one in changes.items())])
+        messages = [*blocks, *(Outgoing(name, 0, *one) for one in changes.items())]
+        try:
+            try:
+                self._writer.commit(messages)
+            except IdExpired:
+                self._replace_writer()
+                self._writer.commit(messages)
+        except Refusal as error:
+            # Every write includes the state topic. If that is what Kafka refuses, the log is down.
+            if not blocks:
+                raise unavailable(error.message) from None
+            self._writer.abort()
+            self._replace_writer()
+            self._check_is_writer()
+            raise
         self._state.update(changes)
+
+    def _replace_writer(self) -> None:
+        """Continues with a new producer, unless another controller has written to the log.
+
+        Kafka does not check that: a new producer fences all others.
+        """
+        if self._leads():
+            failed = self._writer
+            self._writer = Writer(self._brokers, self._url, self._message_bytes_max)
+            self._writer.state_end = failed.state_end
+            failed.close()
+            self._writer.take_over()
+            if not self._state_changes(failed.state_end):
+                return
+        raise unavailable(f"the log at {self._url} can't be written: another controller writes now")
+
+    def _state_changes(self, offset: int) -> Changes:
+        """Reads what was committed to the state topic from this offset on."""
+        url = self._url.state
+        settle(self._brokers, url, 0)
+        with closing(self._brokers.consumer(url, _STATE_QUEUE_BYTES, FETCH_WAIT_MS)) as consumer:
+            consumer.assign([TopicPartition(url.topic, 0, offset)])
+            messages = until_end(self._brokers, url, consumer)
+            return {one.key() or b"": one.value() for one in messages}
 
     def _partition(self, topic: TopicSpec, number: int) -> KafkaPartition:
         return KafkaPartition(self._url.topic(topic), topic, number)

@@ -13,7 +13,7 @@ from alder_log.topics import TopicSpec
 
 _PREFIX: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _NUMBER: Final = re.compile(r"[1-9][0-9]?")
-_OPTIONS: Final = ("config_file", "replicas", "timeout_s")
+_OPTIONS: Final = ("config_file", "managed", "replicas", "timeout_s")
 _ID_VERSION: Final = 8
 """The UUID version that marks the id of a topic as stored in Kafka.
 
@@ -23,13 +23,18 @@ Version 8 is reserved for custom use. The ids of topics on disk have version 4.
 
 @dataclass(frozen=True, slots=True)
 class LogUrl:
-    """The parsed URL of a log in Kafka. ``replicas`` is the replication factor, or 0 if unset."""
+    """The parsed URL of a log in Kafka.
+
+    ``replicas`` is the replication factor, or 0 if unset. ``managed`` limits the settings of topics
+    to those that managed services accept.
+    """
 
     brokers: str
     prefix: str
     config_file: str | None = None
     replicas: int = 0
     timeout_s: int = 10
+    managed: bool = False
 
     @classmethod
     def parse(cls, url: str) -> "LogUrl":
@@ -55,11 +60,13 @@ class LogUrl:
                 f"{', '.join(_OPTIONS)}"
             )
         config_file = options.pop("config_file", None)
+        if (managed := options.pop("managed", "false")) not in ("true", "false"):
+            raise _wrong(f"its option managed must be true or false, not {managed!r}")
         for name, text in options.items():
             if not _NUMBER.fullmatch(text):
                 raise _wrong(f"its {name} must be a number from 1 to 99")
         numbers = {name: int(text) for name, text in options.items()}
-        return cls(parsed.brokers, parsed.topic, config_file, **numbers)
+        return cls(parsed.brokers, parsed.topic, config_file, managed=managed == "true", **numbers)
 
     def __str__(self) -> str:
         return f"kafka://{self.brokers}/{self.prefix}"

@@ -1,19 +1,20 @@
 """Writes the log to Kafka: creates and deletes topics, and commits transactions."""
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Final
 
-from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka import KafkaError, KafkaException, Message
 from confluent_kafka.admin import NewTopic
 
 from alder.catalog.kafka_url import TopicUrl
 from alder.common_errors import unavailable
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder.kafka.brokers import Brokers, Property
 from alder_log.kafka.messages import Outgoing
 from alder_log.kafka.url import LogUrl
+from alder_log.place import Refusal
 
 REPLICAS_DEFAULT: Final = 3
 _PAUSE_S: Final = 0.05
@@ -24,26 +25,72 @@ _STATE_CONFIG: Final = {
     "delete.retention.ms": "600000",
     "min.compaction.lag.ms": "0",
 }
+_MANAGED_SETTINGS: Final = (
+    "cleanup.policy",
+    "max.message.bytes",
+    "retention.bytes",
+    "retention.ms",
+)
+_MANAGED_MESSAGE_BYTES_MAX: Final = 8 << 20
+"""The topic settings and the message size that Amazon MSK Serverless accepts."""
+_TOO_LARGE: Final = (
+    Reason.LIMIT,
+    "send smaller records in smaller appends, or raise max.message.bytes of the collection's topic",
+)
+_BAD_SETTINGS: Final = (
+    Reason.UNSUPPORTED,
+    "for a managed service, add the option managed=true to the setting log, and check its option "
+    "replicas",
+)
+_REFUSALS: Final = {
+    KafkaError.MSG_SIZE_TOO_LARGE: _TOO_LARGE,
+    KafkaError.RECORD_LIST_TOO_LARGE: _TOO_LARGE,
+    KafkaError.POLICY_VIOLATION: _BAD_SETTINGS,
+    KafkaError.INVALID_CONFIG: _BAD_SETTINGS,
+    KafkaError.INVALID_REPLICATION_FACTOR: (
+        Reason.UNSUPPORTED,
+        "start the brokers that are down, or change the option replicas of the setting log",
+    ),
+    KafkaError.INVALID_PARTITIONS: (Reason.LIMIT, "use fewer log partitions"),
+    KafkaError.TOPIC_EXCEPTION: (Reason.INVALID_ARGUMENT, "use another name for the collection"),
+    KafkaError.INVALID_RECORD: (Reason.UNSUPPORTED, "undo changes to the settings of the topic"),
+    KafkaError.INVALID_TIMESTAMP: (Reason.UNSUPPORTED, "check the clock of the controller"),
+    KafkaError.TOPIC_DELETION_DISABLED: (
+        Reason.UNSUPPORTED,
+        "set delete.topic.enable=true on the brokers",
+    ),
+    KafkaError.TOPIC_AUTHORIZATION_FAILED: (
+        Reason.FORBIDDEN,
+        "the Kafka user needs ACLs on all topics with this prefix",
+    ),
+}
+"""The errors that concern one request and its topic, each with its reason and advice."""
 _ADVICE: Final = {
     KafkaError._FENCED: "another controller writes now, or a write took too long",
-    KafkaError.TOPIC_AUTHORIZATION_FAILED: (
-        "the Kafka user needs ACLs on all topics with this prefix"
-    ),
     KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: (
         "the Kafka user needs an ACL that allows Write on the prefix as a transactional id"
     ),
 }
 
 
+class IdExpired(AlderError):
+    """The brokers have forgotten the producer, by default after seven days without a write."""
+
+
 class Writer:
     """The Kafka producer that writes the log. Use it on one thread; its methods are blocking.
 
-    After an AlderError, discard the writer and create a new one.
+    After a failed commit, discard the writer and create a new one. Aborting is not enough: a batch
+    that a broker has refused leaves a gap in the producer's sequence numbers.
     """
 
     def __init__(self, brokers: Brokers, url: LogUrl, message_bytes_max: int) -> None:
+        self.state_end = 0
+        """The offset in the state topic after the last message that was committed."""
         self._brokers = brokers
         self._url = url
+        if url.managed:
+            message_bytes_max = min(message_bytes_max, _MANAGED_MESSAGE_BYTES_MAX)
         self._message_bytes_max = message_bytes_max
         self._replicas = url.replicas
         owned: dict[str, Property] = {
@@ -67,17 +114,32 @@ class Writer:
                 self._replicas = self._replicas or len(state.partitions[0].replicas)
             else:
                 self._replicas = self._replicas or min(len(listed.brokers), REPLICAS_DEFAULT)
-                self.create(url.state, 1, _STATE_CONFIG)
+                try:
+                    self.create(url.state, 1, _STATE_CONFIG)
+                except Refusal as error:
+                    raise unavailable(error.message) from None
+            # Without a connection, the next call would sleep for half a second before it retries.
+            self._producer.list_topics(url.state.topic, url.timeout_s)
             self._producer.init_transactions(url.timeout_s)
             return set(self._producer.list_topics(timeout=url.timeout_s).topics)
 
-    def commit(self, messages: Iterable[Outgoing]) -> None:
-        """Writes the messages atomically. After an error, the outcome is unknown."""
-        with self._calling():
+    def commit(self, messages: Sequence[Outgoing]) -> None:
+        """Writes the messages atomically. The last one must be for the state topic.
+
+        After a Refusal or IdExpired nothing was written. After other errors that is unknown.
+        """
+        delivered: list[Message] = []
+        with self._calling("store the records"):
             self._producer.begin_transaction()
-            for topic, partition, key, value in messages:
+            for topic, partition, key, value in messages[:-1]:
                 self._producer.produce(topic, value, key, partition)
+            for topic, partition, key, value in messages[-1:]:
+                self._producer.produce(
+                    topic, value, key, partition, on_delivery=lambda _, one: delivered.append(one)
+                )
             self._producer.commit_transaction(self._url.timeout_s)
+        for one in delivered:
+            self.state_end = (one.offset() or 0) + 1
 
     def create(self, topic: TopicUrl, partitions: int, config: Mapping[str, str]) -> None:
         """Creates a topic unless it exists, and waits until its partitions have leaders."""
@@ -88,8 +150,11 @@ class Writer:
         }
         if self._replicas == 1:
             durable["flush.messages"] = "1"
-        wanted = NewTopic(topic.topic, partitions, self._replicas, config={**config, **durable})
-        with self._calling(KafkaError.TOPIC_ALREADY_EXISTS):
+        settings = {**config, **durable}
+        if self._url.managed:
+            settings = {name: one for name, one in settings.items() if name in _MANAGED_SETTINGS}
+        wanted = NewTopic(topic.topic, partitions, self._replicas, config=settings)
+        with self._calling(f"create the topic {topic.topic}", KafkaError.TOPIC_ALREADY_EXISTS):
             admin = self._brokers.admin(topic)
             admin.create_topics([wanted], request_timeout=self._url.timeout_s)[topic.topic].result()
         deadline_s = time.monotonic() + self._url.timeout_s
@@ -104,9 +169,14 @@ class Writer:
 
     def delete(self, topic: TopicUrl) -> None:
         """Deletes a topic, if it exists."""
-        with self._calling(KafkaError.UNKNOWN_TOPIC_OR_PART):
+        with self._calling(f"delete the topic {topic.topic}", KafkaError.UNKNOWN_TOPIC_OR_PART):
             admin, name = self._brokers.admin(topic), topic.topic
             admin.delete_topics([name], request_timeout=self._url.timeout_s)[name].result()
+
+    def abort(self) -> None:
+        """Ends the transaction that was refused, so that the next writer need not wait for it."""
+        with self._calling():
+            self._producer.abort_transaction(self._url.timeout_s)
 
     def close(self) -> None:
         """Discards the Kafka producer.
@@ -117,12 +187,22 @@ class Writer:
         del self._producer
 
     @contextmanager
-    def _calling(self, harmless: int | None = None) -> Iterator[None]:
+    def _calling(self, request: str = "", harmless: int | None = None) -> Iterator[None]:
+        """Converts Kafka's errors. Only a call that names its ``request`` can raise a Refusal."""
         try:
             yield
         except KafkaException as failure:
             error: KafkaError = failure.args[0]
-            if error.code() != harmless:
-                why = _ADVICE.get(error.code(), error.str())
-                why = self._brokers.with_connection_error(self._url.state, why)
-                raise unavailable(f"the log at {self._url} can't be written: {why}") from None
+            code = error.code()
+            if code == harmless:
+                return
+            if request and code in _REFUSALS:
+                reason, advice = _REFUSALS[code]
+                message = f"Kafka at {self._url} refuses to {request} ({error.str()}); {advice}"
+                raise Refusal(reason, message) from None
+            why = _ADVICE.get(code, error.str())
+            why = self._brokers.with_connection_error(self._url.state, why)
+            kind = IdExpired if code == KafkaError.INVALID_PRODUCER_ID_MAPPING else AlderError
+            raise kind(
+                Reason.UNAVAILABLE, f"the log at {self._url} can't be written: {why}"
+            ) from None

@@ -42,7 +42,7 @@ class Broker:
     ``password`` adds a SASL PLAIN listener for :data:`USER` and for :data:`GUEST`, who is
     restricted by ACLs. ``key_store``, a PEM file with a PKCS #8 key and its certificates, adds a
     TLS listener. Both together also add a listener for SASL over TLS. ``host`` puts
-    :attr:`bootstrap` on another address of this machine.
+    :attr:`bootstrap` on another address of this machine. ``settings`` overrides broker properties.
     """
 
     def __init__(
@@ -52,6 +52,7 @@ class Broker:
         password: str = "",
         key_store: Path | None = None,
         host: str = LOOPBACK,
+        settings: dict[str, str] | None = None,
     ) -> None:
         self.port = port or free_port()
         self._host = host
@@ -63,6 +64,7 @@ class Broker:
         self._controller_port = free_port()
         self._directory = directory
         self._password = password
+        self._settings = settings or {}
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -102,7 +104,7 @@ class Broker:
         if not self.log_directory.exists():
             shutil.copytree(home / "formatted", self.log_directory)
         config = self._directory / "server.properties"
-        further = self._further_listeners()
+        further = self._further_listeners() | self._settings
         config.write_text(
             _properties(self._local_port, self._controller_port, self.log_directory, further)
         )

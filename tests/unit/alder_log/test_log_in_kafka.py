@@ -24,10 +24,11 @@ URL = "kafka://a:1,b:2/alder"
 
 
 @seed(1)
-@given(st.text(min_size=1), st.integers(1, 99))
-def test_options_of_the_url(path: str, replicas: int) -> None:
-    parsed = LogUrl.parse(f"{URL}?config_file={quote(path)}&replicas={replicas}")
-    assert parsed == LogUrl("a:1,b:2", "alder", path, replicas)
+@given(st.text(min_size=1), st.integers(1, 99), st.booleans())
+def test_options_of_the_url(path: str, replicas: int, managed: bool) -> None:
+    options = f"config_file={quote(path)}&replicas={replicas}&managed={str(managed).lower()}"
+    parsed = LogUrl.parse(f"{URL}?{options}")
+    assert parsed == LogUrl("a:1,b:2", "alder", path, replicas, managed=managed)
 
 
 @seed(1)
@@ -45,7 +46,8 @@ def test_any_text_is_a_url_or_refused(place: int, text: str) -> None:
 
 @pytest.mark.parametrize(
     "url",
-    ["a:1/p", "kafka://a:1", "kafka://u:pw@a:1/p", f"{URL}*", f"{URL}?replicas=0", f"{URL}?x"],
+    ["a:1/p", "kafka://a:1", "kafka://u:pw@a:1/p", f"{URL}*"]
+    + [f"{URL}?{option}" for option in ("replicas=0", "x", "managed=1")],
 )
 def test_the_error_for_an_invalid_url_shows_the_valid_form(url: str) -> None:
     with pytest.raises(AlderError, match='write log = "kafka://'):
