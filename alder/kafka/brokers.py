@@ -31,6 +31,7 @@ from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError, Reason
 from alder.kafka.client_errors import LastConnectionError
 from alder.kafka.logins import Login, login_of
+from alder.kafka.msk_iam import with_iam_login
 from alder.kafka.shared_call import SharedCall
 
 logger = logging.getLogger(__name__)
@@ -252,8 +253,9 @@ class Brokers:
     def _client(
         self, kind: Callable[..., T], url: TopicUrl, login: Login, properties: dict[str, Property]
     ) -> T:
+        settings = with_iam_login(properties, url.brokers)
         try:
-            return kind(properties, logger=logger, error_cb=self._last_errors[url.brokers].record)
+            return kind(settings, logger=logger, error_cb=self._last_errors[url.brokers].record)
         except KafkaException as error:
             raise _refused(url, login, error) from error
 
