@@ -166,6 +166,13 @@ async def status(
             *_replica_problems(working),
             *controller.problems,
         ],
+        warnings=sorted(
+            {
+                end.warning
+                for one, end in zip(collections, ends, strict=True)
+                if end.warning and IDENTITY.get().may(Right.OPERATE, one.log_topic)
+            }
+        ),
         machines=_machines(own, [controller, *described, *working]),
     )
 

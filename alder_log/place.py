@@ -69,6 +69,8 @@ class StoredTopic(NamedTuple):
     spec: TopicSpec
     bounds: Sequence[Bounds]
     histories: Sequence[History]
+    expired: Sequence[int] = ()
+    """For each partition, the offset before which all rows have expired; empty if not tracked."""
 
 
 @dataclass(frozen=True, slots=True)

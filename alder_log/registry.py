@@ -38,10 +38,11 @@ class Topics:
         """
         before = {topic.spec: topic for topic in self.by_name.values()}
         self.by_name = {}
-        for spec, bounds, histories in stored:
+        for spec, bounds, histories, expired in stored:
             topic = self.by_name[spec.name] = before.pop(spec) if spec in before else Topic(spec)
             for partition in topic.partitions:
                 partition.history = histories[partition.number]
+                partition.expired = expired[partition.number] if expired else 0
                 partition.sent_end = 0
                 partition.move(bounds[partition.number])
         for topic in before.values():

@@ -35,12 +35,14 @@ from alder_log.registry import Topics
 from alder_log.settings import LogSettings
 from alder_log.storage import LogDirectory
 from alder_log.topics import Topic, TopicSpec
+from alder_log.trimming.starts import Starts
 from alder_log.writing import Writes
 
 logger = logging.getLogger(__name__)
 RETENTION_CHECK_S: Final = 60.0
 """Time between two checks for records that are older than the retention of their topic."""
 _NAME_CHARACTERS_MAX: Final = 255
+_HOLD_MS_MAX: Final = 600_000
 _Arguments = TypeVarTuple("_Arguments")
 _Result = TypeVar("_Result")
 
@@ -68,16 +70,20 @@ class EmbeddedLog:
 
         It stays True until the log has been compared with the shards.
         """
-        self._settings = settings or LogSettings()
+        self.settings = settings or LogSettings()
         self._new_id = new_id
         self._place = LogDirectory(place) if isinstance(place, Path) else place
         self._directory = place if isinstance(place, Path) else None
-        self._disk = LogDisk(self._place, self._settings)
+        self._disk = LogDisk(self._place, self.settings)
         newest = NewestBlocks()
         self.reads = Reads(self.topics, self._disk, newest)
         self._writes = Writes(self.topics, self._disk, newest, clock_us)
+        self.starts = (
+            None if self._place.is_shared else Starts(self._disk, self.reads, self._change)
+        )
+        """Moves the start of partitions; None if the backend removes old records by itself."""
         self._exclusive = asyncio.Lock()
-        self._pending = ByteBudget(self._settings.pending_bytes_max)
+        self._pending = ByteBudget(self.settings.pending_bytes_max)
         self._changes: set[asyncio.Task[object]] = set()
 
     async def start(self) -> None:
@@ -90,7 +96,7 @@ class EmbeddedLog:
             self._writes.new_group,
             self._writes.write_group,
             self._exclusive,
-            self._settings.group_bytes_max,
+            self.settings.group_bytes_max,
             self._pending.give_back,
         )
         self.topics.is_open = True
@@ -143,9 +149,9 @@ class EmbeddedLog:
             raise invalid(
                 f"a topic's name must have 1 to {_NAME_CHARACTERS_MAX} characters; choose another"
             )
-        if not 1 <= request.partitions <= self._settings.partitions_max:
+        if not 1 <= request.partitions <= self.settings.partitions_max:
             raise invalid(
-                f"a topic must have 1 to {self._settings.partitions_max} partitions, "
+                f"a topic must have 1 to {self.settings.partitions_max} partitions, "
                 f"not {request.partitions}"
             )
         if request.retention_ms < 0:
@@ -161,7 +167,10 @@ class EmbeddedLog:
     ) -> log_pb2.DeleteTopicResponse:
         """Removes a topic and its records, if it exists, and wakes the readers that wait for it."""
         self.topics.check_open()
+        topic = self.topics.by_name.get(request.topic)
         await self._change(self._writes.delete, request.topic)
+        if topic and self.starts:
+            self.starts.note_deleted(topic)
         return log_pb2.DeleteTopicResponse()
 
     async def append(
@@ -207,8 +216,13 @@ class EmbeddedLog:
         CORRUPT, UNAVAILABLE.
         """
         topic = self.topics.get(request.topic)
+        if not 0 <= request.hold_ms <= _HOLD_MS_MAX:
+            raise invalid(f"hold_ms must be 0 to {_HOLD_MS_MAX}, not {request.hold_ms}")
+        topic.held_until_s = max(topic.held_until_s, time.monotonic() + request.hold_ms / 1_000)
         response = log_pb2.OffsetsResponse(
-            topic_id=str(topic.spec.topic_id), problem=self._problem(request.topic)
+            topic_id=str(topic.spec.topic_id),
+            problem=self._problem(request.topic),
+            warning=topic.warning,
         )
         moment_us = request.at_timestamp_us if request.HasField("at_timestamp_us") else None
         if moment_us is not None:
@@ -225,6 +239,8 @@ class EmbeddedLog:
                 begin_offset=bounds.begin,
                 end_offset=bounds.end,
                 generation=max(history.last_generation, 0),
+                expired_offset=partition.expired,
+                held_by=partition.held_by if self.starts else "Kafka applies its own retention",
             )
             for lost in history.lost:
                 entry.lost.add(begin=lost.begin, end=lost.end)
@@ -281,7 +297,7 @@ class EmbeddedLog:
         self, requests: AsyncIterator[log_pb2.AppendRequest]
     ) -> log_pb2.AppendResponse:
         self.topics.check_open()
-        call = AppendCall(self._settings.call_bytes_max)
+        call = AppendCall(self.settings.call_bytes_max)
         topic: Topic | None = None
         async for request in requests:
             self.topics.check_open()
@@ -306,7 +322,7 @@ class EmbeddedLog:
             partition = topic.partition(request.partition)
         if (sequence := request.sequence) < 0:
             raise invalid("the sequence number must not be negative")
-        batches = payloads(request, self._settings)
+        batches = payloads(request, self.settings)
         producer = await self._producer_of(topic.spec, request, batches)
         for payload in batches:
             await call.budget.take(payload.size_bytes)
@@ -361,7 +377,7 @@ class EmbeddedLog:
         # Kafka applies its retention also while no controller runs, so check soon after the start.
         due_s = time.monotonic() + (0 if self._place.is_shared else RETENTION_CHECK_S)
         while True:
-            await asyncio.sleep(self._settings.retry_s)
+            await asyncio.sleep(self.settings.retry_s)
             await self._disk.check_free_space()
             if self._disk.failure is not None:
                 # Reopening needs disk space, and a store that stays open can still be read.

@@ -33,3 +33,8 @@ class LogSettings:
     """The log rejects appends while its disk has less free space than this."""
     retry_s: float = 1.0
     """The interval between checks of free disk space, and between tries to reopen the store."""
+    trim_interval_s: float = 10.0
+    """The shortest interval between two rounds of trimming a topic.
+
+    A topic with a long retention is trimmed less often: 64 times per period, or every 5 minutes.
+    """

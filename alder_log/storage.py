@@ -8,7 +8,7 @@ import os
 import shutil
 import struct
 from collections.abc import Callable, Generator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -16,7 +16,7 @@ from typing import Final
 from alder.contract import arrow_ipc
 from alder.runtime.store.failures import FIRST_FILE, gone
 from alder.runtime.store.options import FamilyOptions
-from alder.runtime.store.rocksdb import Store, prefix_end
+from alder.runtime.store.rocksdb import Batch, Store, prefix_end
 from alder_log import block as blocks
 from alder_log.block import block_key, corrupt, partition_prefix
 from alder_log.history import Bounds, History
@@ -28,15 +28,23 @@ _META: Final = "meta"
 BLOCKS: Final = "blocks"
 FAMILIES: Final = {
     _META: FamilyOptions(),
-    BLOCKS: FamilyOptions(blobs=True, write_buffer_bytes=32 << 20),
+    BLOCKS: FamilyOptions(blobs=True, blobs_rewritten=False, write_buffer_bytes=32 << 20),
 }
 _TOPIC: Final = b"topic/"
 _BEGIN: Final = b"begin/"
+_EXPIRED: Final = b"expired/"
 _HISTORY: Final = b"history/"
 _PRODUCER: Final = b"producer/"
 _CONFIRMED: Final = b"confirmed"
 _TIMESTAMP: Final = b"timestamp"
 _INT64: Final = struct.Struct(">q")
+_GARBAGE_SHARE: Final = 3
+"""Blob files are rewritten while more than 1/N of them belongs to removed records.
+
+A file without live records disappears by itself, so this matters where topics share files.
+RocksDB's own collection would copy a quarter of the log in every compaction, garbage or not.
+"""
+_REWRITE_BYTES_MAX: Final = 1 << 30
 
 
 class LogStorage:
@@ -50,7 +58,9 @@ class LogStorage:
         records.
         """
         self._store = Store(path, FAMILIES, strict_wal=True)
+        self._path = path
         self.check_in_place = self._store.check_in_place
+        self.size_bytes = self._store.size_bytes
 
     def checkpoint(self, target: Path) -> None:
         """Copies the store to a new directory."""
@@ -71,7 +81,7 @@ class LogStorage:
             for partition in range(spec.partitions):
                 stored = known.get(partition_prefix(spec.key, partition))
                 histories.append(History() if stored is None else History.decode(stored))
-                begin = self._begin(spec, partition)
+                begin = begin_in(self._store, spec, partition)
                 end = max([begin, *(lost.end for lost in histories[-1].lost)])
                 last = self._store.last(BLOCKS, partition_prefix(spec.key, partition))
                 if last is not None:
@@ -79,7 +89,7 @@ class LogStorage:
                     end = max(end, block.end_offset)
                     next_timestamp_us = max(next_timestamp_us, block.end_timestamp_us)
                 bounds.append(Bounds(begin, end))
-            topics.append(StoredTopic(spec, bounds, histories))
+            topics.append(StoredTopic(spec, bounds, histories, expired_in(self._store, spec)))
         is_copy = self._store.get(_META, _CONFIRMED) != self._store.fingerprint()
         return Recovered(topics, producers_in(self._store), next_timestamp_us, is_copy)
 
@@ -126,12 +136,10 @@ class LogStorage:
 
         Raises AlderError(CORRUPT) if a block that the search reads is damaged or missing.
         """
-        prefix = partition_prefix(topic.key, partition)
         begin, end = bounds.begin, bounds.end
         while begin < end:
             middle = (begin + end) // 2
-            found = self._store.floor(BLOCKS, block_key(topic.key, partition, middle), prefix)
-            block = None if found is None else blocks.decode(topic.name, *found)
+            block = self.block_at(topic, partition, middle)
             if block is None or block.end_offset <= middle:
                 raise corrupt(topic.name, partition, middle, "it is missing")
             if block.first_timestamp_us > moment_us:
@@ -141,6 +149,12 @@ class LogStorage:
             else:
                 return block.first_offset + moment_us + 1 - block.first_timestamp_us
         return begin
+
+    def block_at(self, topic: TopicSpec, partition: int, offset: int) -> blocks.Block | None:
+        """The last block that begins at or before an offset. Raises AlderError(CORRUPT)."""
+        prefix = partition_prefix(topic.key, partition)
+        found = self._store.floor(BLOCKS, block_key(topic.key, partition, offset), prefix)
+        return None if found is None else blocks.decode(topic.name, *found)
 
     def expired_until(
         self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int
@@ -159,16 +173,42 @@ class LogStorage:
         self, topic: TopicSpec, partition: int, begin: int, next_timestamp_us: int
     ) -> None:
         """Removes the records before the offset ``begin``, which must be a block boundary."""
-        batch = self._store.batch()
-        prefix = partition_prefix(topic.key, partition)
-        batch.put(_META, _BEGIN + prefix, _INT64.pack(begin))
+        batch = self._starting_at(topic, partition, begin)
         batch.put(_META, _TIMESTAMP, _INT64.pack(next_timestamp_us))
-        batch.delete_range(BLOCKS, prefix, block_key(topic.key, partition, begin))
         self._store.write(batch, sync=True)
+
+    def trim(self, topic: TopicSpec, partition: int, begin: int, expired: int) -> None:
+        """Removes the records before the block boundary ``begin``. The last block must stay.
+
+        ``expired`` is the offset before which all rows have expired.
+        """
+        batch = self._starting_at(topic, partition, begin)
+        batch.put(_META, _EXPIRED + partition_prefix(topic.key, partition), _INT64.pack(expired))
+        self._store.write(batch, sync=True)
+
+    def reclaim(self, removed: Mapping[bytes, int]) -> None:
+        """Frees disk space. Any thread may call this.
+
+        ``removed`` maps the prefixes of partitions to offsets before which records were removed.
+        """
+        if removed:
+            self._store.flush_all()
+        for prefix, end in removed.items():
+            self._store.compact(BLOCKS, prefix, prefix + _INT64.pack(end))
+        total_bytes, garbage_bytes = self._store.blob_bytes(BLOCKS)
+        if garbage_bytes * _GARBAGE_SHARE > total_bytes:
+            # The copies need disk space before the old files are removed.
+            with suppress(OSError):
+                free_bytes = min(_REWRITE_BYTES_MAX, shutil.disk_usage(self._path).free // 2)
+                if free_bytes >= min(total_bytes, _REWRITE_BYTES_MAX // 4):
+                    self._store.rewrite_blobs(BLOCKS, min(1.0, free_bytes / total_bytes))
 
     def cut(self, topic: TopicSpec, partition: int, end: int) -> None:
         """Removes all records at or after the offset ``end``."""
         batch = self._store.batch()
+        # Log time goes back with the end, so trimmed rows may no longer count as expired.
+        for number in range(topic.partitions):
+            batch.delete(_META, _EXPIRED + partition_prefix(topic.key, number))
         first = block_key(topic.key, partition, end)
         batch.delete_range(BLOCKS, first, partition_prefix(topic.key, partition + 1))
         if found := self._store.floor(BLOCKS, first, partition_prefix(topic.key, partition)):
@@ -202,6 +242,7 @@ class LogStorage:
         for partition in range(topic.partitions):
             prefix = partition_prefix(topic.key, partition)
             batch.delete(_META, _BEGIN + prefix)
+            batch.delete(_META, _EXPIRED + prefix)
             batch.delete(_META, _HISTORY + prefix)
             batch.delete_range(BLOCKS, prefix, partition_prefix(topic.key, partition + 1))
         self._store.write(batch, sync=True)
@@ -210,10 +251,12 @@ class LogStorage:
         """Closes the store. Call it only when no other call is running."""
         self._store.close()
 
-    def _begin(self, topic: TopicSpec, partition: int) -> int:
-        stored = self._store.get(_META, _BEGIN + partition_prefix(topic.key, partition))
-        begin: int = _INT64.unpack(stored)[0] if stored is not None else 0
-        return begin
+    def _starting_at(self, topic: TopicSpec, partition: int, begin: int) -> Batch:
+        batch = self._store.batch()
+        prefix = partition_prefix(topic.key, partition)
+        batch.put(_META, _BEGIN + prefix, _INT64.pack(begin))
+        batch.delete_range(BLOCKS, prefix, block_key(topic.key, partition, begin))
+        return batch
 
     def _blocks(
         self, topic: TopicSpec, partition: int, offset: int, end: int
@@ -277,9 +320,26 @@ def topics_in(store: Store) -> list[TopicSpec]:
     return list(map(TopicSpec.from_json, _entries(store, _TOPIC).values()))
 
 
+def begin_in(store: Store, topic: TopicSpec, partition: int) -> int:
+    """Loads the first offset of a partition from a log's store."""
+    return _offset(store, _BEGIN + partition_prefix(topic.key, partition))
+
+
+def expired_in(store: Store, topic: TopicSpec) -> list[int]:
+    """Loads the offset of each partition before which all rows have expired."""
+    prefixes = (partition_prefix(topic.key, number) for number in range(topic.partitions))
+    return [_offset(store, _EXPIRED + prefix) for prefix in prefixes]
+
+
 def producers_in(store: Store) -> dict[bytes, bytes]:
     """Loads the progress of all producers from a log's store."""
     return _entries(store, _PRODUCER)
+
+
+def _offset(store: Store, key: bytes) -> int:
+    stored = store.get(_META, key)
+    offset: int = 0 if stored is None else _INT64.unpack(stored)[0]
+    return offset
 
 
 def _entries(store: Store, prefix: bytes) -> dict[bytes, bytes]:

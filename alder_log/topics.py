@@ -60,6 +60,10 @@ class Partition:
         self.number = number
         self.bounds = Bounds()
         self.history = History()
+        self.expired = 0
+        """The offset before which no shard needs a record in order to be built from nothing."""
+        self.held_by = ""
+        """Why the last round of trimming did not remove more."""
         self.sent_end = 0
         """The end offset of the last write sent to the store, even if its outcome is unknown."""
         self._changed = Signal()
@@ -91,6 +95,10 @@ class Topic:
         self.deleted = False
         self.damage: AlderError | None = None
         """The corruption that a read has found, if any."""
+        self.held_until_s = 0.0
+        """The monotonic time until which a reader has asked that the topic is not trimmed."""
+        self.warning = ""
+        """Set if the topic keeps records that the operator probably expects to be gone."""
         self.partitions = [Partition(self, number) for number in range(spec.partitions)]
         self._turn = 0
         self._turn_bytes = 0

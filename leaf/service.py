@@ -27,6 +27,7 @@ from leaf.calls.checkpoint import CheckpointCalls
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.index_check import IndexCheckCalls
 from leaf.calls.kept_partials import keep_partials
+from leaf.calls.log_needs import LogNeedsCalls
 from leaf.calls.proof import VerifyCalls
 from leaf.calls.push import PushCalls
 from leaf.calls.quarantine import QuarantineCalls
@@ -161,6 +162,7 @@ class Leaf:
             readiness,
             self._copier,
             activity,
+            LogNeedsCalls(shards, self._store, self._copy_threads),
             self._directory,
             self._disk_free_bytes,
             settings,

@@ -61,12 +61,17 @@ class Backup:
     async def create(self) -> BackupManifest:
         """Takes the backup. If it raises AlderError or OSError, the store has no new backup."""
         backup_id = await asyncio.to_thread(self.store.next_id)
+        gaps: set[tuple[str, int, int]] = set()
         for _ in range(ATTEMPTS_MAX):
             manifest = BackupManifest(backup_id=backup_id, created_us=time.time_ns() // 1_000)
             async with AsyncExitStack() as stack:
                 if held := await self._hold_all(stack):
-                    await self._copy(held, manifest)
-                    return manifest
+                    # If the log was trimmed past a copied shard, the shard has advanced since. A
+                    # gap that shows twice exists on the server too, and must not prevent backups.
+                    earlier, gaps = gaps, _gaps(held)
+                    if gaps <= earlier:
+                        await self._copy(held, manifest)
+                        return manifest
         raise conflict(
             f"the backup failed {ATTEMPTS_MAX} times because a collection was being created, "
             "dropped, rebuilt, split, merged or redriven, or was missing in the log; run `alder "
@@ -219,6 +224,17 @@ def _check_log_is_ahead(held: Sequence[_Held], catalog: Snapshot) -> None:
                         f"{leaf.node_id} is ahead of the log of {part.topic}, which ends at "
                         f"{end}; run `alder status`, and take the backup when the log is repaired"
                     )
+
+
+def _gaps(held: Sequence[_Held]) -> set[tuple[str, int, int]]:
+    """The topic, partition and position of each copied shard that is before the log's start."""
+    *leaves, control = held
+    gaps = set()
+    for part in (part for leaf in leaves for part in leaf.checkpoint.parts):
+        at = PositionVector.from_proto(part.positions)
+        begin = PositionVector.from_proto(control.checkpoint.topics[part.topic].begin)
+        gaps |= {(part.topic, key[1], at[key]) for key in begin if at[key] < begin[key]}
+    return gaps
 
 
 def _name(node_id: str) -> str:

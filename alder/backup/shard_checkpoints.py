@@ -18,6 +18,7 @@ from alder.backup.claims import claimed
 from alder.backup.store import BackupStore
 from alder.backup.transfer import AT_ONCE, Tell, download, move_all
 from alder.catalog.model import Collection, Snapshot
+from alder.catalog.positions import PositionVector
 from alder.catalog.shards import Replica, Shard
 from alder.common_errors import ignoring, unavailable
 from alder.contract.checkpoints import CheckpointClient
@@ -94,6 +95,14 @@ class ShardCheckpoints:
             with ignoring(Reason.CORRUPT):
                 return await self.run(partial(self.store.manifest, one, name.folder))
         return None
+
+    async def covered(self, name: ShardName) -> PositionVector:
+        """The positions that both the newest checkpoint of a shard and its fallback have reached.
+
+        The result is empty if the shard has no checkpoint.
+        """
+        stored = await self.newest(name, 1) or await self.newest(name)
+        return PositionVector.from_proto(stored.parts[0].positions) if stored else PositionVector()
 
     async def download(
         self, name: ShardName, stored: BackupManifest, target: Path, tell: Tell

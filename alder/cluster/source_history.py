@@ -11,7 +11,7 @@ from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.catalog.sources import SourcePartition
 from alder.contract.interfaces import LogClient, SourceReach
-from alder.contract.log_reach import BEGINNING, missing_in_log
+from alder.contract.log_reach import BEGINNING, expired_in, missing_in_log
 from alder.v1 import log_pb2
 
 ASK_TIMEOUT_S: Final = 10.0
@@ -36,6 +36,13 @@ class History(Protocol):
         """
         ...
 
+    async def expired(self, collection: Collection) -> PositionVector:
+        """The positions to which a replica may skip, because all earlier rows have expired.
+
+        :meth:`missing` does not count those records. Raises AlderError if the log can't be reached.
+        """
+        ...
+
 
 class WholeHistory:
     """A :class:`History` for sources that never lose records."""
@@ -46,6 +53,10 @@ class WholeHistory:
 
     async def ends(self, collection: Collection) -> PositionVector:
         """Reports no end offsets."""
+        return BEGINNING
+
+    async def expired(self, collection: Collection) -> PositionVector:
+        """Reports that nothing may be skipped."""
         return BEGINNING
 
 
@@ -67,10 +78,9 @@ class SourceHistory:
         position, the tailer detects that instead. The tailer then stops reading and reports the
         problem.
         """
-        if any(source.url == LOG_SOURCE for source in collection.sources):
-            request = log_pb2.OffsetsRequest(topic=collection.log_topic)
-            offsets = await self._log.offsets(request, ASK_TIMEOUT_S)
-            if missing := missing_in_log(collection, offsets, since):
+        if offsets := await self._offsets(collection):
+            skipped = skippable(collection, offsets)
+            if missing := missing_in_log(collection, offsets, since, skipped):
                 return missing
         if not any(
             source.is_topic if since.offsets else source.url != LOG_SOURCE
@@ -87,12 +97,29 @@ class SourceHistory:
         ends = PositionVector()
         if any(source.url != LOG_SOURCE for source in collection.sources):
             ends = await self._reach.ends(collection, ASK_TIMEOUT_S)
-        if all(source.url != LOG_SOURCE for source in collection.sources):
+        if not (offsets := await self._offsets(collection)):
             return ends
-        request = log_pb2.OffsetsRequest(topic=collection.log_topic)
-        offsets = await self._log.offsets(request, ASK_TIMEOUT_S)
         of_log = {(LOG_SOURCE, one.partition): one.end_offset for one in offsets.partitions}
         return PositionVector({**ends.offsets, **of_log})
+
+    async def expired(self, collection: Collection) -> PositionVector:
+        """The positions to which a replica may skip, because all earlier rows have expired."""
+        offsets = await self._offsets(collection)
+        return skippable(collection, offsets) if offsets else BEGINNING
+
+    async def _offsets(self, collection: Collection) -> log_pb2.OffsetsResponse | None:
+        if all(source.url != LOG_SOURCE for source in collection.sources):
+            return None
+        request = log_pb2.OffsetsRequest(topic=collection.log_topic)
+        return await self._log.offsets(request, ASK_TIMEOUT_S)
+
+
+def skippable(collection: Collection, offsets: log_pb2.OffsetsResponse) -> PositionVector:
+    """The positions to which a replica of the collection may skip over trimmed records.
+
+    Only a sole replica may skip, because digests cover expired rows too, and replicas must agree.
+    """
+    return expired_in(offsets) if collection.replicas == 1 else BEGINNING
 
 
 def topics_since(collection: Collection, since: PositionVector) -> Collection:

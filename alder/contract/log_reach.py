@@ -21,11 +21,15 @@ def expired_in(offsets: log_pb2.OffsetsResponse) -> PositionVector:
 
 
 def missing_in_log(
-    collection: Collection, offsets: log_pb2.OffsetsResponse, since: PositionVector = BEGINNING
+    collection: Collection,
+    offsets: log_pb2.OffsetsResponse,
+    since: PositionVector = BEGINNING,
+    skipped: PositionVector = BEGINNING,
 ) -> str:
     """Describes the records after ``since`` that the log no longer has; empty if there are none.
 
-    Raises AlderError(UNAVAILABLE) while it is unknown whether the log was rolled back.
+    Records before ``skipped`` do not count. Raises AlderError(UNAVAILABLE) while it is unknown
+    whether the log was rolled back.
     """
     name = collection.log_topic
     if offsets.problem.state == State.UNCONFIRMED:
@@ -41,11 +45,13 @@ def missing_in_log(
                 f"the log of {name} ends at offset {bounds.end_offset} in partition {number}, and "
                 f"had been read up to {position}"
             )
-        begin = bounds.begin_offset
+        begin, position = bounds.begin_offset, max(position, skipped[LOG_SOURCE, number])
         if begin > position and not _is_skipped(collection, number, position, begin):
             # A seek keeps the rows before the gap, but can't help a shard that has none.
             has_rows = any(since.offsets.values())
             remedy = seek_past_gap(name, LOG_SOURCE) if has_rows else _accept_loss(name)
+            if bounds.expired_offset == begin:
+                remedy = f"the earlier rows have expired, so `alder rebuild {name}` loses none"
             return f"the log of {name} begins at offset {begin} in partition {number} ({remedy})"
         for lost in unaccepted_losses(collection, bounds):
             if lost.end > position:

@@ -27,7 +27,7 @@ def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
                     f"the log of {topic} has no offset {end} in partition {number}",
                 )
         for number, end in ends.items():
-            spec, _, histories = topics[topic]
+            spec, _, histories, _ = topics[topic]
             storage.cut(spec, number, end)
             history = {partition_prefix(spec.key, number): histories[number].before(end)}
             storage.write((), history, {})

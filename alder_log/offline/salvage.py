@@ -19,7 +19,15 @@ from alder.runtime.store.salvage import readable_copies, unless_damaged
 from alder_log.block import Block, block_key, decode, encode, partition_prefix
 from alder_log.history import Bounds, History
 from alder_log.offline.rewriting import forget_producers_ahead
-from alder_log.storage import BLOCKS, FAMILIES, LogStorage, producers_in, topics_in
+from alder_log.storage import (
+    BLOCKS,
+    FAMILIES,
+    LogStorage,
+    begin_in,
+    expired_in,
+    producers_in,
+    topics_in,
+)
 from alder_log.topics import TopicSpec
 
 _OFFSET_MAX: Final = 1 << 48
@@ -87,7 +95,8 @@ class _Remains(NamedTuple):
     blobs: deque[_Blob]
 
     def copy_to(self, log: LogStorage) -> Salvaged:
-        end, history = 0, History()
+        # Blob files may still hold trimmed blocks, which must not come back.
+        end, history = self._copy_start(log), History()
         while block := self._next(end):
             if block.first_offset > end:
                 history = history.with_lost(Bounds(end, block.first_offset))
@@ -96,6 +105,17 @@ class _Remains(NamedTuple):
             end = block.end_offset
         log.write((), {partition_prefix(self.spec.key, self.number): history}, {})
         return Salvaged(self.spec.name, self.number, end, history.lost)
+
+    def _copy_start(self, log: LogStorage) -> int:
+        """Copies how far the partition was trimmed, and returns its first offset."""
+        begin = expired = 0
+        for store in self.stores:
+            with unless_damaged():
+                begin = max(begin, begin_in(store, self.spec, self.number))
+                expired = max(expired, expired_in(store, self.spec)[self.number])
+        if begin:
+            log.trim(self.spec, self.number, begin, expired)
+        return begin
 
     def _next(self, offset: int) -> Block | None:
         """The first intact block at or after an offset."""

@@ -1,4 +1,4 @@
-"""``alder log``: shows the state of the embedded log, and recovers after it has lost records."""
+"""``alder log``: shows and trims the embedded log, and recovers after it has lost records."""
 
 import shutil
 import time
@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from alder.catalog.model import LOG_SOURCE
+from alder.catalog.model import LOG_SOURCE, LogTrimming
 from alder.cli.commands.rebuild import finish_rebuild
 from alder.cli.connecting import connect
 from alder.cli.errors import CommandError
@@ -30,7 +30,7 @@ TIMEOUT_S: Final = 120.0
 
 @click.group()
 def log() -> None:
-    """Show the log, or recover after it lost records."""
+    """Show or trim the log, or recover after it lost records."""
 
 
 @log.command()
@@ -38,7 +38,7 @@ def log() -> None:
 @format_option
 @server_option
 def status(names: tuple[str, ...], form: str, server: str | None) -> None:
-    """Show the identity, generation, offsets and lost records of each collection's log."""
+    """Show the offsets and lost records of each collection's log, and what holds its start."""
     with connect(server) as connection, _channel(server) as channel:
         chosen = names or sorted({one.log_topic for one in connection.collections()})
         topics = [_described(channel, name) for name in chosen]
@@ -59,6 +59,44 @@ def status(names: tuple[str, ...], form: str, server: str | None) -> None:
         ),
         right=("partition", "generation", "begin", "end"),
     )
+    for topic in topics:
+        for reason in dict.fromkeys(filter(None, (one["held_by"] for one in topic["partitions"]))):
+            click.echo(printable(f"{topic['collection']} keeps its first records because {reason}"))
+
+
+@log.command()
+@click.argument("name")
+@click.option(
+    "--checkpointed",
+    is_flag=True,
+    help="Also remove records whose rows have not expired, once checkpoints cover them. The "
+    "checkpoints are then the only copy of these rows outside the shards.",
+)
+@server_option
+def trim(name: str, checkpointed: bool, server: str | None) -> None:
+    """From now on, remove records from the log of NAME once they are past its retention.
+
+    This is the default for new collections. A rebuild or a restore can't bring removed records
+    back, and a record in quarantine can't be redriven once it is removed.
+    """
+    _set_trimming(server, name, LogTrimming.CHECKPOINTED if checkpointed else LogTrimming.EXPIRED)
+    what = "that checkpoints cover" if checkpointed else "that are past its retention"
+    click.echo(f"{name} removes the records {what}; `alder log status {name}` shows how far")
+
+
+@log.command()
+@click.argument("name")
+@server_option
+def keep(name: str, server: str | None) -> None:
+    """From now on, keep all records in the log of NAME, even if their rows have expired."""
+    _set_trimming(server, name, LogTrimming.KEEP)
+    click.echo(f"{name} keeps all records that its log has")
+
+
+def _set_trimming(server: str | None, name: str, trimming: LogTrimming) -> None:
+    request = catalog_pb2.SetLogTrimmingRequest(collection=name, trimming=trimming.value)
+    with connect(server), _channel(server) as channel:
+        channel.unary("Catalog.set_log_trimming", request, TIMEOUT_S)
 
 
 @log.command("new-generation")
@@ -187,6 +225,8 @@ def _described(channel: Channel, name: str) -> dict[str, Any]:
                 "generation": one.generation,
                 "begin": one.begin_offset,
                 "end": one.end_offset,
+                "expired": one.expired_offset,
+                "held_by": one.held_by,
                 "lost": [(lost.begin, lost.end) for lost in one.lost],
             }
             for one in offsets.partitions
@@ -200,9 +240,11 @@ def _lost(channel: Channel, name: str) -> int:
 
 
 def _lacking(channel: Channel, name: str) -> int:
-    """Counts the records that were lost, or removed from the start of the log."""
+    """Counts the records that were lost, or removed from the start before they had expired."""
     return sum(
-        one["begin"] + sum(max(end - max(begin, one["begin"]), 0) for begin, end in one["lost"])
+        one["begin"]
+        - one["expired"]
+        + sum(max(end - max(begin, one["begin"]), 0) for begin, end in one["lost"])
         for one in _described(channel, name)["partitions"]
     )
 

@@ -50,6 +50,12 @@ from alder_server.serve.standalone import Standalone, StandaloneSettings, standa
     help="Number of processes that run queries, beside the one that ingests. With 0, one process "
     "does both.  [default: 1 to 4 on Linux, by the number of cores; 0 elsewhere]",
 )
+@click.option(
+    "--checkpoints",
+    metavar="STORE",
+    help="A directory on another disk, or s3://BUCKET/PREFIX, for regular checkpoints of the "
+    "shards. The log of a collection with a key is trimmed only behind them.",
+)
 @memory_option
 @gateway_options
 @security_options
@@ -62,6 +68,7 @@ def serve(
     shards: int | None,
     config: Path | None,
     query_processes: int | None,
+    checkpoints: str | None,
     pg_port: str,
     http_port: str,
     metrics_port: int | None,
@@ -78,6 +85,7 @@ def serve(
         check_listen(listen)
         table = load_with_options(config, options)
         settings = settings_from(StandaloneSettings, table, str(config))
+        settings = replace(settings, checkpoints=checkpoints or settings.checkpoints)
         if shards is not None:
             settings = replace(
                 settings, controller=replace(settings.controller, shards_default=shards)

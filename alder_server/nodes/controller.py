@@ -15,6 +15,7 @@ from alder.contract.checkpoints import CONTROLLER
 from alder.v1 import backup_pb2
 from alder_log import EmbeddedLog, LogSettings
 from alder_log.guard import LogGuard, hold_copy
+from alder_log.trimming.trimmer import LogTrimmer
 from alder_server.nodes.elected import ElectedController, Leading
 from alder_server.nodes.kafka_log import check_kind, log_of
 from alder_server.nodes.parts import (
@@ -76,6 +77,8 @@ async def _lead(
     reach = TailersReach(follower, directory)
     controller.ask_about_sources(reach)
     await controller.guard_log(LogGuard(log, lambda: controller.snapshot, directory))
+    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory)
+    await start(stack, trimmer.start, trimmer.close)
     cluster = controller.cluster(directory, reach)
     await start(stack, cluster.start, cluster.close)
     directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))

@@ -25,6 +25,7 @@ from alder.contract.interfaces import CatalogClient
 from alder.v1 import catalog_pb2
 from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
 from alder_log.guard import LogGuard
+from alder_log.trimming.trimmer import LogTrimmer
 from alder_server.nodes.aggregator import SPILL
 from alder_server.nodes.budget import MemoryBudget
 from alder_server.nodes.controller import control_checkpoints, control_plane
@@ -69,6 +70,8 @@ class StandaloneSettings:
     tls: TlsSettings = field(default_factory=TlsSettings)
     memory_bytes: int = 0
     """The memory budget of all processes together; 0 for the default."""
+    checkpoints: str = ""
+    """The directory or bucket in which the leaves store regular checkpoints; empty for none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +182,7 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
             history=history,
             documents=merged_documents(settings.tailer.decode),
             peers=directory,
+            checkpoints=settings.checkpoints,
         )
         directory.add_leaf(node.node_id, leaf, leaf.prover)
         directory.add_checkpoints(node.node_id, leaf.checkpoints)
@@ -192,6 +196,8 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     directory.add_tailer(node.node_id, tailer)
     await start(stack, tailer.start, tailer.close)
     await follow(stack, catalog, node, lease)
+    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory)
+    await start(stack, trimmer.start, trimmer.close)
     cluster = controller.cluster(directory, reach)
     await start(stack, cluster.start, cluster.close)
     host = server.listen.rpartition(":")[0]

@@ -15,6 +15,7 @@ from typing import Final
 
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey, PositionVector
+from alder.contract.log_reach import BEGINNING
 from alder_server.verify.model import Coverage, Range, Refusal
 
 BLOCK_OFFSETS: Final = 4096
@@ -43,16 +44,20 @@ def coverage_of(
     begins: Mapping[PartitionKey, int],
     unreadable: Mapping[PartitionKey, str],
     wanted: Wanted,
+    expired: PositionVector = BEGINNING,
 ) -> Coverage:
     """Decides which shards and offset ranges to compare, as of the positions ``at``.
 
     The dict ``begins`` maps each partition to its first available offset. The dict ``unreadable``
-    contains an error message for each partition that can't be read at all.
+    contains an error message for each partition that can't be read at all. Records before
+    ``expired`` have no visible rows, so a comparison without them is still complete.
     """
-    everything = [Range(key, 0, end) for key, end in sorted(at.offsets.items()) if end]
+    ends = sorted(at.offsets.items())
+    everything = [Range(key, expired[key], end) for key, end in ends if end > expired[key]]
     left, refusals = _left(everything, begins, unreadable)
     shards = tuple(wanted.shards or sorted(shard.shard for shard in collection.shards))
-    coverage = Coverage(at, shards, tuple(left), not refusals, True, tuple(refusals))
+    whole = not refusals and not expired.offsets
+    coverage = Coverage(at, shards, tuple(left), whole, True, tuple(refusals))
     if refusals and collection.keyed:
         coverage = _without_beginning(coverage, collection)
     fraction = wanted.fraction

@@ -19,12 +19,13 @@ from alder.client import connect
 from alder.client.credentials import credentials_for
 from alder.common_errors import invalid
 from alder.contract.health import State
-from alder.contract.log_reach import unaccepted_losses
+from alder.contract.log_reach import expired_in, unaccepted_losses
 from alder.errors import AlderError, Reason
 from alder.rpc.clients import catalog_client, log_client, verify_client
 from alder.v1 import catalog_pb2, log_pb2, proof_pb2
 from alder_server.verify.compare import Limits, ShardComparison, with_retries
 from alder_server.verify.coverage import Wanted, coverage_of
+from alder_server.verify.log_hold import holding_start
 from alder_server.verify.model import Coverage, Finding, Kind, Refusal, Report, ShardResult
 from alder_server.verify.replay import TAILER_SETTINGS, replayed, scratch_directory
 from tailer.discovery.reach import Reach, reach_of
@@ -85,8 +86,9 @@ class _Verification:
 
     async def run(self) -> Report:
         collection = await self._collection()
-        coverage = await self._coverage(collection)
-        shards = await self._compared(collection, coverage) if coverage.ranges else []
+        async with holding_start(self._log, collection.name) as bounds:
+            coverage = await self._coverage(collection, bounds)
+            shards = await self._compared(collection, coverage) if coverage.ranges else []
         damaged = any(shard.damaged for shard in shards)
         checks, faults = (0, []) if damaged else await self._check_index(coverage)
         return Report(
@@ -116,7 +118,7 @@ class _Verification:
             f"there is no collection {name!r}; `alder collection list` lists the collections",
         )
 
-    async def _coverage(self, collection: Collection) -> Coverage:
+    async def _coverage(self, collection: Collection, bounds: log_pb2.OffsetsResponse) -> Coverage:
         known = {shard.shard for shard in collection.shards}
         unknown = sorted(set(self._settings.wanted.shards) - known)
         if unknown:
@@ -124,8 +126,9 @@ class _Verification:
                 f"{collection.name} has no shard {unknown[0]}; `alder shards` lists its shards"
             )
         at = self._settings.at or await self._reached(collection)
-        begins, unreadable = await self._sources(collection)
-        return coverage_of(collection, at, begins, unreadable, self._settings.wanted)
+        begins, unreadable = await self._sources(collection, bounds)
+        wanted = self._settings.wanted
+        return coverage_of(collection, at, begins, unreadable, wanted, expired_in(bounds))
 
     async def _reached(self, collection: Collection) -> PositionVector:
         """Returns, for each partition, the highest position that any shard has reached.
@@ -145,7 +148,7 @@ class _Verification:
         return reached
 
     async def _sources(
-        self, collection: Collection
+        self, collection: Collection, bounds: log_pb2.OffsetsResponse
     ) -> tuple[dict[PartitionKey, int], dict[PartitionKey, str]]:
         """Finds out which records the collection's sources still have.
 
@@ -162,8 +165,6 @@ class _Verification:
                     if one.lost:
                         unreadable[key] = one.lost
                 continue
-            request = log_pb2.OffsetsRequest(topic=collection.name)
-            bounds = await self._log.offsets(request, ASK_S_MAX)
             if bounds.problem.state == State.WENT_BACK:
                 raise AlderError(Reason.IDENTITY_CHANGED, bounds.problem.message)
             for bound in bounds.partitions:

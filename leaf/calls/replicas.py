@@ -15,6 +15,7 @@ from alder.contract.health import State, state_of
 from alder.runtime.store.failures import store_failure
 from alder.v1.leaf_pb2 import ReplicaReport, ReplicasRequest, ReplicasResponse
 from leaf.calls.activity import Activity
+from leaf.calls.log_needs import LogNeedsCalls
 from leaf.calls.readiness import Readiness
 from leaf.node.copying.copier import Copier
 from leaf.node.open_shards import ShardKey, Shards
@@ -24,12 +25,13 @@ from leaf.shard.shard import Shard
 
 @dataclass(frozen=True, slots=True)
 class ReplicaCalls:
-    """Builds replica reports without reading any store or waiting for queries."""
+    """Builds replica reports without waiting for queries."""
 
     shards: Shards
     readiness: Readiness
     copier: Copier
     activity: Activity
+    log_needs: LogNeedsCalls
     directory: Path
     disk_free_bytes: Callable[[], int]
     settings: LeafSettings
@@ -55,6 +57,8 @@ class ReplicaCalls:
         response = ReplicasResponse(replicas=map(self._report, keys))
         if request.with_fragments:
             response.fragments.extend(self.activity.fragments(request.collection_id))
+        if request.with_log_needs:
+            await self.log_needs.add_to(response.replicas)
         opened = {key: shard for key in keys if (shard := shards.get(key))}
         await asyncio.to_thread(self._measure, response, opened, request.with_digests)
         return response

@@ -5,6 +5,8 @@ The replica is refilled from its sources, and must reach the positions that it l
 end offsets of its sources, as fetched at some time after the replica was opened. That is far
 enough, because no earlier query can have seen rows beyond these offsets.
 
+If the log was trimmed, the replica skips the records whose rows had all expired.
+
 The end offset of a file is known only after the file has been read.
 """
 
@@ -14,12 +16,15 @@ from concurrent.futures import Executor
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from alder.catalog.model import Collection
+from alder.catalog.positions import PositionVector
 from alder.cluster.source_history import History, target_of
 from alder.errors import AlderError
 from leaf.node.copying.copier import Copier
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.replica_directory import beyond_repair
 from leaf.node.threads import uninterrupted
+from leaf.rows.push_acceptance import PushHeader
 from leaf.shard.shard import Shard
 
 
@@ -66,7 +71,8 @@ class Refills:
                 self.changed()
             if missing:
                 complete.refill_problem = "its sources lack records, so it waits for a copy"
-            if missing or since is None:
+            expired = await self.history.expired(collection)
+            if missing or (since is None and shard.view.positions.reaches(expired)):
                 return
             target, unknown = target_of(collection, await self.history.ends(collection))
             if unknown:
@@ -75,8 +81,30 @@ class Refills:
                     "is not being read"
                 )
                 return
+            skips = _skips(collection, shard, expired, self.shards.placement.snapshot.assignment)
             with self.shards.using([key]) as held:
                 if held.get(key) is shard:
-                    await uninterrupted(self.threads, lambda: complete.rebuild_to(target))
+                    await uninterrupted(self.threads, lambda: _resume(shard, target, skips))
         except AlderError as error:
             complete.refill_problem = f"the end of the sources is not known: {error.message}"
+
+
+def _skips(
+    collection: Collection, shard: Shard, expired: PositionVector, assignment: int
+) -> list[PushHeader]:
+    """Pushes without rows that take a shard past the records that were trimmed as expired."""
+    shard_map, at = (collection.collection_id, collection.epoch), shard.view.positions
+    return [
+        PushHeader(
+            *shard_map, *key, collection.source(key[0]).topic_id, at[key], end, -1, assignment
+        )
+        for key, end in expired.offsets.items()
+        if at[key] < end
+    ]
+
+
+def _resume(shard: Shard, target: PositionVector, skips: list[PushHeader]) -> None:
+    # The target comes first. At an earlier cut, the skipped rows had not expired yet.
+    shard.completeness.rebuild_to(target.merged(shard.completeness.owed or target))
+    for push in skips:
+        shard.apply(push, push.epoch, b"", b"", False)

@@ -98,7 +98,11 @@ class Scrubber:
         since = shard.completeness.refill_since
         at = shard.view.positions if since is None else since
         with suppress(AlderError):
-            if self._was_emptied(key) or await self.history.missing(collection, at):
+            if (
+                self._was_emptied(key)
+                or await self.history.missing(collection, at)
+                or not at.reaches(await self.history.expired(collection))
+            ):
                 return await self.copier.replace(key, at)
         return False
 

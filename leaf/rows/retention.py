@@ -136,6 +136,21 @@ class LogTime:
         steps = [step for step in reached if step is not None]
         return max(steps) * self.step_us - self.retain_us if steps else None
 
+    def rows_since(self, oldest_us: int) -> RowIds:
+        """The rows that advanced the clock, from the step on at which ``oldest_us`` applies.
+
+        A shard that is built again has the same clock only if it gets these rows, even though
+        their event times may have expired.
+        """
+        first_step = (oldest_us + self.retain_us) // self.step_us
+        rows = [
+            _row_id(number, start.place)
+            for number, starts in enumerate(self.streams)
+            for start in starts
+            if start.step >= first_step
+        ]
+        return np.asarray(rows, dtype=np.int64)
+
     def missing(self, ends: RowIds) -> int | None:
         """Checks whether a cut is too old to query, given the collection's ``history`` setting.
 

@@ -115,6 +115,13 @@ def places_of(row_ids: RowIds) -> NDArray[np.int64]:
     return row_ids & PLACE_MAX
 
 
+def first_row_ids(row_ids: RowIds) -> RowIds:
+    """Returns the smallest of the given row ids for each source partition, in ascending order."""
+    ascending = np.sort(row_ids)
+    first: RowIds = ascending[np.diff(streams_of(ascending), prepend=-1) != 0]
+    return first
+
+
 def last_row_ids(row_ids: RowIds) -> RowIds:
     """Returns the largest of the given row ids for each source partition, in ascending order."""
     ascending = np.sort(row_ids)

@@ -26,6 +26,7 @@ from leaf.indexes.row_sets import RowSet, no_rows, of_numbers
 from leaf.indexes.terms import term_offsets
 from leaf.indexes.zones import ZoneMap
 from leaf.rows.pushed_rows import column_type
+from leaf.rows.row_ids import first_row_ids
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
 from leaf.segment.columns import ColumnPages
 from leaf.segment.documents import DOCUMENTS, DocumentReader
@@ -70,6 +71,11 @@ class Segment:
     def last_row_ids(self) -> Rows:
         """The segment's largest row id from each source partition."""
         return np.asarray(self._meta.last_row_ids, dtype=np.int64)
+
+    @cached_property
+    def first_row_ids(self) -> Rows:
+        """The segment's smallest row id from each source partition. Raises AlderError(CORRUPT)."""
+        return first_row_ids(np.asarray(self.uncached("_birth")))
 
     def row_ids(self) -> Rows:
         """Reads the row id of every row. Raises AlderError(CORRUPT).

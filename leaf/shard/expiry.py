@@ -16,11 +16,13 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from alder.catalog.positions import PositionVector
 from alder.runtime.store.rocksdb import Batch, Store
 from leaf.format import keyspace
-from leaf.rows.row_ids import RowIds
+from leaf.rows.row_ids import RowIds, first_row_ids, streams_of
 from leaf.rows.tombstones import TombstoneBlock, Tombstones, before, is_member
 from leaf.segment.reader import Segment
+from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import are_stored
 from leaf.snapshot.view import ShardView
 
@@ -71,6 +73,30 @@ def purge_of(view: ShardView) -> Purge | None:
     dead = [block.deleted[before(block.deleted_by, ends)] for block in view.tombstones.blocks]
     distinct = np.unique(np.concatenate(dead)) if dead else np.empty(0, dtype=np.int64)
     return Purge(ends, distinct, view.log_time.oldest_us(ends))
+
+
+def first_unexpired(view: ShardView) -> PositionVector:
+    """The positions from which a shard without a key can be built again with the same results.
+
+    Event times may lie in the future, so the age of a record does not tell whether its rows have
+    expired. Raises AlderError(CORRUPT).
+    """
+    if not view.log_time.retain_us:
+        return PositionVector()
+    oldest_us = view.log_time.oldest_us(view.log_time.floor())
+    if oldest_us is None:
+        oldest_us = np.iinfo(np.int64).min
+    needed = [view.log_time.rows_since(oldest_us)]
+    parts: list[Segment | MemtableChunk] = [*view.segments, *view.tail]
+    for part in parts:
+        if isinstance(part, Segment) and part.time_low_us >= oldest_us:
+            needed.append(part.first_row_ids)
+        elif part.rows and part.time_high_us >= oldest_us:
+            needed.append(first_row_ids(part.row_ids()[part.times() >= oldest_us]))
+    firsts = first_row_ids(np.concatenate(needed))
+    keys = (view.streams[number] for number in streams_of(firsts).tolist())
+    offsets = zip(keys, view.streams.offsets_of(firsts).tolist(), strict=True)
+    return PositionVector({**view.positions.offsets, **dict(offsets)})
 
 
 def tombstones_kept(view: ShardView, purge: Purge) -> TombstoneBlock:

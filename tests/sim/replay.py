@@ -4,6 +4,7 @@ import argparse
 import sys
 
 from sim_store import Violation
+from sim_trimming import TrimmingWorld
 from sim_world import World
 
 
@@ -11,7 +12,9 @@ def main() -> int:
     """Runs the seed, and returns exit code 1 if an invariant is violated."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, required=True)
-    world = World(parser.parse_args().seed)
+    parser.add_argument("--trimming", action="store_true", help="the run with a trimmed log")
+    arguments = parser.parse_args()
+    world = (TrimmingWorld if arguments.trimming else World)(arguments.seed)
     failure = ""
     try:
         world.run()

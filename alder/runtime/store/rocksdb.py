@@ -18,8 +18,10 @@ from typing import Final
 
 from rocksdict import (
     AccessType,
+    BottommostLevelCompaction,
     Checkpoint,
     ColumnFamily,
+    CompactOptions,
     DBRecoveryMode,
     Rdict,
     RdictIter,
@@ -40,6 +42,7 @@ from alder.runtime.store.options import (
 )
 
 _DEFAULT: Final = "default"
+_BLOB_GC: Final = "enable_blob_garbage_collection"
 
 
 class Batch:
@@ -167,6 +170,28 @@ class Store:
         """Frees the disk space of deleted keys in ``[begin, end)``."""
         with self._writing():
             self._families[family].compact_range(begin, end)
+
+    def blob_bytes(self, family: str) -> tuple[int, int]:
+        """The size of a family's blob files, and how much of that belongs to deleted values."""
+        with self._reading():
+            value = self._families[family].property_int_value
+            total = value("rocksdb.live-blob-file-size")
+            return total or 0, value("rocksdb.live-blob-file-garbage-size") or 0
+
+    def rewrite_blobs(self, family: str, share: float) -> None:
+        """Copies the live values of the oldest ``share`` of blob files, and removes these files.
+
+        It is meant for a family without ``blobs_rewritten``. Releases the GIL.
+        """
+        everything = CompactOptions()
+        everything.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+        with self._writing():
+            opened = self._families[family]
+            opened.set_options({_BLOB_GC: "true", "blob_garbage_collection_age_cutoff": str(share)})
+            try:
+                opened.compact_range(None, None, everything)
+            finally:
+                opened.set_options({_BLOB_GC: "false"})
 
     def sync(self) -> None:
         """Makes every earlier write durable. Releases the GIL."""

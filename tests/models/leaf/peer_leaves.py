@@ -77,6 +77,9 @@ class Leaves:
     async def ends(self, collection: Collection) -> PositionVector:
         return PositionVector({("log", 0): self.end})
 
+    async def expired(self, collection: Collection) -> PositionVector:
+        return START
+
     def path(self, name: str, shard: int = 0) -> Path:
         return self.directory / name / "1-c" / str(shard)
 

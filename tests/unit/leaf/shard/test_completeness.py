@@ -44,6 +44,9 @@ class Sources:
     async def ends(self, collection: Collection) -> PositionVector:
         return PositionVector({AT: self.end})
 
+    async def expired(self, collection: Collection) -> PositionVector:
+        return BEGINNING
+
 
 def life(
     directory: Path,

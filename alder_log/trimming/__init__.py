@@ -1,0 +1,1 @@
+"""Removes old records from the embedded log once nothing needs them."""
