@@ -277,8 +277,9 @@ def test_hash_postings_find_every_row(values: list[str]) -> None:
             page = pages[int(names[row])]
             found = postings.rows_with_hashes(page, np.asarray([alone[row]]), bits, "it").tolist()
             same = [1000 * n for n in range(len(values)) if alone[n] == alone[row]]
-            assert set(same) <= set(found) <= {1000 * n for n in range(len(values))}
-            assert found == sorted(found)
+            assert set(found) <= {1000 * n for n in range(len(values))}
+            # False positives have another hash, so they may come before or after these rows.
+            assert [one for one in found if one in same] == same
             if row == same[0] // 1000:
                 others += len({alone[found_row // 1000] for found_row in found}) - 1
         assert others <= 2 + len(values) // 8, "few values share the bits that are kept"
