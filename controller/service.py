@@ -421,13 +421,13 @@ class Controller:
         offsets = await self._log.offsets(asked, timeout_s)
         if not request.accept_loss:
             since = rebuild.log_begins(offsets) if request.from_earliest else expired_in(offsets)
-            rebuild.check_sources(request.name, missing_in_log(serving, offsets, since))
+            rebuild.check_sources(request, missing_in_log(serving, offsets, since))
         begins = PositionVector()
         if self._reach is not None and any(one.url != LOG_SOURCE for one in wanted.sources):
             if request.from_earliest:
                 begins = await self._reach.begins(wanted, timeout_s)
             wanted = rebuild.without_lost(wanted, offsets, begins)
-            rebuild.check_sources(request.name, await self._reach.missing(wanted, timeout_s))
+            rebuild.check_sources(request, await self._reach.missing(wanted, timeout_s))
         await self._wait_for_leaf(timeout_s)
 
         def decide(state: CatalogState) -> Sequence[Change]:

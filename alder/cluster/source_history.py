@@ -87,7 +87,15 @@ class SourceHistory:
             for source in collection.sources
         ):
             return ""
-        return await self._reach.missing(collection, REACH_TIMEOUT_S, since)
+        missing = await self._reach.missing(collection, REACH_TIMEOUT_S, since)
+        if missing and not since.offsets:
+            # The tailer names a seek only for a replica that has rows to keep.
+            name = collection.log_topic
+            missing += (
+                f" (`alder rebuild {name} --from-earliest` deletes the rows of records that a "
+                f"topic has removed, and `alder source {name} remove SOURCE` all rows of a source)"
+            )
+        return missing
 
     async def ends(self, collection: Collection) -> PositionVector:
         """The current end offset of each partition.

@@ -10,7 +10,7 @@ from typing import Any, Final
 import click
 
 from alder.catalog.model import LOG_SOURCE, LogTrimming
-from alder.cli.commands.rebuild import finish_rebuild
+from alder.cli.commands.rebuild import finish_rebuild, from_earliest_option
 from alder.cli.connecting import connect
 from alder.cli.errors import CommandError
 from alder.cli.options import format_option, print_json, print_table, server_option
@@ -122,9 +122,19 @@ def new_generation(name: str, server: str | None) -> None:
 
 @log.command("accept-loss")
 @click.argument("name")
+@from_earliest_option
+@click.option(
+    "--remove-source",
+    "removed",
+    metavar="SOURCE",
+    multiple=True,
+    help="Also remove this source and its rows, because it can't be read again.",
+)
 @click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 @server_option
-def accept_loss(name: str, yes: bool, server: str | None) -> None:
+def accept_loss(
+    name: str, from_earliest: bool, removed: tuple[str, ...], yes: bool, server: str | None
+) -> None:
     """Rebuild NAME from its log, and delete the rows whose records the log no longer has.
 
     That includes the records before the log's first offset, even if a shard still has their rows.
@@ -134,6 +144,10 @@ def accept_loss(name: str, yes: bool, server: str | None) -> None:
     with connect(server) as connection, _channel(server) as channel:
         before = connection.status()
         click.echo(_loss_text(before, name, _lacking(channel, name)), err=True)
+        if from_earliest:
+            click.echo("The rows of records that topics have removed are deleted too.", err=True)
+        if removed:
+            click.echo(f"All rows of {', '.join(removed)} are deleted too.", err=True)
         if not yes:
             click.confirm("Continue?", abort=True)
         try:
@@ -143,7 +157,13 @@ def accept_loss(name: str, yes: bool, server: str | None) -> None:
             if state_of(error) != State.WENT_BACK:
                 raise
         step = catalog_pb2.REBUILD_STEP_BEGIN
-        request = catalog_pb2.RebuildRequest(name=name, step=step, accept_loss=True)
+        request = catalog_pb2.RebuildRequest(
+            name=name,
+            step=step,
+            accept_loss=True,
+            from_earliest=from_earliest,
+            remove_sources=removed,
+        )
         built = channel.unary("Catalog.rebuild", request, TIMEOUT_S).collection
         finish_rebuild(connection, name, built.collection_id)
         _new_generation(channel, name)

@@ -14,7 +14,7 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.sources import SkippedRange, SourcePartition
 from alder.common_errors import conflict, invalid
 from alder.errors import AlderError, Reason
-from alder.v1 import log_pb2
+from alder.v1 import catalog_pb2, log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections.sources import joined
 from controller.placement.new_shards import place_shards
@@ -52,19 +52,29 @@ def log_begins(offsets: log_pb2.OffsetsResponse) -> PositionVector:
     )
 
 
-def check_sources(name: str, missing: str) -> None:
+def check_sources(request: catalog_pb2.RebuildRequest, missing: str) -> None:
     """Rejects a rebuild if records that the collection has ingested are gone from its sources.
 
     The argument ``missing`` describes those records. If it is not empty, this function raises
     AlderError(OUT_OF_RANGE).
     """
-    if missing:
-        raise AlderError(
-            Reason.OUT_OF_RANGE,
-            f"{name} can't be rebuilt without losing rows: {missing}. It is left as it is. The "
-            "option --from-earliest gives up the oldest records of the log and of topics, and "
-            f"`alder source {name} remove SOURCE` gives up a whole source",
-        )
+    if not missing:
+        return
+    name = request.name
+    earliest, remove = "The option --from-earliest", f"`alder source {name} remove SOURCE`"
+    if request.accept_loss:
+        # Other rebuilds are refused as long as the log lacks records.
+        options = "".join(f" --remove-source {one}" for one in request.remove_sources)
+        command = f"alder log accept-loss {name}{options}"
+        earliest = f"`{command} --from-earliest`"
+        remove = f"`{command}{' --from-earliest' * request.from_earliest} --remove-source SOURCE`"
+    remedy = f"{remove} gives up a whole source"
+    if not request.from_earliest:
+        remedy = f"{earliest} gives up the oldest records of the log and of topics, and {remedy}"
+    raise AlderError(
+        Reason.OUT_OF_RANGE,
+        f"{name} can't be rebuilt without losing rows: {missing}. It is left as it is. {remedy}",
+    )
 
 
 def check_serves(collection: Collection) -> None:

@@ -11,7 +11,6 @@ checked here.
 """
 
 from alder.catalog.model import Collection
-from alder.contract.log_reach import seek_past_gap
 from alder.errors import AlderError, Reason
 from tailer.partition.events import Offsets, Push, ReplicaId
 from tailer.partition.grouping import maybe_behind
@@ -45,7 +44,6 @@ async def check_may_skip(
     if incomplete := replicas - response.complete:
         raise AlderError(
             Reason.OUT_OF_RANGE,
-            f"{lost}, so shard {min(incomplete).shard} can't be refilled; restore a backup that "
-            f"has these records with `alder backup restore`, or, "
-            f"{seek_past_gap(collection.name, 'SOURCE')}",
+            f"{lost}, so shard {min(incomplete).shard} can't be refilled from it; unless a copy "
+            "replaces that shard, `alder status` lists it with the commands that recover it",
         )
