@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shutil
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -409,3 +410,25 @@ def test_an_operator_trims_and_can_still_verify_rebuild_and_restore(stream: Stre
         shell.run("rm -r data && alder backup restore backups --data data")
         shell.run(serve)
         assert numbers() == stream.visible()
+
+
+def test_a_collection_that_is_created_again_resumes_with_the_named_seek(stream: Stream) -> None:
+    """The catalog is lost without a backup, and the log no longer begins at offset 0."""
+    stream.life(stream.fill)
+    with terminal(stream.root) as shell:
+        shell.run("rm -r data/leaf-* data/catalog.sqlite* && touch data/catalog.sqlite")
+        shell.run("alder serve --data data &")
+        shell.run(f"alder collection create t --time at --retain '{RETAIN_S} seconds' --shards 1")
+        named = eventually(
+            lambda: re.findall(
+                r"`(alder source [^`]+)`", " ".join(shell.run("alder status --all").stdout.split())
+            ),
+            "the advice",
+        )
+        for command in dict.fromkeys(named):
+            shell.run(f"echo y | {command}")
+        with shell.connect() as connection:
+            sql = "SELECT list(n ORDER BY n) FROM t"
+            eventually(
+                lambda: connection.execute(sql).fetchone() == (stream.visible(),), "all rows"
+            )
