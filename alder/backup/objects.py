@@ -5,13 +5,15 @@ import os
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 import obstore
+from obstore.exceptions import BaseError
 
 from alder.common_errors import invalid
-from alder.runtime.s3 import as_unavailable, open_s3
+from alder.runtime.s3 import as_unavailable, demands_checksum, open_s3
 
 _UNFINISHED: Final = ".unfinished"
 
@@ -124,9 +126,9 @@ class S3Objects:
 
     def __init__(self, bucket: str, prefix: str, retries: int) -> None:
         self._url = f"s3://{bucket}"
-        with self._errors():
-            # Some stores don't support the bulk delete request.
-            self._store = open_s3(bucket, prefix, retries, disable_bulk_delete=True)
+        self._open = partial(open_s3, bucket, prefix, retries)
+        with as_unavailable(self._url, OSError):
+            self._store = self._open()
 
     def listing(self, folder: str) -> dict[str, Listed]:
         with self._errors():
@@ -153,7 +155,13 @@ class S3Objects:
 
     def put(self, key: str, data: bytes) -> None:
         with self._errors():
-            obstore.put(self._store, key, data, use_multipart=False)
+            try:
+                obstore.put(self._store, key, data, use_multipart=False)
+            except BaseError as error:
+                if not demands_checksum(error):
+                    raise
+                self._store = self._open(checksums=True)
+                obstore.put(self._store, key, data, use_multipart=False)
 
     @contextmanager
     def _errors(self) -> Iterator[None]:

@@ -49,6 +49,9 @@ class EtcdSharedStore:
         result = EtcdTransactionResult.FromString(await self._call("Txn", request))
         return str(result.header.revision) if result.succeeded else None
 
+    async def wait_until_writable(self, key: str) -> None:
+        """Does nothing: etcd has no limit for each key."""
+
     async def keys(self, folder: str) -> list[str]:
         # "0" is the character after "/".
         request = EtcdKeys(key=self._key(f"{folder}/"), end=self._key(f"{folder}0"), keys_only=True)

@@ -1,18 +1,30 @@
 """Implements ``SharedStore``, the key-value store that controllers share, on S3.
 
 The version of a value is its ETag, and compare-and-swap is a PUT with If-Match or If-None-Match.
+
+Some stores, such as Cloudflare R2, allow one write a second to each key. Once a store has rejected
+a write for its rate, all writes keep that pace. Other stores are not slowed down, because every
+change of the catalog writes the same key.
 """
 
 import asyncio
-from collections.abc import Awaitable
+import time
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from obstore.exceptions import AlreadyExistsError, PreconditionError
+from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 
-from alder.runtime.s3 import as_unavailable, open_s3
+from alder.runtime.s3 import as_unavailable, demands_checksum, is_throttled, open_s3
 from controller.election.shared_store import Versioned
 
+if TYPE_CHECKING:
+    from obstore import PutMode, PutResult
+
+WRITE_INTERVAL_S: Final = 1.0
+_PACED_URLS: Final[set[str]] = set()
+"""Shared by all instances, so that the leader knows what the check at startup has found."""
 _Result = TypeVar("_Result")
 
 
@@ -22,9 +34,12 @@ class S3SharedStore:
     def __init__(self, bucket: str, prefix: str, timeout_s: float) -> None:
         self.url = f"s3://{bucket}/{prefix}"
         self._timeout_s = timeout_s
+        self._writable_s: dict[str, float] = {}
+        """For each key that was written recently, the time at which it may be written again."""
+        # Callers retry, because only they know for how long a retry is useful.
+        self._open = partial(open_s3, bucket, prefix, retries=0)
         with as_unavailable(self.url, OSError):
-            # Callers retry, because only they know for how long a retry is useful.
-            self._store = open_s3(bucket, prefix, retries=0)
+            self._store = self._open()
 
     async def get(self, key: str) -> Versioned | None:
         with as_unavailable(self.url, OSError), suppress(FileNotFoundError):
@@ -35,11 +50,16 @@ class S3SharedStore:
 
     async def swap(self, key: str, version: str | None, value: bytes) -> str | None:
         with as_unavailable(self.url, OSError), suppress(AlreadyExistsError, PreconditionError):
-            writing = self._store.put_async(
-                key, value, mode="create" if version is None else {"e_tag": version}
-            )
-            return (await self._in_time(writing))["e_tag"] or ""
+            mode: PutMode = "create" if version is None else {"e_tag": version}
+            written = await self._write(key, partial(self._put, key, value, mode))
+            return written["e_tag"] or ""
         return None
+
+    async def wait_until_writable(self, key: str) -> None:
+        while self.url in _PACED_URLS:
+            if (wait_s := self._writable_s.get(key, 0) - time.monotonic()) <= 0:
+                return
+            await asyncio.sleep(wait_s)
 
     async def keys(self, folder: str) -> list[str]:
         with as_unavailable(self.url, OSError):
@@ -50,10 +70,38 @@ class S3SharedStore:
 
     async def delete(self, key: str) -> None:
         with as_unavailable(self.url, OSError), suppress(FileNotFoundError):
-            await self._in_time(self._store.delete_async(key))
+            await self._write(key, partial(self._store.delete_async, key))
 
     async def close(self) -> None:
         """Does nothing: obstore closes its connections by itself."""
+
+    async def _put(self, key: str, value: bytes, mode: "PutMode") -> "PutResult":
+        try:
+            return await self._store.put_async(key, value, mode=mode)
+        except BaseError as error:
+            if not demands_checksum(error):
+                raise
+        self._store = self._open(checksums=True)
+        return await self._store.put_async(key, value, mode=mode)
+
+    async def _write(self, key: str, send: Callable[[], Awaitable[_Result]]) -> _Result:
+        await self.wait_until_writable(key)
+        was_paced = self.url in _PACED_URLS
+        self._postpone(key)  # Concurrent writes of the key wait for this one.
+        try:
+            return await self._in_time(send())
+        except BaseError as error:
+            if was_paced or not is_throttled(error):
+                raise
+            _PACED_URLS.add(self.url)
+        finally:
+            self._postpone(key)
+        return await self._write(key, send)
+
+    def _postpone(self, key: str) -> None:
+        now_s = time.monotonic()
+        self._writable_s = {one: at_s for one, at_s in self._writable_s.items() if at_s > now_s}
+        self._writable_s[key] = now_s + WRITE_INTERVAL_S
 
     async def _in_time(self, call: Awaitable[_Result]) -> _Result:
         # Passing a timeout option would make obstore ignore AWS_ALLOW_HTTP and similar variables.

@@ -49,6 +49,10 @@ class SharedStore(Protocol):
         """
         ...
 
+    async def wait_until_writable(self, key: str) -> None:
+        """Waits until a write of this key would be sent at once. Some stores limit their rate."""
+        ...
+
     async def keys(self, folder: str) -> list[str]:
         """The keys that begin with ``folder/``."""
         ...

@@ -130,6 +130,8 @@ class Term:
 
     async def _write(self, record: LeaderRecord) -> None:
         record.sequence += 1
+        # The new lease counts from ``sent_s``, so waiting any later would use up part of it.
+        await self.store.wait_until_writable(LEADER_KEY)
         value, sent_s = encode(record), self._monotonic_s()
         why = "its lease ran out"
         while self.holds():

@@ -49,6 +49,9 @@ class StoreInMemory:
         self.values[key] = Versioned(value=value, version=uuid4().hex)
         return self.values[key].version
 
+    async def wait_until_writable(self, key):
+        pass
+
     async def keys(self, folder):
         return [key for key in self.values if key.startswith(f"{folder}/")]
 

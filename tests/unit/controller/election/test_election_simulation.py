@@ -69,6 +69,9 @@ class Link:
             raise AlderError(Reason.UNAVAILABLE, "the connection broke")
         return written
 
+    async def wait_until_writable(self, key):
+        pass
+
     async def keys(self, folder):
         return await self._call(lambda: [key for key in self.values if key.startswith(folder)])
 
@@ -200,7 +203,10 @@ def test_a_lost_response_to_a_write_costs_neither_the_commit_nor_the_term():
 
 def test_a_late_response_does_not_extend_the_lease():
     async def scenario():
-        store = SimpleNamespace(swap=lambda *_: asyncio.sleep(1, "version"))
+        store = SimpleNamespace(
+            swap=lambda *_: asyncio.sleep(1, "version"),
+            wait_until_writable=lambda _: asyncio.sleep(0),
+        )
         term = Term(store, LeaderRecord(lease_ms=3_000), None, asyncio.get_running_loop().time)
         await term.renew()
         assert term.holds()
