@@ -8,13 +8,14 @@ CONSTRAINTS := deploy/constraints.txt
 export PIP_CONSTRAINT := $(CONSTRAINTS)
 export PIP_BUILD_CONSTRAINT := $(CONSTRAINTS)
 NEWEST := $(VENV)/newest
+OLDEST := $(VENV)/oldest
 # Tests that run at the same time. Many wait for servers, so four fill two cores.
 WORKERS ?= 4
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadscope --no-loadscope-reorder
 
-.PHONY: setup renew demo compiled test test-smoke test-all test-long check lint types imports \
-	protos-check protos release-data release-surface bench fix clean
+.PHONY: setup renew demo compiled test test-smoke test-all test-long test-oldest check lint \
+	types imports protos-check protos release-data release-surface bench fix clean
 
 setup: $(VENV)/.installed
 
@@ -59,6 +60,15 @@ test-all: compiled
 
 test-long: compiled
 	$(PYTEST) --long $(PYTEST_ARGS)
+
+# The quick tests, with the oldest versions that pyproject.toml allows. Run it with the oldest Python
+# that is supported, for which those versions have wheels. After a failure, the environment is kept.
+test-oldest:
+	rm -rf $(OLDEST)
+	mkdir -p $(OLDEST)
+	$(PYTHON) deploy/dev/oldest_versions.py >$(OLDEST)/constraints.txt
+	$(MAKE) VENV=$(OLDEST) CONSTRAINTS=$(OLDEST)/constraints.txt test
+	rm -rf $(OLDEST)
 
 check: lint types imports protos-check
 
