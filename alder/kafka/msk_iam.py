@@ -11,7 +11,6 @@ import time
 from collections.abc import Mapping
 from typing import Final
 
-from alder import __version__
 from alder.common_errors import invalid, unavailable
 from alder.runtime import aws
 
@@ -53,5 +52,5 @@ def token(region: str) -> str:
     url = f"https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect"
     request = AWSRequest("GET", url)
     SigV4QueryAuth(aws.credentials(), "kafka-cluster", region, _VALID_S).add_auth(request)
-    signed = f"{request.url}&User-Agent=alder%2F{__version__}"
+    signed = f"{request.url}&User-Agent=alder"
     return base64.urlsafe_b64encode(signed.encode()).decode().rstrip("=")

@@ -55,7 +55,7 @@ def test_a_token_is_a_signed_url_for_the_region_of_the_brokers(brokers: str, reg
     day = query["X-Amz-Date"][:8]
     assert query["X-Amz-Credential"] == f"{KEY_ID}/{day}/{region}/kafka-cluster/aws4_request"
     assert 0 < expiry_s - time.time() < int(query["X-Amz-Expires"])
-    assert query.pop("User-Agent").startswith("alder/")
+    assert query.pop("User-Agent") == "alder"
     assert query.pop("X-Amz-Signature") == signature(url.netloc, query)
 
 
