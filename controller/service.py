@@ -11,20 +11,16 @@ from pathlib import Path
 from typing import Final
 
 from alder.catalog.model import (
-    LOG_SOURCE,
     Collection,
     CollectionSettings,
     Node,
     Snapshot,
     next_name,
 )
-from alder.catalog.positions import PositionVector
 from alder.cluster.source_history import SourceHistory
 from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
-from alder.contract.log_reach import expired_in, missing_in_log
 from alder.contract.log_validator import LogValidator
-from alder.rpc.caller import IDENTITY
 from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller.access.service import Access
@@ -33,7 +29,7 @@ from controller.changes import CatalogState, Change, PutCollection, RemoveCollec
 from controller.collections import definitions, log_trimming, rebuild, requests, sources
 from controller.collections.creation import created
 from controller.collections.partitions import registered
-from controller.collections.redefinition import check_reveals_nothing, redefined
+from controller.collections.rebuild_start import checked_copy
 from controller.duplicates import Duplicates
 from controller.jobs.service import Cluster
 from controller.jobs.survey import Survey
@@ -45,8 +41,6 @@ from controller.settings import ControllerSettings
 _ANSWER_MARGIN_S: Final = 0.1
 _LEAF_WAIT_S: Final = 10.0
 """How long creating a collection waits for a live leaf, if the request has no deadline."""
-_REBUILD_HOLD_MS: Final = 60_000
-"""How long the log's start is held while a rebuild begins. Afterwards its new copy holds it."""
 
 
 class Controller:
@@ -235,10 +229,16 @@ class Controller:
         of :class:`alder.sql.transformation.Transformation`.
         """
         self._catalog.check_open()
-        rebuild.check_serves(self._collection(self._catalog.state, request.name))
+        serving = self._collection(self._catalog.state, request.name)
+        rebuild.check_serves(serving)
         match request.step:
             case catalog_pb2.REBUILD_STEP_BEGIN:
-                decide = await self._beginning(request, timeout_s)
+                wanted = await checked_copy(serving, request, self._log, self._reach, timeout_s)
+                await self._wait_for_leaf(timeout_s)
+
+                def decide(state: CatalogState) -> Sequence[Change]:
+                    return rebuild.begun(state, wanted(self._collection(state, request.name)))
+
             case catalog_pb2.REBUILD_STEP_FINISH:
 
                 def decide(state: CatalogState) -> Sequence[Change]:
@@ -404,38 +404,6 @@ class Controller:
                 )
             )
         return state.snapshot.revision
-
-    async def _beginning(
-        self, request: catalog_pb2.RebuildRequest, timeout_s: float | None
-    ) -> Decision:
-        serving = self._collection(self._catalog.state, request.name)
-        ordinal_bits = await asyncio.to_thread(ordinal_bits_of, request.transform_sql)
-
-        def changed(collection: Collection) -> Collection:
-            wanted = redefined(collection, request, ordinal_bits)
-            check_reveals_nothing(IDENTITY.get(), collection, wanted)
-            return wanted
-
-        wanted = changed(serving)
-        asked = log_pb2.OffsetsRequest(topic=request.name, hold_ms=_REBUILD_HOLD_MS)
-        offsets = await self._log.offsets(asked, timeout_s)
-        if not request.accept_loss:
-            since = rebuild.log_begins(offsets) if request.from_earliest else expired_in(offsets)
-            rebuild.check_sources(request, missing_in_log(serving, offsets, since))
-        begins = PositionVector()
-        if self._reach is not None and any(one.url != LOG_SOURCE for one in wanted.sources):
-            if request.from_earliest:
-                begins = await self._reach.begins(wanted, timeout_s)
-            wanted = rebuild.without_lost(wanted, offsets, begins)
-            rebuild.check_sources(request, await self._reach.missing(wanted, timeout_s))
-        await self._wait_for_leaf(timeout_s)
-
-        def decide(state: CatalogState) -> Sequence[Change]:
-            wanted = changed(self._collection(state, request.name))
-            sources.check_none_paused(wanted)
-            return rebuild.begun(state, rebuild.without_lost(wanted, offsets, begins))
-
-        return decide
 
     async def _redefine(self, decide: Decision) -> CatalogState:
         async def work() -> CatalogState:

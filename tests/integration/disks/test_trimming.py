@@ -108,7 +108,7 @@ def stream(tmp_path: Path) -> Iterator[Stream]:
     with (
         patch("alder_server.nodes.kafka_log._now_us", clock),
         patch("alder_log.trimming.trimmer.ROUND_S_MAX", TICK_S),
-        patch("controller.service._REBUILD_HOLD_MS", 1),
+        patch("controller.collections.rebuild_start.HOLD_MS", 1),
     ):
         yield Stream(tmp_path, clock)
 
@@ -221,6 +221,22 @@ def test_a_rebuild_holds_the_start_and_gives_the_same_rows(stream: Stream) -> No
         await stream.check(server)
 
     stream.life(scenario)
+
+
+def test_a_longer_retention_brings_back_what_the_log_still_has(stream: Stream) -> None:
+    expected: list[int] = []
+
+    async def scenario(server: Server) -> None:
+        await stream.fill(server)
+        built = await rebuild(server, catalog_pb2.REBUILD_STEP_BEGIN, retain_us=0)
+        await rebuild(server, catalog_pb2.REBUILD_STEP_FINISH, collection_id=built.collection_id)
+        await stream.add(server, 20)
+        expected.extend(range(await held_at(server, "no retention"), len(stream.times_s)))
+        await stream.check(server, expected)
+
+    stream.life(scenario)
+    shutil.rmtree(stream.root / "data" / "leaf-0")
+    stream.life(lambda server: stream.check(server, expected))
 
 
 def test_a_reader_can_hold_the_start(stream: Stream) -> None:

@@ -1,0 +1,59 @@
+"""Checks, before a rebuild begins, that the sources still have the records that it needs."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.positions import PositionVector
+from alder.contract.interfaces import LogClient, SourceReach
+from alder.contract.log_reach import expired_in, missing_in_log
+from alder.rpc.caller import IDENTITY
+from alder.sql.transformation import ordinal_bits_of
+from alder.v1 import catalog_pb2, log_pb2
+from controller.collections import rebuild, sources
+from controller.collections.redefinition import check_reveals_nothing, redefined
+
+HOLD_MS: Final = 60_000
+"""How long the log's start is held while a rebuild begins. Afterwards its new copy holds it."""
+
+
+async def checked_copy(
+    serving: Collection,
+    request: catalog_pb2.RebuildRequest,
+    log: LogClient,
+    reach: SourceReach | None,
+    timeout_s: float | None,
+) -> Callable[[Collection], Collection]:
+    """Returns a function that derives the definition of the new copy from the serving collection.
+
+    It is a function because the serving collection may change while the sources are asked. Raises
+    AlderError(OUT_OF_RANGE) if the rebuild would lose rows that the request does not give up, and
+    the errors of :func:`redefined` and :func:`check_reveals_nothing`.
+    """
+    ordinal_bits = await asyncio.to_thread(ordinal_bits_of, request.transform_sql)
+
+    def changed(collection: Collection) -> Collection:
+        wanted = redefined(collection, request, ordinal_bits)
+        check_reveals_nothing(IDENTITY.get(), collection, wanted)
+        return wanted
+
+    wanted = changed(serving)
+    asked = log_pb2.OffsetsRequest(topic=request.name, hold_ms=HOLD_MS)
+    offsets = await log.offsets(asked, timeout_s)
+    if not request.accept_loss:
+        since = rebuild.log_begins(offsets) if request.from_earliest else expired_in(offsets)
+        rebuild.check_sources(request, missing_in_log(serving, offsets, since))
+    begins = PositionVector()
+    if reach is not None and any(one.url != LOG_SOURCE for one in wanted.sources):
+        if request.from_earliest:
+            begins = await reach.begins(wanted, timeout_s)
+        wanted = rebuild.without_lost(wanted, offsets, begins)
+        rebuild.check_sources(request, await reach.missing(wanted, timeout_s))
+
+    def copy_of(current: Collection) -> Collection:
+        wanted = changed(current)
+        sources.check_none_paused(wanted)
+        return rebuild.without_lost(wanted, offsets, begins)
+
+    return copy_of
