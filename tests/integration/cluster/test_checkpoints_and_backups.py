@@ -5,7 +5,6 @@ import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
@@ -22,7 +21,6 @@ from alder.v1 import catalog_pb2, cluster_pb2
 from alder.v1.backup_pb2 import BackupManifest
 from alder_server import restoring
 from controller.settings import ControllerSettings, PlacementSettings
-from leaf.service import Leaf
 
 OFTEN = replace(
     SETTINGS,
@@ -33,9 +31,9 @@ OFTEN = replace(
 
 @asynccontextmanager
 async def storing(root: Path, leaves: int = 1, data: str = "data") -> AsyncIterator[Server]:
-    with patch("small_server.Leaf", partial(Leaf, checkpoints=str(root / "store"))):
-        async with running(root / data, leaves, OFTEN) as server:
-            yield server
+    settings = replace(OFTEN, checkpoints=str(root / "store"))
+    async with running(root / data, leaves, settings) as server:
+        yield server
 
 
 async def stored(root: Path, server: Server, offset: int) -> list[BackupManifest]:
