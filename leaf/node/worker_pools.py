@@ -6,6 +6,7 @@ can prevent that.
 """
 
 import os
+import signal
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from multiprocessing.context import SpawnContext, SpawnProcess
@@ -56,6 +57,8 @@ class _LowPriority(SpawnContext):
 
 
 def _begin_merging() -> None:
+    # systemd and shells signal all processes of a server. The leaf then ends the merge itself.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
     _begin()
     os.nice(LOWEST_PRIORITY)
 
