@@ -86,7 +86,8 @@ class Stream:
 
         async def is_current() -> bool:
             rows, trailer = await server.rows("SELECT n FROM t ORDER BY n")
-            if trailer.collections[0].positions.positions[0].next_offset < len(self.times_s):
+            positions = trailer.collections[0].positions.positions
+            if sum(one.next_offset for one in positions) < len(self.times_s):
                 return False
             assert [n for (n,) in rows] == (self.visible() if expected is None else expected)
             return True

@@ -143,7 +143,7 @@ def test_records_removed_by_retention_are_reported_or_quarantined(
             kafka.delete_records(topic, lost_to + 5)
             if action == "stop":
                 with pytest.raises(
-                    AlderError, match=r"to continue without them, .* set kafka"
+                    AlderError, match=r"without the removed records, .* seek .* set kafka"
                 ) as caught:
                     first(read, position)
                 assert caught.value.reason is Reason.OUT_OF_RANGE

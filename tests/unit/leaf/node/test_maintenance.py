@@ -480,6 +480,8 @@ def test_a_history_is_complete_if_every_source_has_its_first_records() -> None:
     assert "offset 7 in partition 1" in asyncio.run(missing(Log("t", [0, 7]), log))
     assert "another one" in asyncio.run(missing(Log("new", [0]), log))
     for other in (Source("file1", "file:///x"), Source("kafka1", "kafka://a:1/t")):
-        assert asyncio.run(missing(Log("t", [0]), log, other)) == "a file is gone"
+        said = asyncio.run(missing(Log("t", [0]), log, other))
+        assert said.startswith("a file is gone (`alder rebuild c --from-earliest`")
+        assert "`alder source c remove SOURCE`" in said
         assert asyncio.run(missing(Log("t", [0]), log, other, told="")) == ""
         assert "offset 7" in asyncio.run(missing(Log("t", [7]), log, other))
