@@ -1,7 +1,7 @@
 """Tells a second process with a node's id from a restart of that node at another address.
 
 Both have to wait while the known address holds the lease. After a restart that lease runs out. If
-it is renewed instead, two processes are running, and the one that waits is told to stop.
+it is renewed instead, two processes are running, and the controller refuses the new one.
 """
 
 import logging
