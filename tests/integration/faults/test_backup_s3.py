@@ -8,6 +8,7 @@ from backup_models import FakeServer, files_in, restore_files
 from s3_server import SECRET_ACCESS_KEY, S3Server
 
 from alder.backup.checkpoints import CHUNK_BYTES
+from alder.backup.expiry import prune_backups
 from alder.backup.pruning import Pruner
 from alder.backup.store import BackupStore
 from alder.catalog.model import Snapshot
@@ -49,6 +50,19 @@ def test_checkpoints_in_a_bucket_share_chunks_and_are_pruned(
     assert [server.upload(store).added_bytes for _ in range(2)] == [4, 0]
     Pruner(store).prune(Snapshot(revision=2))
     assert store.chunk_sizes() == kept
+
+
+def test_old_backups_in_a_bucket_are_pruned(s3_server: S3Server, tmp_path: Path) -> None:
+    s3_server.bucket("pruned")
+    store, server = BackupStore("s3://pruned/alder"), FakeServer(tmp_path / "server")
+    for size in (1, 2, 4):
+        server.write("leaf-0/1-events/0/2.sst", b"x" * size)
+        server.backup(store)
+    newest = store.ids()[-1]
+    assert prune_backups(store, 1).freed_bytes == 3
+    assert store.ids() == [newest]
+    restore_files(store, tmp_path / "restored")
+    assert files_in(tmp_path / "restored") == files_in(server.root)
 
 
 def test_errors_of_the_store_are_reported(
