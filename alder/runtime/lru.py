@@ -1,6 +1,7 @@
 """A least-recently-used cache, bounded by the number of entries or by their size in bytes."""
 
 import threading
+import weakref
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
@@ -26,13 +27,19 @@ class LruCache(Generic[K, V]):
 
     An entry has size 1 by default, so ``size_max`` limits the number of entries. To limit memory,
     pass each entry's size in bytes. An entry that alone exceeds the limit is not stored.
+
+    An entry can have an *owner*, without which nobody can ask for it again. Once the owner has been
+    garbage-collected, the next :meth:`put` or :meth:`usage` removes the entry.
     """
 
     def __init__(self, size_max: int) -> None:
         self.size_max = size_max
         self.size = self._hits = self._misses = self._evictions = 0
         self._lock = threading.Lock()
-        self._entries: OrderedDict[K, tuple[V, int]] = OrderedDict()
+        self._entries: OrderedDict[K, tuple[V, int, int | None]] = OrderedDict()
+        """The value, the size and the ``id()`` of the owner."""
+        self._owned: dict[int, set[K]] = {}
+        self._dead_owners: list[int] = []
 
     def __contains__(self, key: K) -> bool:
         """True if the key is in the cache. This does not count as a use."""
@@ -75,24 +82,29 @@ class LruCache(Generic[K, V]):
     def items(self) -> list[tuple[K, V]]:
         """All keys and values, least recently used first."""
         with self._lock:
-            return [(key, value) for key, (value, _) in self._entries.items()]
+            return [(key, value) for key, (value, _, _) in self._entries.items()]
 
-    def put(self, key: K, value: V, size: int = 1, *, replace: bool = True) -> None:
+    def put(
+        self, key: K, value: V, size: int = 1, *, replace: bool = True, owner: object = None
+    ) -> None:
         """Stores a value. With ``replace=False``, an existing value for the key is kept instead."""
         with self._lock:
+            # This comes first, because the new owner may have the id() of a dead one.
+            self._remove_orphans()
             if (entry := self._entries.get(key)) is not None:
                 if not replace and entry[0] is not value:
                     return
-                self.size -= self._entries.pop(key)[1]
+                self._remove(key)
             if size <= self.size_max:
-                self._entries[key] = value, size
+                self._entries[key] = value, size, None if owner is None else self._own(owner, key)
                 self.size += size
                 self._evict()
 
     def remove(self, key: K) -> None:
         """Removes an entry if it exists. This does not count as an eviction."""
         with self._lock:
-            self.size -= self._entries.pop(key, (None, 0))[1]
+            if key in self._entries:
+                self._remove(key)
 
     def resize(self, size_of: Callable[[V], int]) -> None:
         """Recomputes the size of every value, and evicts entries until the cache fits its limit.
@@ -100,23 +112,46 @@ class LruCache(Generic[K, V]):
         Use it for values that grow after they were stored.
         """
         with self._lock:
-            for key, (value, _) in list(self._entries.items()):
-                self._entries[key] = value, size_of(value)
-            self.size = sum(size for _, size in self._entries.values())
+            for key, (value, _, owner) in list(self._entries.items()):
+                self._entries[key] = value, size_of(value), owner
+            self.size = sum(size for _, size, _ in self._entries.values())
             self._evict()
 
     def clear(self) -> None:
         """Removes all entries."""
         with self._lock:
             self._entries.clear()
+            for keys in self._owned.values():
+                keys.clear()
             self.size = 0
 
     def usage(self) -> CacheUsage:
         """The size, the limit and the counters, for metrics and status output."""
         with self._lock:
+            self._remove_orphans()
             return CacheUsage(self.size, self.size_max, self._hits, self._misses, self._evictions)
+
+    def _own(self, owner: object, key: K) -> int:
+        number = id(owner)
+        if number not in self._owned:
+            self._owned[number] = set()
+            # A finalizer may run in a thread that holds the lock, so it only leaves a note.
+            weakref.finalize(owner, self._dead_owners.append, number).atexit = False
+        self._owned[number].add(key)
+        return number
+
+    def _remove_orphans(self) -> None:
+        while self._dead_owners:
+            for key in self._owned.pop(self._dead_owners.pop()):
+                self.size -= self._entries.pop(key)[1]
+
+    def _remove(self, key: K) -> None:
+        _, size, owner = self._entries.pop(key)
+        self.size -= size
+        if owner is not None:
+            self._owned[owner].remove(key)
 
     def _evict(self) -> None:
         while self.size > self.size_max:
-            self.size -= self._entries.popitem(last=False)[1][1]
+            self._remove(next(iter(self._entries)))
             self._evictions += 1

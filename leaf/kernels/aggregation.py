@@ -121,6 +121,7 @@ class Aggregation:
         if cache is not None:
             sealed = [task for task in tasks if isinstance(task.shard_part.data, Segment)]
             tasks = [task for task in tasks if not isinstance(task.shard_part.data, Segment)]
+            cache = replace(cache, owner=sealed[-1].shard_part.data if sealed else None)
             memoised = MemoisedPartials(self._builder, cache)
             if sealed:
                 name, kept = memoised.of_segments(sealed)
@@ -145,9 +146,7 @@ class Aggregation:
         self, name: Hashable, kept: CodePartial, rest: Sequence[CodePartial], cache: FragmentCache
     ) -> pa.Table:
         """First the groups of sealed segments, unless the caller has them, then the others."""
-        called = cache.partials.get_or_load(
-            (_NAMED, name), lambda: secrets.token_bytes(_NAME_BYTES), len
-        )
+        called = cache.get_or_load((_NAMED, name), lambda: secrets.token_bytes(_NAME_BYTES), len)
         known = called in self._requested.known
         self._sealed_groups = SealedGroups(called, 0 if known else kept.groups, known)
         parts = [] if known else [self._merge_to_table([kept])]
@@ -169,7 +168,7 @@ class Aggregation:
             seen = [one for tail in tails for one in tail.before]
             new = [one for tail in tails for one in tail.added]
         else:
-            counted = cache.partials.get_or_load(
+            counted = cache.get_or_load(
                 (_COUNTED, name),
                 lambda: without_last_key(kept, reducers),
                 lambda made: made.size_bytes,
@@ -188,7 +187,7 @@ class Aggregation:
         names = [tail.name for tail in tails]
         if None not in names:
             live = _LiveCounts(names, counted)
-            cache.partials.put((_COUNTED_LIVE, name), live, counted.size_bytes)
+            cache.put((_COUNTED_LIVE, name), live, counted.size_bytes, replace=True)
         return counted
 
     def _shared(
@@ -204,7 +203,7 @@ class Aggregation:
         own = cache.partials.get(key)
         if not isinstance(own, np.ndarray):
             own = combined_codes(kept.keys, sizes)
-            cache.partials.put(key, own, own.nbytes, replace=False)
+            cache.put(key, own, own.nbytes)
         return shared_groups(own, combined_codes(other.keys, sizes))
 
     def _count_distinct_by_flags(self, tasks: Sequence[ScanTask]) -> pa.Table:
@@ -239,7 +238,7 @@ class Aggregation:
         ranking = cache.partials.get((_RANKING, name))
         if not isinstance(ranking, Ranking):
             ranking = self._ranking(kept, top)
-            cache.partials.put((_RANKING, name), ranking, ranking.size_bytes, replace=False)
+            cache.put((_RANKING, name), ranking, ranking.size_bytes)
         others = [self._builder.merged(rest)] if rest else []
         chosen = np.zeros(kept.groups, dtype=bool)
         for other in others:

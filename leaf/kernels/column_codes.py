@@ -134,7 +134,8 @@ class ColumnCodes:
                 if not part.whole:
                     result.append(found)
                     continue
-                self._cache_of(shard_part)[0].put(part.key, found, found.nbytes, replace=False)
+                cache, _ = self._cache_of(shard_part)
+                cache.put(part.key, found, found.nbytes, replace=False, owner=shard_part.data)
             result.append(found if rows is None else found[rows])
         return result
 
@@ -159,6 +160,7 @@ class ColumnCodes:
             key,
             lambda: values_of(self.values.column(shard_part, value, context)).narrowed(),
             lambda values: values.size_bytes,
+            shard_part.data,
         )
 
     def flags(
@@ -174,7 +176,7 @@ class ColumnCodes:
         def load() -> NDArray[np.bool_]:
             return _true(self.values.column(shard_part, value, context))
 
-        return cache.get_or_load(key, load, lambda flags: flags.nbytes)
+        return cache.get_or_load(key, load, lambda flags: flags.nbytes, shard_part.data)
 
     def presence(
         self, shard_part: ShardPart, value: RowValue, context: ReadContext
@@ -188,7 +190,7 @@ class ColumnCodes:
             return (np.asarray(column.is_valid()) if column.null_count else None,)
 
         (valid,) = cache.get_or_load(
-            key, load, lambda found: 0 if found[0] is None else found[0].nbytes
+            key, load, lambda found: 0 if found[0] is None else found[0].nbytes, shard_part.data
         )
         return valid
 
@@ -212,7 +214,7 @@ class ColumnCodes:
                 return counts_of(self.all_codes(shard_part, value, dictionary, context))
             return result
 
-        return cache.get_or_load(key, load, lambda counts: counts.nbytes)
+        return cache.get_or_load(key, load, lambda counts: counts.nbytes, shard_part.data)
 
     def ascends(
         self,
@@ -229,7 +231,7 @@ class ColumnCodes:
             codes = self.all_codes(shard_part, value, dictionary, context)
             return bool((codes[1:] >= codes[:-1]).all())
 
-        return cache.get_or_load(key, load, lambda _: _FLAG_BYTES)
+        return cache.get_or_load(key, load, lambda _: _FLAG_BYTES, shard_part.data)
 
     def truth(
         self,

@@ -8,9 +8,9 @@ and the rows. So a partial that is found is right, and none has to be invalidate
 live tail names just its beginning, so there it is checked that all these rows are still alive.
 """
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
 from leaf.kernels.grouping import CodePartial
 from leaf.kernels.partials import PartialBuilder
@@ -18,16 +18,32 @@ from leaf.kernels.tail_partials import ScanTask, TailPartial, later_rows, tails
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import PartialCache, rows_key
 
+T = TypeVar("T")
 _TAIL: Final = "tail"
+_SEGMENT_KEY_BYTES: Final = 128
+"""About what each segment adds to the key of a merged partial."""
 
 
 @dataclass(frozen=True, slots=True)
 class FragmentCache:
-    """The cache of partials, the fingerprint of their fragment, and the columns that it reads."""
+    """The cache of partials, the fingerprint of their fragment, and the columns that it reads.
+
+    ``owner`` is the last segment that the query reads. What is cached for several segments or for a
+    live tail is removed with it, because that segment is usually the first to be merged.
+    """
 
     partials: PartialCache
     fingerprint: bytes
     columns: Sequence[str] = ()
+    owner: object = None
+
+    def put(self, key: Hashable, value: object, size_bytes: int, replace: bool = False) -> None:
+        """Caches a value. An existing one is kept, unless ``replace`` is set."""
+        self.partials.put(key, value, size_bytes, replace=replace, owner=self.owner)
+
+    def get_or_load(self, key: Hashable, load: Callable[[], T], size: Callable[[T], int]) -> T:
+        """Returns the cached value; on a miss, caches the result of ``load``."""
+        return self.partials.get_or_load(key, load, size, self.owner)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,11 +88,13 @@ class MemoisedPartials:
             task.cache_missed = not task.cache_hit
             if not isinstance(part, CodePartial):
                 part = self._builder.merged(self._builder.build([task]))
-                self._cache.partials.put(key, part, part.size_bytes, replace=False)
+                segment = task.shard_part.data
+                self._cache.partials.put(key, part, part.size_bytes, replace=False, owner=segment)
             parts.append(part)
         together = self._builder.merged(parts)
         if len(parts) > 1:
-            self._cache.partials.put(tuple(keys), together, together.size_bytes, replace=False)
+            size_bytes = together.size_bytes + _SEGMENT_KEY_BYTES * len(keys)
+            self._cache.put(tuple(keys), together, size_bytes)
         return tuple(keys), together
 
     def lacking(self, tasks: Sequence[ScanTask]) -> list[ScanTask]:
@@ -106,7 +124,7 @@ class MemoisedPartials:
         if not grown.is_beginning_of(tasks):
             return GrownTail(whole, before, added, name_before, None)
         if not isinstance(known, TailPartial) or known.rows < grown.rows:
-            self._cache.partials.put(key, grown, whole.size_bytes)
+            self._cache.put(key, grown, whole.size_bytes, replace=True)
         return GrownTail(whole, before, added, name_before, (tail, grown.rows))
 
     def _keys(self, tasks: Sequence[ScanTask]) -> list[Hashable]:

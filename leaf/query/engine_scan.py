@@ -123,7 +123,7 @@ def _partials_and_rest(
             if not scan.rows_max:
                 continue
             partial = context.run(scan)
-            task.cache_missed = cache.keep(context.name, key, partial, scan.rows_max)
+            task.cache_missed = cache.keep(context.name, key, partial, scan.rows_max, segment)
             if not task.cache_missed and not partials:
                 shard.forget_scanned()
                 return [], tasks

@@ -257,5 +257,5 @@ def _stored_partial(
         return found
     table = stored.table(name, selected)
     if table is not None:
-        tools.partials.put(key, table, table.nbytes, replace=False)
+        tools.partials.put(key, table, table.nbytes, replace=False, owner=selected.part)
     return table

@@ -95,7 +95,7 @@ class SegmentBlocks:
         """Caches a value for this segment under ``key``."""
         cache = self._cache
         if may_evict() or cache.size + size_bytes <= cache.size_max:
-            cache.put(self._names + key, value, size_bytes, replace=False)
+            cache.put(self._names + key, value, size_bytes, replace=False, owner=self)
 
     def cached(self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """The value cached under ``key``; on a miss, calls ``load`` and caches its result."""

@@ -1,8 +1,7 @@
 """The cache of decoded segment blocks.
 
 A cache key identifies the opened segment, the column and the page. Blocks never change, so entries
-never need to be invalidated. The blocks of a removed shard are simply no longer read, and are
-evicted over time.
+never need to be invalidated. They are removed with their segment, after a merge for example.
 """
 
 import itertools
@@ -28,11 +27,13 @@ class PageCache(LruCache[Hashable, object]):
         """A new number that is unique within this cache, for use as a key prefix."""
         return next(self._scopes)
 
-    def get_or_load(self, key: Hashable, load: Callable[[], T], size: Callable[[T], int]) -> T:
+    def get_or_load(
+        self, key: Hashable, load: Callable[[], T], size: Callable[[T], int], owner: object = None
+    ) -> T:
         """Returns the block cached under ``key``; on a miss, caches the result of ``load``."""
         found = self.get(key)
         if found is not None:
             return cast(T, found)
         block = load()
-        self.put(key, block, size(block), replace=False)
+        self.put(key, block, size(block), replace=False, owner=owner)
         return block

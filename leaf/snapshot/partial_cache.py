@@ -3,7 +3,7 @@
 A segment never changes, so a fragment always gives the same partial for the same rows. The cache
 key covers everything that the partial depends on: the fragment (its SQL, input columns and
 conditions), the opened segment, and the set of visible rows. So entries never need to be
-invalidated; the least recently used entries are evicted.
+invalidated. They are removed with their segment, or evicted as the least recently used.
 """
 
 import copy
@@ -24,6 +24,8 @@ _DIGEST_BYTES: Final = 16
 _REFUSED_MAX: Final = 512
 _SMALL_ROWS: Final = 64
 _GROUPS_MAX: Final = 1 << 16
+ENTRY_BYTES: Final = 2048
+"""About what the key and the Python objects of an entry take. A partial's data is often smaller."""
 
 
 class PartialCache(PageCache):
@@ -37,19 +39,31 @@ class PartialCache(PageCache):
         super().__init__(bytes_max)
         self._refused: LruCache[bytes, bool] = LruCache(_REFUSED_MAX)
 
+    def put(
+        self,
+        key: Hashable,
+        value: object,
+        size: int = 1,
+        *,
+        replace: bool = True,
+        owner: object = None,
+    ) -> None:
+        """Stores a value whose data takes ``size`` bytes."""
+        super().put(key, value, size + ENTRY_BYTES, replace=replace, owner=owner)
+
     def is_refused(self, name: bytes) -> bool:
         """True if this fragment's partials were found to be too large to be worth caching."""
         return self._refused.get(name) is not None
 
-    def keep(self, name: bytes, key: Hashable, partial: pa.Table, rows: int) -> bool:
-        """Caches a partial. ``rows`` is the number of input rows from which it was computed.
+    def keep(self, name: bytes, key: Hashable, partial: pa.Table, rows: int, owner: object) -> bool:
+        """Caches the partial that was computed from ``rows`` rows of the segment ``owner``.
 
         Returns False, and caches nothing, if the partial is not much smaller than its input.
         """
         if partial.num_rows > max(_SMALL_ROWS, min(rows // 2, _GROUPS_MAX)):
             self._refused.put(name, True)
             return False
-        self.put(key, partial, partial.nbytes, replace=False)
+        self.put(key, partial, partial.nbytes, replace=False, owner=owner)
         return True
 
 

@@ -1,5 +1,7 @@
 """The LRU cache of decoded blocks: eviction order, size limit and counters."""
 
+import random
+
 from alder.runtime.lru import CacheUsage
 from leaf.segment.page_cache import PageCache
 
@@ -34,6 +36,33 @@ def test_hits_misses_and_evictions_are_counted() -> None:
     for key in "abcaadb":
         cache.get_or_load(key, str, lambda _: 10)
     assert cache.usage() == CacheUsage(30, 30, hits=2, misses=5, evictions=2)
+
+
+class Owner:
+    pass
+
+
+def test_exactly_the_entries_of_dead_owners_are_removed() -> None:
+    """New owners often get the id() of a dead one, and keys move from one owner to another."""
+    rng, cache = random.Random(1), PageCache(60)
+    owners, owner_of = [Owner(), Owner(), Owner(), None], {}
+    for step in range(5_000):
+        key, slot, action = rng.randrange(20), rng.randrange(4), rng.random()
+        if action < 0.1 and slot < 3:
+            kept = [one for one, _ in cache.items() if owner_of[one] != slot]
+            owners[slot] = None
+            owners[slot] = Owner()
+            cache.put("new", step, 0, owner=owners[slot])
+            cache.remove("new")
+            assert [one for one, _ in cache.items()] == kept
+        elif action < 0.2:
+            cache.remove(key)
+        elif action < 0.21:
+            cache.clear()
+        else:
+            cache.put(key, step, key, owner=owners[slot])
+            owner_of[key] = slot
+        assert cache.usage().size_bytes == sum(one for one, _ in cache.items()) <= 60
 
 
 def test_scopes_differ() -> None:

@@ -1,13 +1,16 @@
 """Cached partials are reused only while the live rows of their segment are unchanged."""
 
+import gc
 from pathlib import Path
 
 import pyarrow as pa
 import pytest
 from kernels_model import Asker, append, documents, sealed, with_rows
+from waiting import until
 
+from alder.v1 import leaf_pb2
 from leaf.service import Leaf
-from leaf.snapshot.partial_cache import PartialCache
+from leaf.snapshot.partial_cache import ENTRY_BYTES, PartialCache
 
 COUNT = "select kind, count(*) as n from c group by kind order by n desc, kind"
 FILTERED = "select kind, count(*) filter (where n > 0) from c group by kind order by kind"
@@ -88,22 +91,57 @@ def test_a_deleted_row_is_not_counted_from_the_cache(tmp_path: Path) -> None:
     with_rows(tmp_path, [rows], body, seal_rows=200, keyed=True)
 
 
+def test_a_merge_frees_what_was_cached_for_its_segments(tmp_path: Path) -> None:
+    rows = documents(800)
+
+    async def body(leaf: Leaf, asker: Asker) -> None:
+        async def sizes() -> list[int]:
+            gc.collect()
+            caches = (await leaf.describe(leaf_pb2.DescribeLeafRequest())).caches
+            return [one.size_bytes for one in caches if one.name in ("pages", "codes", "partials")]
+
+        async def are_nearly_empty() -> bool:
+            """A few entries belong to no segment, such as the results of conditions by code."""
+            return all(now < then / 50 for now, then in zip(await sizes(), before, strict=True))
+
+        for count in range(1, 8):
+            await append(leaf, rows[count * 100 - 100 : count * 100], count * 100 - 100)
+            await sealed(leaf, count)
+        await append(leaf, rows[700:750], 700)
+        for sql in (COUNT, DISTINCT, *CONDITIONS):
+            for kernels in (True, False):
+                await asker.ask(sql, memoise=True, kernels=kernels)
+        before = await sizes()
+        assert len(before) == 3
+        await append(leaf, rows[750:], 750)
+        await until(are_nearly_empty, "empty caches after the merge of eight segments")
+
+    with_rows(tmp_path, [], body, seal_rows=100)
+
+
 def test_a_partial_that_saves_nothing_is_not_cached() -> None:
     partials = PartialCache(1 << 20)
     groups = pa.table({"n": range(100)})
-    assert not partials.keep(b"all different", "key", groups, rows=150)
+    assert not partials.keep(b"all different", "key", groups, rows=150, owner=None)
     assert partials.is_refused(b"all different")
     assert partials.get("key") is None
-    assert partials.keep(b"few", "other", groups, rows=100_000)
+    assert partials.keep(b"few", "other", groups, rows=100_000, owner=None)
     assert not partials.is_refused(b"few")
     assert partials.get("other") is groups
 
 
 def test_cached_partials_stay_within_their_budget() -> None:
-    partials = PartialCache(1_000)
+    partials = PartialCache(1_000 + 3 * ENTRY_BYTES)
     for number in range(10):
         partials.put(number, object(), 300)
-    assert partials.size == 900
+    assert partials.size == 900 + 3 * ENTRY_BYTES
     assert [number for number in range(10) if partials.get(number) is not None] == [7, 8, 9]
-    partials.put("too large", object(), 1_001)
+    partials.put("too large", object(), partials.size_max + 1)
     assert partials.get("too large") is None
+
+
+def test_many_tiny_partials_fill_the_cache() -> None:
+    partials = PartialCache(1 << 20)
+    for number in range(10_000):
+        partials.put(number, object(), 8)
+    assert len(partials) < 1_000
