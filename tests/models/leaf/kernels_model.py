@@ -163,6 +163,7 @@ def with_rows(
     seal_rows: int,
     shards: int = 1,
     keyed: bool = False,
+    **settings: Any,
 ) -> None:
     """A leaf with the batches pushed to its shards round-robin.
 
@@ -173,7 +174,7 @@ def with_rows(
 
     async def main() -> None:
         catalog = StillCatalog(snapshot_of(collection_of(shards=shards, **key)))
-        made = LeafSettings(seal_rows=seal_rows)
+        made = LeafSettings(seal_rows=seal_rows, **settings)
         leaf = Leaf(NODE, directory, catalog, made, ThreadPoolExecutor(1))
         await leaf.start()
         try:

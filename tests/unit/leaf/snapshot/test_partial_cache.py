@@ -116,7 +116,7 @@ def test_a_merge_frees_what_was_cached_for_its_segments(tmp_path: Path) -> None:
         await append(leaf, rows[750:], 750)
         await until(are_nearly_empty, "empty caches after the merge of eight segments")
 
-    with_rows(tmp_path, [], body, seal_rows=100)
+    with_rows(tmp_path, [], body, seal_rows=100, merge_rest_s=3_600)
 
 
 def test_a_partial_that_saves_nothing_is_not_cached() -> None:
