@@ -9,7 +9,7 @@ from functools import partial
 
 from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import Run
-from aggregator.planning.plan_cache import ParsedStatement, PlanCache
+from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.statement import privileges, views
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Identity, Right
@@ -39,16 +39,18 @@ class Authorized:
             raise forbidden("a collection was replaced during the query; try again")
 
 
-async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authorized:
+async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -> Authorized:
     """Parses a query, checks its privileges and expands its views.
 
     Raises AlderError: FORBIDDEN, and the errors of parsing and name lookup.
     """
-    parsed = await (plans.statement(run.sql) if run.node is None else plans.of_tree(run.node))
+    parsed = await (
+        statements.statement(run.sql) if run.node is None else statements.of_tree(run.node)
+    )
     if run.version is not None and run.version.tables:
-        parsed = await plans.marked(parsed, run.version)
+        parsed = await statements.marked(parsed, run.version)
     if run.rights.node:
-        return Authorized(await plans.expanded(parsed, await _views(run, parsed, metadata)))
+        return Authorized(await statements.expanded(parsed, await _views(run, parsed, metadata)))
     tables = [TableName.decode(name) for name in parsed.tables]
     if not run.lent_by:
         note_names([privileges.resolved(table.name, metadata.snapshot) for table in tables])
@@ -58,7 +60,7 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
     snapshot = metadata.snapshot
     # Check the tables in each view's SQL text, not its stored `reads`, which any client can forge.
     reads = {
-        key: views.tables_of(view.version, (await plans.statement(view.version.sql)).tables)
+        key: views.tables_of(view.version, (await statements.statement(view.version.sql)).tables)
         for key, view in pinned.items()
     }
     check = privileges.Check(IDENTITY.get(), snapshot, pinned, reads)
@@ -70,7 +72,7 @@ async def authorized(run: Run, plans: PlanCache, metadata: Metadata) -> Authoriz
     if lending:
         run.borrow_from(min(lending))
         pinned = {key: replace(one, barrier=one.name in lending) for key, one in pinned.items()}
-    return Authorized(await plans.expanded(parsed, pinned), check.collections)
+    return Authorized(await statements.expanded(parsed, pinned), check.collections)
 
 
 def _recheck(

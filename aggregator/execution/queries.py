@@ -39,7 +39,9 @@ from aggregator.gather.coverage import Coverage
 from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
 from aggregator.gather.served import unavailable
-from aggregator.planning.plan_cache import ParsedStatement, PlanCache
+from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import State
@@ -83,7 +85,9 @@ class Queries:
         self._settings = settings
         self.scatter = Scatter(directory, lambda: follower.snapshot, settings.hedging)
         self.poison_statements = PoisonStatements(settings.killers_refused_s)
-        self._plans = PlanCache(wall_clock_us)
+        self._planning = PlanningThreads()
+        self._statements = StatementCache(self._planning)
+        self._plans = PlanCache(self._planning, wall_clock_us)
         self._finishing = Workers(settings.query_threads, "alder-finish")
         self._engine = Engine(settings.engine, spill)
         self._metadata = Metadata(follower, self.scatter, settings.catalog_wait_s)
@@ -97,17 +101,19 @@ class Queries:
         )
         self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
         self._attempts = Attempts(self._metadata, self.scatter, self._plans, self.poison_statements)
-        self._subqueries = Subqueries(self._plans, self._run_plan, self.scatter, self.left_s)
+        self._subqueries = Subqueries(
+            self._statements, self._plans, self._run_plan, self.scatter, self.left_s
+        )
 
     async def start(self) -> None:
         """Warms up the engines, so that the first query is not slower than later ones."""
         await asyncio.to_thread(self._engine.start)
-        await warm_up(self._plans, self._engine, self._finishing)
+        await warm_up(self._statements, self._plans, self._engine, self._finishing)
 
     async def close(self) -> None:
         """Waits for running work and releases the engines."""
         await self.scatter.surveyor.close()
-        await self._plans.close()
+        await self._planning.close()
         await asyncio.to_thread(self._finishing.threads.shutdown)
         self._engine.close()
 
@@ -131,7 +137,7 @@ class Queries:
 
     async def statement(self, sql: str) -> ParsedStatement:
         """Parses and checks a statement without expanding its views. Raises AlderError."""
-        return await self._plans.statement(sql)
+        return await self._statements.statement(sql)
 
     async def views(self, names: Sequence[str]) -> views.Views:
         """Finds the views among these table names, and chooses one version of each view."""
@@ -152,7 +158,7 @@ class Queries:
         its existing bindings.
         """
         at, columns = await self._dry_run(replace(run, sql=version.sql, version=version))
-        statement = await self._plans.statement(version.sql)
+        statement = await self._statements.statement(version.sql)
         if not version.number:
             reads = views.reads(statement.tables, self._metadata.snapshot)
             version = replace(version, reads=tuple(reads))
@@ -204,19 +210,19 @@ class Queries:
 
     async def with_parser(self, call: Callable[[Parser], T]) -> T:
         """Calls a function with the parser, which only one thread may use at a time."""
-        return await self._plans.with_parser(call)
+        return await self._planning.run(lambda: call(self._planning.parser))
 
     @property
     def aggregates(self) -> frozenset[str]:
         """The names of all aggregate functions."""
-        return self._plans.aggregates
+        return self._planning.functions.aggregates
 
     async def literal_tree(self, run: Run) -> tree.Node:
         """The syntax tree of a SELECT with views expanded and literals for parameters and now().
 
         Raises AlderError if the statement is invalid or the caller may not run it.
         """
-        allowed = await authorized(run, self._plans, self._metadata)
+        allowed = await authorized(run, self._statements, self._metadata)
         return self._plans.literal_tree(allowed.statement, run.request)
 
     async def combined(self, sql: str, inputs: Sequence[Input], zone: str) -> pa.Table:
@@ -227,7 +233,7 @@ class Queries:
 
     def knows(self, sql: str) -> bool:
         """True if this text was parsed as a SELECT before, which means that it is not a command."""
-        return self._plans.knows(sql)
+        return self._statements.knows(sql)
 
     def is_cached(self, sql: str) -> bool:
         """True if the statement consists only of literals and its result is cached."""
@@ -302,7 +308,7 @@ class Queries:
         begin = time.monotonic()
         run.progress.stage = Stage.PLANNING
         run.coverage = Coverage(Policy.from_proto(run.request.policy))
-        allowed = await authorized(run, self._plans, self._metadata)
+        allowed = await authorized(run, self._statements, self._metadata)
         statement = allowed.statement
         run.plan_us += since_us(begin)
 

@@ -13,7 +13,8 @@ from aggregator.execution.model import Answered, Cut, Prepared, Run, since_us
 from aggregator.functions.text_statistics import MissingStatistics, Statistic, Statistics
 from aggregator.gather.leaf_calls import gather
 from aggregator.gather.scatter import Scatter
-from aggregator.planning.plan_cache import Missing, ParsedStatement, PlanCache
+from aggregator.planning.plan_cache import Missing, PlanCache
+from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.reads.plan import Plan
 from aggregator.statement import parameters
 from aggregator.statement.assumptions import StringPath
@@ -29,10 +30,16 @@ class Subqueries:
     """Runs a statement's helper queries and then plans it. Use from one event loop only."""
 
     def __init__(
-        self, plans: PlanCache, run: RunPlan, scatter: Scatter, left_s: Callable[[Run], float]
+        self,
+        statements: StatementCache,
+        plans: PlanCache,
+        run: RunPlan,
+        scatter: Scatter,
+        left_s: Callable[[Run], float],
     ) -> None:
         self._scatter = scatter
         self._left_s = left_s
+        self._statements = statements
         self._plans = plans
         self._run_plan = run
 
@@ -50,7 +57,7 @@ class Subqueries:
         at: Cut,
     ) -> ParsedStatement:
         """Fetches the values of a PIVOT, and adds them to the statement as an IN list."""
-        values_query = await self._plans.values_query(pivot, statement)
+        values_query = await self._statements.values_query(pivot, statement)
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
         request.ClearField("parameters")
@@ -66,7 +73,7 @@ class Subqueries:
         answered = await self._run_plan(inner, Prepared(plan, asked))
         run.plan_us += inner.plan_us
         run.scatter_us += inner.scatter_us + inner.finish_us
-        return await self._plans.with_values(pivot, statement, answered.result[0].to_pylist())
+        return await self._statements.with_values(pivot, statement, answered.result[0].to_pylist())
 
     async def _plan(self, run: Run, statement: ParsedStatement, at: Cut, runs: bool = True) -> Plan:
         """Plans a statement, after fetching the spellings and text statistics that it needs."""
@@ -123,7 +130,7 @@ class Subqueries:
 
         async def ask(one: Statistic) -> tuple[int, int]:
             inner = Run(run.query_id, request, one.sql, run.deadline_s, coverage=run.coverage)
-            statement = await self._plans.statement(one.sql)
+            statement = await self._statements.statement(one.sql)
             asked = at.of([one.collection])
             plan = await self._plan(inner, statement, asked)
             answered = await self._run_plan(inner, Prepared(plan, asked))

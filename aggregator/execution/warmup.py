@@ -11,6 +11,7 @@ import pyarrow as pa
 from aggregator.engine.engine import Engine, Input
 from aggregator.execution.finish import combine
 from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import Plan, State
 from alder.catalog.model import Collection, Shard
 from alder.catalog.schema import Schema
@@ -27,9 +28,12 @@ _AGGREGATE: Final = (
 _GATHERED: Final = f"SELECT key, rank() OVER (ORDER BY number) FROM {_NAME} WHERE number = 1"
 
 
-async def warm_up(plans: PlanCache, engine: Engine, finishing: Workers) -> tuple[Plan, Plan]:
+async def warm_up(
+    statements: StatementCache, plans: PlanCache, engine: Engine, finishing: Workers
+) -> tuple[Plan, Plan]:
     """Plans two sample queries and runs the second one over empty tables. Returns both plans."""
-    aggregate, plan = await _plan(plans, _AGGREGATE), await _plan(plans, _GATHERED)
+    aggregate = await _plan(statements, plans, _AGGREGATE)
+    plan = await _plan(statements, plans, _GATHERED)
     nothing = [
         Input(
             read.table,
@@ -42,9 +46,9 @@ async def warm_up(plans: PlanCache, engine: Engine, finishing: Workers) -> tuple
     return aggregate, plan
 
 
-async def _plan(plans: PlanCache, sql: str) -> Plan:
+async def _plan(statements: StatementCache, plans: PlanCache, sql: str) -> Plan:
     collection = Collection(_NAME, 0, shards=(Shard(0, 0, SLOTS, ""),))
-    statement = await plans.statement(sql)
+    statement = await statements.statement(sql)
     plan = await plans.plan(
         statement,
         query_pb2.ExecuteRequest(sql=sql),

@@ -1,15 +1,12 @@
-"""Parses and plans statements, and caches both.
+"""Plans parsed statements, and caches the plans.
 
-A parsed statement is cached by its text. A plan is cached by the shape of its statement
-(:mod:`aggregator.planning.statement_shapes`) and by everything else that it depends on: the
-schemas, the spellings of strings, the distribution of collections over leaves, and the requested
-plan class. The cache is used on the event loop; the parser and planner run in their own thread.
+A plan is cached by the shape of its statement (:mod:`aggregator.planning.statement_shapes`) and by
+everything else that it depends on: the schemas, the spellings of strings, the distribution of
+collections over leaves, and the requested plan class.
 """
 
-import asyncio
 import json
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
@@ -18,28 +15,16 @@ from aggregator.functions.text_statistics import MissingStatistics, Statistics
 from aggregator.planning import join_strategy, statement_shapes
 from aggregator.planning.constant_folding import Folding
 from aggregator.planning.inline_subqueries import inlined
-from aggregator.planning.planner import Planner
-from aggregator.planning.statement_shapes import Shape, Template
+from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.statement_cache import ParsedStatement
+from aggregator.planning.statement_shapes import Template
 from aggregator.reads.distribution import Distribution, slots_of
 from aggregator.reads.plan import Plan, State
-from aggregator.statement import (
-    dialect,
-    memberships,
-    open_pivots,
-    parameters,
-    published,
-    security,
-    tables_read,
-    tree,
-    views,
-)
+from aggregator.statement import memberships, parameters, security, tree
 from aggregator.statement.assumptions import Assumptions, KnownSpellings, StringPath
 from aggregator.statement.bounded_functions import with_bounds
 from aggregator.statement.names import Names
-from aggregator.statement.open_pivots import OpenPivot
-from aggregator.statement.syntax import Parser, Statement, too_deep
 from aggregator.statement.table_name import TableName
-from alder.catalog.definitions import Version
 from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
 from alder.common_errors import unsupported
@@ -51,7 +36,7 @@ from alder.v1 import query_pb2
 
 T = TypeVar("T")
 PLANS_MAX: Final = 256
-"""The number of entries in each cache of statements and of plans."""
+"""The number of entries in each cache of plans."""
 VALUES_BYTES_MAX: Final = 100_000
 """A plan is not cached if its parameter values are larger than this.
 
@@ -60,26 +45,6 @@ A plan holds several copies of the values.
 _NO_TEMPLATE: Final = "no template"
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
-
-
-@dataclass(frozen=True, slots=True)
-class ParsedStatement:
-    """A parsed and checked statement, with the tables that it reads.
-
-    ``shape``: the statement without its WHERE values, for the plan cache. ``accelerated``: the
-    statement reads a view whose partials leaves cache. ``open_pivot``: a PIVOT whose values must be
-    queried first. ``barriers``: the views that are security barriers for the user who runs the
-    statement. ``marks``: the stored name bindings of the views and the saved query that the
-    statement uses.
-    """
-
-    statement: Statement
-    shape: Shape
-    tables: tuple[str, ...]
-    accelerated: bool = False
-    open_pivot: OpenPivot | None = None
-    barriers: frozenset[str] = frozenset()
-    marks: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,84 +89,17 @@ class _PlanRequest:
 
 
 class PlanCache:
-    """Parses and plans statements, with caching. Use it on one event loop only."""
+    """Plans statements, with caching. Use it on one event loop only."""
 
-    def __init__(self, wall_clock_us: Callable[[], int]) -> None:
+    def __init__(self, threads: PlanningThreads, wall_clock_us: Callable[[], int]) -> None:
+        self._threads = threads
         self._wall_clock_us = wall_clock_us
-        self._thread = ThreadPoolExecutor(1, "alder-plan")
-        self._parser = Parser()
-        self._functions = security.Catalog.of_engine()
-        self._planner = Planner(self._parser, self._functions)
-        self._statements: LruCache[str, ParsedStatement] = LruCache(PLANS_MAX)
-        self._expanded: LruCache[Hashable, ParsedStatement] = LruCache(PLANS_MAX)
         self._plans: LruCache[Hashable, Plan | Template | Missing | str] = LruCache(PLANS_MAX)
         self._names: LruCache[tuple[int, bool], tuple[Schema, Names]] = LruCache(_NAMES_MAX)
-
-    async def close(self) -> None:
-        """Waits for running work and releases the parser and the planner."""
-        await asyncio.to_thread(self._thread.shutdown)
-        self._planner.close()
-        self._parser.close()
 
     def forget(self) -> None:
         """Drops all cached plans."""
         self._plans.clear()
-
-    async def with_parser(self, call: Callable[[Parser], T]) -> T:
-        """Calls a function with the parser, which only one thread may use at a time."""
-        return await asyncio.get_running_loop().run_in_executor(self._thread, call, self._parser)
-
-    def knows(self, sql: str) -> bool:
-        """True if a statement with this text is cached."""
-        return sql in self._statements
-
-    async def statement(self, sql: str) -> ParsedStatement:
-        """Parses and checks a statement.
-
-        Raises AlderError: SYNTAX, UNSUPPORTED, LIMIT, FORBIDDEN.
-        """
-        parsed = self._statements.get(sql)
-        if parsed is None:
-            parsed = await self._in_thread(lambda: _parsed_statement(self._checked(sql)))
-            self._statements.put(sql, parsed)
-        return parsed
-
-    async def expanded(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
-        """Returns the statement with each view name replaced by the pinned version of that view.
-
-        Raises AlderError: LIMIT, and the errors of :meth:`statement`.
-        """
-        if not pinned:
-            return parsed
-        key = parsed.statement.sql, parsed.tables, parsed.marks, frozenset(pinned.items())
-        found = self._expanded.get(key)
-        if found is None:
-            found = await self._in_thread(lambda: self._with_views(parsed, pinned))
-            self._expanded.put(key, found)
-        return found
-
-    async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
-        """Attaches the stored name bindings of a view or saved query to its parsed SELECT.
-
-        The bindings ensure that the names in the SELECT keep their meaning when fields are added
-        later.
-        """
-        key = parsed.statement.sql, version
-        found = self._expanded.get(key)
-        if found is None:
-            node = await self._in_thread(lambda: published.marked(parsed.statement.node, version))
-            found = await self.of_tree(node)
-            self._expanded.put(key, found)
-        return found
-
-    async def of_tree(self, node: tree.Node) -> ParsedStatement:
-        """Builds a ParsedStatement from a syntax tree derived from an already checked statement."""
-        return await self._in_thread(lambda: self._of_tree(node))
-
-    @property
-    def aggregates(self) -> frozenset[str]:
-        """The names of all aggregate functions."""
-        return self._functions.aggregates
 
     def literal_tree(self, parsed: ParsedStatement, request: query_pb2.ExecuteRequest) -> tree.Node:
         """Returns the statement's tree with parameters and the current time replaced by literals.
@@ -218,17 +116,6 @@ class PlanCache:
         nodes = {name: parameters.as_node(value) for name, value in given.items()}
         fixed = security.with_fixed_clock(parsed.statement.node, self._wall_clock_us(), bool(zone))
         return parameters.bound(fixed, nodes)
-
-    async def values_query(self, pivot: OpenPivot, parsed: ParsedStatement) -> ParsedStatement:
-        """Returns the query that fetches the values for a PIVOT without an IN list."""
-        return await self._in_thread(lambda: self._rewritten(parsed, pivot.values_query))
-
-    async def with_values(
-        self, pivot: OpenPivot, parsed: ParsedStatement, values: Sequence[str | None]
-    ) -> ParsedStatement:
-        """Fills in the values of a PIVOT without an IN list. Raises AlderError(LIMIT)."""
-        node = open_pivots.with_values(parsed.statement.node, pivot, values)
-        return await self._in_thread(lambda: self._rewritten(parsed, node))
 
     async def plan(
         self,
@@ -275,7 +162,7 @@ class PlanCache:
             join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
         )
         if sum(one.ByteSize() for one in request.parameters) > VALUES_BYTES_MAX:
-            plan, _ = await self._in_thread(lambda: self._uncached_plan(spec))
+            plan, _ = await self._threads.run(lambda: self._uncached_plan(spec))
             return plan
         left = json.dumps(others) if others else ""
         rest = (
@@ -296,7 +183,7 @@ class PlanCache:
             key = parsed.shape.text, kinds, rest
             found = self._plans.get(key)
             if found is None:
-                found = await self._in_thread(lambda: self._template(spec, free))
+                found = await self._threads.run(lambda: self._template(spec, free))
                 if not _lacks_spellings(found):
                     self._plans.put(key, found)
             if isinstance(found, Template):
@@ -310,32 +197,10 @@ class PlanCache:
         found = self._plans.get(key)
         if isinstance(found, (Plan, Missing)):
             return found
-        plan, timeless = await self._in_thread(lambda: self._uncached_plan(spec))
+        plan, timeless = await self._threads.run(lambda: self._uncached_plan(spec))
         if timeless and not _lacks_spellings(plan):
             self._plans.put(key, plan)
         return plan
-
-    def _checked(self, sql: str) -> Statement:
-        """Parses one SELECT and checks the functions that it calls."""
-        statement = dialect.parsed(self._parser, sql)
-        self._functions.check(statement.node)
-        return statement
-
-    def _rewritten(self, parsed: ParsedStatement, node: tree.Node) -> ParsedStatement:
-        return replace(
-            self._of_tree(node), accelerated=parsed.accelerated, barriers=parsed.barriers
-        )
-
-    def _of_tree(self, node: tree.Node) -> ParsedStatement:
-        made = _parsed_statement(Statement(self._parser.to_sql(node), node, tree.parameters(node)))
-        return replace(made, marks=published.marks(node))
-
-    def _with_views(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
-        expanded = _parsed_statement(views.expanded(parsed.statement, pinned, self._checked))
-        accelerated = any(view.accelerate for view in pinned.values())
-        barriers = frozenset(view.name for view in pinned.values() if view.barrier)
-        marks = published.marks(expanded.statement.node)
-        return replace(expanded, accelerated=accelerated, barriers=barriers, marks=marks)
 
     def _template(
         self, spec: _PlanRequest, values: Sequence[statement_shapes.Literal]
@@ -371,7 +236,7 @@ class PlanCache:
         """Binds a statement and calls ``build``, unless something must be fetched first."""
         assumptions = Assumptions(spec.known_spellings())
         try:
-            with self._parser.in_zone(spec.zone):
+            with self._threads.parser.in_zone(spec.zone):
                 bound = self._bound(spec, node, assumptions)
                 statistics = tuple(dict.fromkeys(bound.bindings.missing_statistics))
                 if statistics or assumptions.missing:
@@ -390,7 +255,9 @@ class PlanCache:
             for name, one in spec.collections.items()
         }
         as_written = spec.plan_class == PlanClass.GATHER
-        bound = bind(node, sql, names, self._parser, spec.texts, assumptions, not as_written)
+        bound = bind(
+            node, sql, names, self._threads.parser, spec.texts, assumptions, not as_written
+        )
         return bound if as_written else inlined(bound, below_groups=not spec.parsed.accelerated)
 
     def _names_of(self, schema: Schema, changes: bool) -> Names:
@@ -407,9 +274,9 @@ class PlanCache:
 
     def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
         fixed = security.with_fixed_clock(bound.node, self._wall_clock_us(), bool(spec.zone))
-        fixed = Folding(bound.bindings.field_of, self._parser).folded(fixed)
-        fixed = with_bounds(fixed, self._parser)
-        plan = self._planner.plan(
+        fixed = Folding(bound.bindings.field_of, self._threads.parser).folded(fixed)
+        fixed = with_bounds(fixed, self._threads.parser)
+        plan = self._threads.planner.plan(
             replace(bound, node=fixed),
             spec.plan_class,
             spec.distributions,
@@ -422,12 +289,6 @@ class PlanCache:
             instants=bound.instants,
             warnings=bound.bindings.warnings(),
         )
-
-    async def _in_thread(self, call: Callable[[], T]) -> T:
-        try:
-            return await asyncio.get_running_loop().run_in_executor(self._thread, call)
-        except RecursionError as error:
-            raise too_deep() from error
 
 
 def _distribution(name: str, collection: Collection) -> Distribution:
@@ -450,14 +311,6 @@ def _layouts(distributions: Sequence[Distribution]) -> Hashable:
     """
     slots = [one.slots for one in distributions]
     return tuple((one.sole, slots.index(one.slots)) for one in distributions)
-
-
-def _parsed_statement(statement: Statement) -> ParsedStatement:
-    shape = statement_shapes.shape_of(statement.sql, statement.node)
-    pivot = open_pivots.first_open(statement.node)
-    return ParsedStatement(
-        statement, shape, tuple(tables_read.tables(statement.node)), open_pivot=pivot
-    )
 
 
 def _reads_changes(name: str) -> bool:

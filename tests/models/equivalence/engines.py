@@ -9,6 +9,8 @@ from aggregator_model import NOW_US, LeafModel, ShardModel, flattened
 
 from aggregator.engine.engine import Engine, EngineSettings, Input, Pending, run, translated
 from aggregator.planning.plan_cache import Missing, PlanCache
+from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import State
 from aggregator.statement import views
 from aggregator.statement.assumptions import KnownSpellings
@@ -87,12 +89,14 @@ class Alder:
 
     def __init__(self):
         self._runner = asyncio.Runner()
-        self._plans = PlanCache(lambda: NOW_US)
+        self._planning = PlanningThreads()
+        self._statements = StatementCache(self._planning)
+        self._plans = PlanCache(self._planning, lambda: NOW_US)
         self._engine = Engine(EngineSettings(threads=1))
         self._views = {name: views.Pinned(name, Version(1, sql)) for name, sql in VIEWS.items()}
 
     def close(self):
-        self._runner.run(self._plans.close())
+        self._runner.run(self._planning.close())
         self._runner.close()
         self._engine.close()
 
@@ -112,13 +116,13 @@ class Alder:
         return list(zip(*columns, strict=True))
 
     async def _prepared(self, sql, store):
-        parsed = await self._plans.statement(sql)
+        parsed = await self._statements.statement(sql)
         if any(name in VIEWS for name in parsed.tables):
-            parsed = await self._plans.expanded(parsed, self._views)
+            parsed = await self._statements.expanded(parsed, self._views)
         while (pivot := parsed.open_pivot) is not None:
-            plan = await self._planned(await self._plans.values_query(pivot, parsed), store)
+            plan = await self._planned(await self._statements.values_query(pivot, parsed), store)
             values = self._result(plan, store)[0].to_pylist()
-            parsed = await self._plans.with_values(pivot, parsed, values)
+            parsed = await self._statements.with_values(pivot, parsed, values)
         return await self._planned(parsed, store)
 
     async def _planned(self, parsed, store):

@@ -246,7 +246,7 @@ def test_the_bytes_of_a_request_that_lost_a_hedge_do_not_count(make):
 def test_a_query_follows_a_move_and_keeps_its_plan(make, monkeypatch):
     cluster = make("a b")
     cluster.ask(COUNT)
-    monkeypatch.setattr(cluster.aggregator._queries._plans._planner, "plan", None)
+    monkeypatch.setattr("aggregator.planning.planner.Planner.plan", None)
     execute, in_use = cluster.on["a"].execute, []
 
     def moved_meanwhile(request, timeout_s):

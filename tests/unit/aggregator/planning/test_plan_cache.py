@@ -12,6 +12,8 @@ from hypothesis import strategies as st
 
 from aggregator.planning import statement_shapes
 from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import Plan, State
 from alder.catalog.model import Collection, Shard
 from alder.catalog.schema import Schema
@@ -46,17 +48,19 @@ class Asking:
 
     def __init__(self) -> None:
         self._runner = asyncio.Runner()
-        self.plans = PlanCache(lambda: 0)
+        self._planning = PlanningThreads()
+        self.statements = StatementCache(self._planning)
+        self.plans = PlanCache(self._planning, lambda: 0)
 
     def close(self) -> None:
-        self._runner.run(self.plans.close())
+        self._runner.run(self._planning.close())
         self._runner.close()
 
     def outcome(self, sql: str, values: list[str | int]) -> Plan | str:
         async def planned() -> Plan | str:
             request = query_pb2.ExecuteRequest(parameters=map(_parameter, values))
             try:
-                known = await self.plans.statement(sql)
+                known = await self.statements.statement(sql)
                 plan = await self.plans.plan(
                     known, request, {"c": COLLECTION}, {1: State({}, SCHEMA)}, {}
                 )

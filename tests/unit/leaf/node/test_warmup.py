@@ -6,6 +6,8 @@ from aggregator.engine.engine import Engine as Finisher
 from aggregator.engine.engine import EngineSettings
 from aggregator.execution.warmup import warm_up as warm_up_planner
 from aggregator.planning.plan_cache import PlanCache
+from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.statement_cache import StatementCache
 from alder.runtime.lanes import Workers
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Engine
@@ -28,11 +30,12 @@ def test_a_leaf_warms_up_both_of_its_engines() -> None:
 
 def test_an_aggregator_warms_up_planning_and_the_final_step() -> None:
     async def run() -> set[str]:
-        plans, engine = PlanCache(lambda: 0), Finisher(EngineSettings())
+        planning = PlanningThreads()
+        plans, engine = PlanCache(planning, lambda: 0), Finisher(EngineSettings())
         finishing = Workers(1, "finish")
         with finishing.threads:
-            planned = await warm_up_planner(plans, engine, finishing)
-        await plans.close()
+            planned = await warm_up_planner(StatementCache(planning), plans, engine, finishing)
+        await planning.close()
         engine.close()
         return {plan.plan_class for plan in planned}
 

@@ -1,0 +1,135 @@
+"""Parses and checks statements, expands their views, and caches the results by SQL text."""
+
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from aggregator.planning import statement_shapes
+from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.statement_shapes import Shape
+from aggregator.statement import dialect, open_pivots, published, tables_read, tree, views
+from aggregator.statement.open_pivots import OpenPivot
+from aggregator.statement.syntax import Statement
+from alder.catalog.definitions import Version
+from alder.runtime.lru import LruCache
+
+_STATEMENTS_MAX: Final = 256
+
+
+@dataclass(frozen=True, slots=True)
+class ParsedStatement:
+    """A parsed and checked statement, with the tables that it reads.
+
+    ``shape``: the statement without its WHERE values, for the plan cache. ``accelerated``: the
+    statement reads a view whose partials leaves cache. ``open_pivot``: a PIVOT whose values must be
+    queried first. ``barriers``: the views that are security barriers for the user who runs the
+    statement. ``marks``: the stored name bindings of the views and the saved query that the
+    statement uses.
+    """
+
+    statement: Statement
+    shape: Shape
+    tables: tuple[str, ...]
+    accelerated: bool = False
+    open_pivot: OpenPivot | None = None
+    barriers: frozenset[str] = frozenset()
+    marks: tuple[str, ...] = ()
+
+
+class StatementCache:
+    """Parses statements, with caching. Use it on one event loop only."""
+
+    def __init__(self, threads: PlanningThreads) -> None:
+        self._threads = threads
+        self._statements: LruCache[str, ParsedStatement] = LruCache(_STATEMENTS_MAX)
+        self._expanded: LruCache[Hashable, ParsedStatement] = LruCache(_STATEMENTS_MAX)
+
+    def knows(self, sql: str) -> bool:
+        """True if a statement with this text is cached."""
+        return sql in self._statements
+
+    async def statement(self, sql: str) -> ParsedStatement:
+        """Parses and checks a statement.
+
+        Raises AlderError: SYNTAX, UNSUPPORTED, LIMIT, FORBIDDEN.
+        """
+        parsed = self._statements.get(sql)
+        if parsed is None:
+            parsed = await self._threads.run(lambda: _parsed_statement(self._checked(sql)))
+            self._statements.put(sql, parsed)
+        return parsed
+
+    async def expanded(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
+        """Returns the statement with each view name replaced by the pinned version of that view.
+
+        Raises AlderError: LIMIT, and the errors of :meth:`statement`.
+        """
+        if not pinned:
+            return parsed
+        key = parsed.statement.sql, parsed.tables, parsed.marks, frozenset(pinned.items())
+        found = self._expanded.get(key)
+        if found is None:
+            found = await self._threads.run(lambda: self._with_views(parsed, pinned))
+            self._expanded.put(key, found)
+        return found
+
+    async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
+        """Attaches the stored name bindings of a view or saved query to its parsed SELECT.
+
+        The bindings ensure that the names in the SELECT keep their meaning when fields are added
+        later.
+        """
+        key = parsed.statement.sql, version
+        found = self._expanded.get(key)
+        if found is None:
+            node = await self._threads.run(lambda: published.marked(parsed.statement.node, version))
+            found = await self.of_tree(node)
+            self._expanded.put(key, found)
+        return found
+
+    async def of_tree(self, node: tree.Node) -> ParsedStatement:
+        """Builds a ParsedStatement from a syntax tree derived from an already checked statement."""
+        return await self._threads.run(lambda: self._of_tree(node))
+
+    async def values_query(self, pivot: OpenPivot, parsed: ParsedStatement) -> ParsedStatement:
+        """Returns the query that fetches the values for a PIVOT without an IN list."""
+        return await self._threads.run(lambda: self._rewritten(parsed, pivot.values_query))
+
+    async def with_values(
+        self, pivot: OpenPivot, parsed: ParsedStatement, values: Sequence[str | None]
+    ) -> ParsedStatement:
+        """Fills in the values of a PIVOT without an IN list. Raises AlderError(LIMIT)."""
+        node = open_pivots.with_values(parsed.statement.node, pivot, values)
+        return await self._threads.run(lambda: self._rewritten(parsed, node))
+
+    def _checked(self, sql: str) -> Statement:
+        """Parses one SELECT and checks the functions that it calls."""
+        statement = dialect.parsed(self._threads.parser, sql)
+        self._threads.functions.check(statement.node)
+        return statement
+
+    def _rewritten(self, parsed: ParsedStatement, node: tree.Node) -> ParsedStatement:
+        return replace(
+            self._of_tree(node), accelerated=parsed.accelerated, barriers=parsed.barriers
+        )
+
+    def _of_tree(self, node: tree.Node) -> ParsedStatement:
+        made = _parsed_statement(
+            Statement(self._threads.parser.to_sql(node), node, tree.parameters(node))
+        )
+        return replace(made, marks=published.marks(node))
+
+    def _with_views(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
+        expanded = _parsed_statement(views.expanded(parsed.statement, pinned, self._checked))
+        accelerated = any(view.accelerate for view in pinned.values())
+        barriers = frozenset(view.name for view in pinned.values() if view.barrier)
+        marks = published.marks(expanded.statement.node)
+        return replace(expanded, accelerated=accelerated, barriers=barriers, marks=marks)
+
+
+def _parsed_statement(statement: Statement) -> ParsedStatement:
+    shape = statement_shapes.shape_of(statement.sql, statement.node)
+    pivot = open_pivots.first_open(statement.node)
+    return ParsedStatement(
+        statement, shape, tuple(tables_read.tables(statement.node)), open_pivot=pivot
+    )
