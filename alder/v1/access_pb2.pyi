@@ -14,11 +14,25 @@ class Grant(_message.Message):
     pattern: str
     def __init__(self, right: _Optional[str] = ..., pattern: _Optional[str] = ...) -> None: ...
 
+class Quotas(_message.Message):
+    __slots__ = ("concurrent_queries", "query_time_s", "query_memory_bytes", "append_bytes_per_s")
+    CONCURRENT_QUERIES_FIELD_NUMBER: _ClassVar[int]
+    QUERY_TIME_S_FIELD_NUMBER: _ClassVar[int]
+    QUERY_MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    APPEND_BYTES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    concurrent_queries: int
+    query_time_s: float
+    query_memory_bytes: int
+    append_bytes_per_s: int
+    def __init__(self, concurrent_queries: _Optional[int] = ..., query_time_s: _Optional[float] = ..., query_memory_bytes: _Optional[int] = ..., append_bytes_per_s: _Optional[int] = ...) -> None: ...
+
 class Role(_message.Message):
-    __slots__ = ("grants",)
+    __slots__ = ("grants", "quotas")
     GRANTS_FIELD_NUMBER: _ClassVar[int]
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
     grants: _containers.RepeatedCompositeFieldContainer[Grant]
-    def __init__(self, grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ...) -> None: ...
+    quotas: Quotas
+    def __init__(self, grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
 
 class User(_message.Message):
     __slots__ = ("roles",)
@@ -122,16 +136,18 @@ class RevokeTokenRequest(_message.Message):
     def __init__(self, token_id: _Optional[str] = ...) -> None: ...
 
 class ChangeRoleRequest(_message.Message):
-    __slots__ = ("role", "granted", "revoked", "drop")
+    __slots__ = ("role", "granted", "revoked", "drop", "quotas")
     ROLE_FIELD_NUMBER: _ClassVar[int]
     GRANTED_FIELD_NUMBER: _ClassVar[int]
     REVOKED_FIELD_NUMBER: _ClassVar[int]
     DROP_FIELD_NUMBER: _ClassVar[int]
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
     role: str
     granted: _containers.RepeatedCompositeFieldContainer[Grant]
     revoked: _containers.RepeatedCompositeFieldContainer[Grant]
     drop: bool
-    def __init__(self, role: _Optional[str] = ..., granted: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., revoked: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., drop: _Optional[bool] = ...) -> None: ...
+    quotas: Quotas
+    def __init__(self, role: _Optional[str] = ..., granted: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., revoked: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., drop: _Optional[bool] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
 
 class ChangeUserRequest(_message.Message):
     __slots__ = ("user", "assigned", "unassigned", "drop")
@@ -160,11 +176,13 @@ class WhoAmIRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("user", "roles", "grants")
+    __slots__ = ("user", "roles", "grants", "quotas")
     USER_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     GRANTS_FIELD_NUMBER: _ClassVar[int]
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
     user: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     grants: _containers.RepeatedCompositeFieldContainer[Grant]
-    def __init__(self, user: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ...) -> None: ...
+    quotas: Quotas
+    def __init__(self, user: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
