@@ -17,6 +17,7 @@ from alder.catalog.model import (
     Snapshot,
     next_name,
 )
+from alder.catalog.verdicts import Verdict
 from alder.cluster.source_history import SourceHistory
 from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
@@ -26,7 +27,7 @@ from alder.v1 import catalog_pb2, log_pb2
 from controller.access.service import Access
 from controller.catalog import Catalog, Decision, Store
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
-from controller.collections import definitions, log_trimming, rebuild, requests, sources
+from controller.collections import definitions, log_trimming, rebuild, requests, sources, verdicts
 from controller.collections.creation import created
 from controller.collections.partitions import registered
 from controller.collections.rebuild_start import checked_copy
@@ -317,6 +318,20 @@ class Controller:
         collection = self._collection(state, request.collection)
         source = requests.found_source(collection, request.source)
         return catalog_pb2.RegisterPartitionsResponse(source=source.to_proto())
+
+    async def store_verdict(
+        self, request: catalog_pb2.StoreVerdictRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.StoreVerdictResponse:
+        """Returns the first verdict proposed for a record; see :func:`verdicts.stored`."""
+        self._catalog.check_open()
+        proposed = Verdict.from_proto(request.verdict)
+
+        def collection(state: CatalogState) -> Collection:
+            return verdicts.collection_by_id(state.snapshot, request.collection_id)
+
+        state = await self._catalog.change(lambda now: verdicts.stored(collection(now), proposed))
+        first = proposed.stored_in(collection(state).verdicts) or proposed
+        return catalog_pb2.StoreVerdictResponse(verdict=first.to_proto())
 
     async def change_sources(
         self, request: catalog_pb2.ChangeSourcesRequest, timeout_s: float | None = None

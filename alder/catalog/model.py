@@ -20,6 +20,7 @@ from alder.catalog.proto_fields import from_message, to_message
 from alder.catalog.shards import Replica, ReplicaState
 from alder.catalog.shards import Shard as Shard
 from alder.catalog.sources import Source
+from alder.catalog.verdicts import Verdict
 from alder.common_errors import invalid
 from alder.v1 import catalog_pb2
 
@@ -134,6 +135,7 @@ class Collection:
     - ``restore_id``: a random number that identifies the last restore from a backup.
     - ``log_trimming``: which old records the embedded log removes.
     - ``removed_sources``: the names of former sources, which are never used again.
+    - ``verdicts``: the decisions on records that are expensive to transform.
     """
 
     name: str
@@ -153,6 +155,7 @@ class Collection:
     restore_id: int = 0
     log_trimming: LogTrimming = LogTrimming.UNDECIDED
     removed_sources: tuple[str, ...] = ()
+    verdicts: tuple[Verdict, ...] = ()
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -167,6 +170,7 @@ class Collection:
             in_transit=tuple(map(Replica.from_proto, message.in_transit)),
             log_trimming=LogTrimming(message.log_trimming),
             removed_sources=tuple(message.removed_sources),
+            verdicts=tuple(map(Verdict.from_proto, message.verdicts)),
         )
 
     def to_proto(self) -> catalog_pb2.Collection:
@@ -178,6 +182,7 @@ class Collection:
             shards=[shard.to_proto() for shard in self.shards],
             settings=self.settings.to_proto(),
             in_transit=[one.to_proto() for one in self.in_transit],
+            verdicts=[one.to_proto() for one in self.verdicts],
         )
 
     @property

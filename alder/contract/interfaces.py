@@ -125,6 +125,10 @@ class CatalogClient(Protocol):
         self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RegisterPartitionsResponse: ...
 
+    async def store_verdict(
+        self, request: catalog_pb2.StoreVerdictRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.StoreVerdictResponse: ...
+
     async def change_sources(
         self, request: catalog_pb2.ChangeSourcesRequest, timeout_s: float | None = None
     ) -> catalog_pb2.ChangeSourcesResponse: ...

@@ -153,6 +153,7 @@ RULES: Final[Mapping[str, Rule]] = {
         _change_sources, "collection", is_change=True, trim=visible.collection
     ),
     "Catalog.RegisterPartitions": NODES_ONLY,
+    "Catalog.StoreVerdict": NODES_ONLY,
     "Catalog.Heartbeat": NODES_ONLY,
     "Cluster.DescribeCluster": Rule(_describe_cluster, trim=visible.cluster),
     "Cluster.PlanJob": Rule(_needs(OPERATE)),

@@ -23,6 +23,7 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
     _keep(message.definitions, lambda one: caller.sees(one.name))
     for one in message.collections:
         _hide_logins(one, caller)
+        _hide_verdicts(one, caller)
     for definition in message.definitions:
         if not caller.may(Right.DEFINE, definition.name):
             for version in definition.versions:
@@ -62,8 +63,17 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
 
 
 def collection(message: Any, caller: Identity) -> None:
-    """Removes credentials from the source URLs in a response, unless the caller is an admin."""
+    """Removes what the caller may not see from the collection in a response."""
     _hide_logins(message.collection, caller)
+    _hide_verdicts(message.collection, caller)
+
+
+def _hide_verdicts(message: catalog_pb2.Collection, caller: Identity) -> None:
+    """Verdicts have checksums of original records, so they need the privileges to read those."""
+    if message.verdicts and not all(
+        caller.may(right, message.name) for right in (Right.QUERY, Right.OPERATE)
+    ):
+        message.ClearField("verdicts")
 
 
 def _hide_logins(message: catalog_pb2.Collection, caller: Identity) -> None:

@@ -123,6 +123,7 @@ def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
         epoch=1,
         topic=wanted.name,
         rules=RULES_NEWEST,
+        verdicts=(),
     )
     return (PutCollection(built),)
 

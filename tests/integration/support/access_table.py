@@ -31,7 +31,7 @@ _RPCS = {
         "CreateCollection DropCollection Define Undefine Accelerate": DEFINE,
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
-        "RegisterPartitions Heartbeat": NODES,
+        "RegisterPartitions StoreVerdict Heartbeat": NODES,
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},
     "Cluster": {
