@@ -23,6 +23,7 @@ from aggregator.execution.model import AggregatorSettings, Run
 from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
 from aggregator.protection.admission import Gate, Place
+from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
 from aggregator.protection.running import Running, Stage
 from aggregator.proving import VerifyRouter
 from aggregator.quarantine import Quarantine
@@ -83,6 +84,7 @@ class Aggregator:
         self._running = Running(wall_clock_us, siblings)
         self._slow_log = SlowLog(self._queries, self._settings.slow_query_s)
         self._gate = Gate(self._settings.admission, time.monotonic)
+        self._quotas = QueryQuotas()
         self._accelerator = Accelerator(self._queries, directory, follower)
         self._server = Server(
             self._queries, follower, log, self._running, catalog, self._accelerator, cluster
@@ -122,7 +124,7 @@ class Aggregator:
         Each Arrow field has its SQL type under the metadata key ``alder.type``. JSON and VARIANT
         are sent as JSON text, HUGEINT as decimal128(38, 0).
         """
-        limit_s = self._limit(timeout_s)
+        limit_s = time_limit_s(self._limit(timeout_s))
         client = CALLER.get()
         leaves_until_s = time.monotonic() + limit_s * LEAVES_SHARE
         run = Run(self._query_id(request), request, request.sql, leaves_until_s)
@@ -134,18 +136,19 @@ class Aggregator:
             check_size(request.sql)
             command = self._command(request)
             free = self._bypasses_admission(request.sql, command)
-            place = None if free else self._gate.place(client, limit_s)
-            try:
-                async with asyncio.timeout(limit_s) as deadline:
-                    query.runs_until(deadline)
-                    answer = await self._run_admitted(place, run, command)
-                    await self._late_binder.after_query(run)
-                query.runs_until(None)
-            except TimeoutError as error:
-                query.check()
-                raise _deadline_error() from error
-            finally:
-                self._slow_log.ended(run)
+            with self._quotas.enforced(limit_s, exempt=free and command is not None):
+                place = None if free else self._gate.place(client, limit_s)
+                try:
+                    async with asyncio.timeout(limit_s) as deadline:
+                        query.runs_until(deadline)
+                        answer = await self._run_admitted(place, run, command)
+                        await self._late_binder.after_query(run)
+                    query.runs_until(None)
+                except TimeoutError as error:
+                    query.check()
+                    raise _deadline_error() from error
+                finally:
+                    self._slow_log.ended(run)
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
             log_missing_shards(trailer)
@@ -164,18 +167,20 @@ class Aggregator:
     ) -> query_pb2.DescribeStatementResponse:
         """Returns a statement's result columns and parameter types, without running it."""
         check_size(request.sql)
-        limit_s = self._limit(timeout_s)
+        limit_s = time_limit_s(self._limit(timeout_s))
         asked = query_pb2.ExecuteRequest(
             sql=request.sql, parameters=request.parameters, time_zone=request.time_zone
         )
         run = Run(self._new_query_id(), asked, asked.sql, time.monotonic() + limit_s * LEAVES_SHARE)
-        try:
-            async with asyncio.timeout(limit_s):
-                with self._gate.place(CALLER.get(), limit_s) as place:
-                    describe = partial(described, run, self._command(asked), self._server)
-                    return await place.run(describe)
-        except TimeoutError as error:
-            raise _deadline_error() from error
+        command = self._command(asked)
+        with self._quotas.enforced(limit_s, exempt=command is not None and command.always_runs):
+            try:
+                async with asyncio.timeout(limit_s):
+                    with self._gate.place(CALLER.get(), limit_s) as place:
+                        describe = partial(described, run, command, self._server)
+                        return await place.run(describe)
+            except TimeoutError as error:
+                raise _deadline_error() from error
 
     async def describe_collection(
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None

@@ -5,8 +5,11 @@ They are internal, so they are kept out of :mod:`alder.errors`, which is public 
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Final
 
 from alder.errors import AlderError, Reason
+
+MEMORY_LIMIT_KEY: Final = "memory_limit_bytes"
 
 
 def invalid(message: str) -> AlderError:
@@ -22,6 +25,14 @@ def unavailable(message: str) -> AlderError:
 def over_limit(message: str) -> AlderError:
     """The error for a request that exceeds a limit."""
     return AlderError(Reason.LIMIT, message)
+
+
+def over_memory(message: str, limit_bytes: int) -> AlderError:
+    """The error for a query that exceeds a memory limit.
+
+    The limit is in the metadata, so that the aggregator can tell whether it was the user's quota.
+    """
+    return AlderError(Reason.LIMIT, message, None, **{MEMORY_LIMIT_KEY: str(limit_bytes)})
 
 
 def conflict(message: str) -> AlderError:

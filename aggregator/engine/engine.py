@@ -13,7 +13,7 @@ import shutil
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -25,11 +25,12 @@ from aggregator.engine.copies import Copies
 from aggregator.engine.results import collected
 from aggregator.engine.tables import with_tables
 from alder.catalog.field_types import quote
-from alder.common_errors import over_limit, unsupported
+from alder.common_errors import over_limit, over_memory, unsupported
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.fragment_answer import FixedRows
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
+from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, engine_error
 from alder.sql.size_bounds import TOO_LARGE
 
@@ -143,6 +144,30 @@ class Engine:
         self._lock = threading.Lock()
         self._idle: list[_Database] = []
         self._numbers = itertools.count()
+        self._copies_bytes = settings.memory_bytes_max // _COPIES_SHARE
+        self._limited: dict[int, Engine] = {}
+
+    def limited_to(self, memory_bytes: int) -> "Engine":
+        """The pool for queries under a memory quota; 0 is no quota. Does not block.
+
+        Each quota needs its own databases, because their settings are locked. They cache no rows,
+        so that idle ones take little memory.
+        """
+        own = self.settings
+        if not 0 < memory_bytes < own.memory_bytes_max:
+            return self
+        if memory_bytes not in self._limited:
+            settings = replace(
+                own,
+                memory_bytes_max=memory_bytes,
+                result_memory_bytes_max=min(own.result_memory_bytes_max, memory_bytes),
+                threads=engine_threads(own.threads, memory_bytes),
+            )
+            engine = Engine(settings, self.directory)
+            # The numbers name spill directories, so they must be unique among all pools.
+            engine._numbers, engine._copies_bytes = self._numbers, 0
+            self._limited.setdefault(memory_bytes, engine)
+        return self._limited[memory_bytes]
 
     def start(self) -> None:
         """Empties the spill directory, where a killed process may have left files."""
@@ -179,6 +204,8 @@ class Engine:
 
     def close(self) -> None:
         """Closes the databases that are not in use."""
+        for engine in list(self._limited.values()):
+            engine.close()
         with self._lock:
             for database in self._idle:
                 database.connection.close()
@@ -193,7 +220,7 @@ class Engine:
             duckdb_engine.spilling(spill, settings.spill_bytes_max),
             zones=True,
         )
-        return _Database(connection, Copies(settings.memory_bytes_max // _COPIES_SHARE))
+        return _Database(connection, Copies(self._copies_bytes))
 
 
 def run(
@@ -214,7 +241,7 @@ def run(
             return _result(engine, session, sql, inputs, only_columns)
         except duckdb.OutOfMemoryException as error:
             if not session.copies.clear(session.cursor):
-                raise translated(error, user_names) from error
+                raise _exhausted(error, engine.settings) from error
         except duckdb.Error as error:
             raise translated(error, user_names) from error
         finally:
@@ -306,7 +333,6 @@ def _source(session: Session, pending: Pending, name: str) -> str:
 
 
 _REASONS: Final[Sequence[tuple[type[duckdb.Error], Reason]]] = (
-    (duckdb.OutOfMemoryException, Reason.LIMIT),
     (duckdb.InterruptException, Reason.DEADLINE),
     (duckdb.ConversionException, Reason.WRONG_TYPE),
     (duckdb.OutOfRangeException, Reason.OUT_OF_RANGE),
@@ -326,6 +352,13 @@ _RAISED = re.compile(r"Could not convert string 'Alder: (.*)' to BOOL.*")
 _OURS = re.compile(r'"?__t_*\d+"?\.')
 
 
+def _exhausted(error: duckdb.OutOfMemoryException, settings: EngineSettings) -> AlderError:
+    rest = "than the server allows; filter more, group by fewer values or read fewer columns"
+    if "max_temp_directory_size" in str(error):
+        return over_limit(f"the query needs more disk space {rest}")
+    return over_memory(f"the query needs more memory {rest}", settings.memory_bytes_max)
+
+
 def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError:
     """Converts a DuckDB error to an AlderError of one sentence, with the user's column names."""
     reason = next(
@@ -333,13 +366,6 @@ def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError
     )
     if TOO_LARGE in str(error):
         return over_limit(TOO_LARGE)
-    if reason is Reason.LIMIT:
-        what = "disk space" if "max_temp_directory_size" in str(error) else "memory"
-        return AlderError(
-            reason,
-            f"the query needs more {what} than the server allows; "
-            "filter more, group by fewer values or read fewer columns",
-        )
     if reason is Reason.DEADLINE:
         return AlderError(reason, "the query was stopped at its deadline; use a longer timeout")
     if reason is Reason.INTERNAL:

@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input, Session, run
 from aggregator.gather.answers import Gathered
+from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.reads.direct_finish import finished
 from aggregator.reads.plan import Plan, Read
 from aggregator.reads.pushdown import ROWS
@@ -89,6 +90,7 @@ async def combine(
     If the call is cancelled, the statement is removed from the queue or interrupted, and the call
     ends once its thread is free.
     """
+    engine = engine.limited_to(memory_quota_bytes())
     runs = _Interruptible()
 
     def finished_rows() -> pa.Table:

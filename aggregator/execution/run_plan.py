@@ -28,6 +28,7 @@ from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
 from aggregator.protection.gather_pool import GatherPool
+from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.protection.running import Stage
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
@@ -79,7 +80,8 @@ class PlanRunner:
 
     async def _attempt(self, run: Run, prepared: Prepared, unfinished: bool) -> Answered:
         """Runs a plan. ``unfinished``: leaves may hand over rows instead of running fragments."""
-        budget = Budget(self._settings.gathered_bytes_max, run.progress, self._pool)
+        bytes_max = self._settings.gathered_bytes_max
+        budget = Budget(min(bytes_max, memory_quota_bytes() or bytes_max), run.progress, self._pool)
         with self._pool.holding(run.progress), budget.streams:
             return await self._run(run, prepared, budget, unfinished)
 
@@ -212,6 +214,7 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
         latest=_reads_latest(run, read),
         query_id=run.query_id,
         traceparent=TRACEPARENT.get(),
+        memory_bytes_max=memory_quota_bytes(),
     )
     copy_switches(run.request, request)
     if run.zone and may_depend_on_zone(read.fragment):

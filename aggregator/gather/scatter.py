@@ -31,7 +31,7 @@ from aggregator.reads.plan import State
 from aggregator.statement.assumptions import KnownSpellings
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
-from alder.common_errors import over_limit, unavailable
+from alder.common_errors import over_memory, unavailable
 from alder.contract.fragment_answer import Take
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
@@ -51,28 +51,30 @@ _SEVERITY: Final = {
 
 @dataclass(slots=True)
 class Budget:
-    """How many more bytes a query may gather. ``progress`` counts the bytes gathered so far.
+    """How many bytes a query may gather. ``progress`` counts the bytes gathered so far.
 
     ``pool`` limits the bytes of all running queries together. ``streams`` releases the streams that
     leaves have handed over, and must be closed when the query ends.
     """
 
-    left_bytes: int
+    bytes_max: int
     progress: Progress
     pool: GatherPool | None = None
     streams: ExitStack = field(default_factory=ExitStack)
+    taken_bytes: int = 0
 
     def take(self, size_bytes: int) -> None:
         """Subtracts bytes from the budget.
 
         Raises AlderError: LIMIT once the budget is exceeded, OVERLOADED if the pool is full.
         """
-        self.left_bytes -= size_bytes
+        self.taken_bytes += size_bytes
         self.progress.size_bytes_gathered += size_bytes
-        if self.left_bytes < 0:
-            raise over_limit(
+        if self.taken_bytes > self.bytes_max:
+            raise over_memory(
                 "the query gathers more data than the server allows; "
-                "filter more, aggregate, or read fewer columns"
+                "filter more, aggregate, or read fewer columns",
+                self.bytes_max,
             )
         if self.pool is not None:
             self.pool.check(self.progress)
@@ -256,7 +258,8 @@ class Scatter:
             hedge = leaf != first
             take: Take = partial(count, first)
             if hedge:  # A hedge's bytes count only if it wins, and then they replace the loser's.
-                take = Budget(budget.left_bytes + taken[first], Progress()).take
+                others_bytes = budget.taken_bytes - taken[first]
+                take = Budget(budget.bytes_max, Progress(), taken_bytes=others_bytes).take
             note = None if hedge else died
             async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
                 client = self._directory.leaf(leaf_of(leaf))

@@ -25,6 +25,7 @@ from alder.auth.model import (
     ScramVerifier,
     not_accepted,
 )
+from alder.auth.quotas import NO_QUOTAS, Quotas, combined
 from alder.errors import AlderError, Reason
 from alder.v1 import access_pb2
 
@@ -112,7 +113,8 @@ class AccessList:
             assigned = self.message.users.get(who.user, access_pb2.User()).roles
             roles = tuple(sorted(filter(self.has_role, {*assigned, *who.claimed_roles})))
             grants = frozenset(one for role in roles for one in self._grants_of(role))
-            identity = self._identities[key] = Identity(who.user, grants, roles)
+            quotas = self._quotas_of(roles)
+            identity = self._identities[key] = Identity(who.user, grants, roles, quotas=quotas)
         return identity
 
     def has_role(self, role: str) -> bool:
@@ -128,6 +130,11 @@ class AccessList:
 
     def _grants_of(self, role: str) -> Iterable[Grant]:
         return EVERY_GRANT if role == ADMIN else grants_from(self.message.roles[role].grants)
+
+    def _quotas_of(self, roles: Sequence[str]) -> Quotas:
+        if ADMIN in roles:
+            return NO_QUOTAS
+        return combined(Quotas.from_proto(self.message.roles[role].quotas) for role in roles)
 
     @cached_property
     def _keys(self) -> Mapping[str, Sequence[ScramKeys]]:

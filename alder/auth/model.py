@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Final
 
+from alder.auth.quotas import NO_QUOTAS, Quotas
 from alder.common_errors import forbidden
 from alder.errors import AlderError, Reason
 
@@ -44,6 +45,7 @@ class Identity:
     grants: frozenset[Grant] = frozenset()
     roles: tuple[str, ...] = ()
     node: bool = False
+    quotas: Quotas = NO_QUOTAS
 
     def may(self, right: Right, name: str = ALL) -> bool:
         """True if the caller has the privilege on ``name`` (by default, on all names)."""

@@ -60,13 +60,14 @@ def memory_option(function: Function) -> Function:
         "--memory",
         "memory_bytes",
         metavar="SIZE",
-        callback=lambda _context, _option, text: None if text is None else _size_bytes(text),
+        callback=lambda _context, _option, text: None if text is None else parse_size(text),
         help="Memory budget, from which the sizes of caches and the limits of queries follow, "
         "such as 4GiB (default: 80 % of the machine's or container's memory).",
     )(function)
 
 
-def _size_bytes(text: str) -> int:
+def parse_size(text: str) -> int:
+    """Converts a size such as 4GiB to bytes."""
     found = re.fullmatch(r"(\d+(?:\.\d+)?) ?(?:([kmgt])(i?)b)?", text.lower())
     if found is None:
         raise click.BadParameter(f"{text!r} is not a size; write 4GiB, 1500MB or a number of bytes")

@@ -10,10 +10,12 @@ from google.protobuf.message import Message
 
 from alder.auth.access_list import grants_from
 from alder.auth.model import ALL, Grant, Identity
+from alder.auth.quotas import Quotas
 from alder.auth.tokens import id_of
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.client.channel import Channel
-from alder.client.errors import invalid_argument
+from alder.client.errors import NotSupportedError, invalid_argument
+from alder.errors import Reason
 from alder.v1 import access_pb2
 
 _CALL_S_MAX: Final = 30.0
@@ -95,6 +97,40 @@ class Access:
         roles = self._describe().roles
         return {name: grants_from(roles[name].grants) for name in sorted(roles)}
 
+    def set_quotas(
+        self,
+        role: str,
+        *,
+        concurrent_queries: int | None = None,
+        query_time_s: float | None = None,
+        query_memory_bytes: int | None = None,
+        append_bytes_per_s: int | None = None,
+    ) -> None:
+        """Sets quotas for each user of a role, and creates the role if it is new.
+
+        A quota that is not given keeps its value, and 0 removes a quota.
+        """
+        try:
+            quotas = access_pb2.Quotas(
+                concurrent_queries=concurrent_queries,
+                query_time_s=query_time_s,
+                query_memory_bytes=query_memory_bytes,
+                append_bytes_per_s=append_bytes_per_s,
+            )
+        except (TypeError, ValueError) as error:
+            message = f"invalid quota ({error}); counts and bytes must be 64-bit integers"
+            raise invalid_argument(message) from error
+        # An older server would ignore the quotas and report success.
+        if not self._call("who_am_i", access_pb2.WhoAmIRequest()).HasField("quotas"):
+            message = "this server is too old to support quotas; upgrade it"
+            raise NotSupportedError(Reason.UNSUPPORTED, message)
+        self._call("change_role", access_pb2.ChangeRoleRequest(role=role, quotas=quotas))
+
+    def quotas(self) -> dict[str, Quotas]:
+        """Returns the quotas of each role, by role name."""
+        roles = self._describe().roles
+        return {name: Quotas.from_proto(roles[name].quotas) for name in sorted(roles)}
+
     def assign(self, user: str, roles: Iterable[str]) -> None:
         """Assigns roles to a user, and creates the user if it is new."""
         self._call("change_user", access_pb2.ChangeUserRequest(user=user, assigned=_listed(roles)))
@@ -114,12 +150,13 @@ class Access:
         return {name: tuple(users[name].roles) for name in sorted(users)}
 
     def whoami(self) -> Identity:
-        """Returns this connection's user and privileges.
+        """Returns this connection's user, privileges and quotas.
 
         The user's name is empty if authentication is off.
         """
         me = self._call("who_am_i", access_pb2.WhoAmIRequest())
-        return Identity(me.user, frozenset(grants_from(me.grants)), tuple(me.roles))
+        grants = frozenset(grants_from(me.grants))
+        return Identity(me.user, grants, tuple(me.roles), quotas=Quotas.from_proto(me.quotas))
 
     def _describe(self) -> Any:
         return self._call("describe_access", access_pb2.DescribeAccessRequest())

@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
+from alder.auth.quotas import QUOTA_KEY
 from alder.catalog.positions import PositionVector
 from alder.client import documents
 from alder.client.channel import Channel, deadline_of, left_s
@@ -236,6 +237,9 @@ def _retried(channel: Channel, limit: Limit, call: Callable[[Endpoint], _Result]
             is_first, now_s = until_s is None, time.monotonic()
             until_s = until_s or _retry_until_s(limit, now_s, channel.was_reached)
             wait_s = max(error.retry_s or 0.0, random.uniform(pause_s / 2, pause_s))
+            if QUOTA_KEY in error.metadata:
+                # The server is healthy, so only the caller's own timeout ends these retries.
+                until_s = _retry_until_s(limit, now_s + wait_s, was_reached=True)
             if now_s + wait_s >= until_s:
                 raise
             if is_first:

@@ -8,7 +8,7 @@ from typing import Final, Protocol
 import duckdb
 import pyarrow as pa
 
-from alder.common_errors import over_limit
+from alder.common_errors import over_memory
 from alder.errors import AlderError, Reason
 
 try:
@@ -131,8 +131,9 @@ def bounded_table(schema: pa.Schema, batches: Iterable[pa.RecordBatch], bytes_ma
         kept.append(batch)
         size_bytes += batch.nbytes
         if size_bytes > bytes_max:
-            raise over_limit(
+            raise over_memory(
                 f"the query needs more than {bytes_max >> 20} MiB of rows from one leaf at once; "
-                "name fewer columns, filter more or aggregate"
+                "name fewer columns, filter more or aggregate",
+                bytes_max,
             )
     return pa.Table.from_batches(kept, schema)

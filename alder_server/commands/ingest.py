@@ -214,7 +214,7 @@ def _wait_until_visible(
                     f"SELECT count(*) FROM {quote(name)}", min_positions=token, timeout_s=left_s
                 ).fetchall()
         except AlderError as error:
-            if error.reason is not Reason.DEADLINE:
+            if error.reason not in (Reason.DEADLINE, Reason.OVERLOADED):
                 raise
             time.sleep(max(0.0, min(RETRY_S, deadline - time.monotonic())))
         else:

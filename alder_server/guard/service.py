@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import math
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing
@@ -20,7 +21,8 @@ from alder.cluster.membership import CatalogFollower
 from alder.errors import AlderError
 from alder.rpc.caller import CALLER, CREDENTIALS
 from alder.rpc.methods import methods
-from alder.v1 import access_pb2
+from alder.v1 import access_pb2, log_pb2
+from alder_server.guard.append_quotas import AppendQuotas
 from alder_server.guard.audit import TEXT_CHARACTERS_MAX, AuditLog, Event
 from alder_server.guard.authenticator import A_NODE, Authenticator, from_header
 from alder_server.guard.call import Call, Rpc
@@ -51,6 +53,7 @@ class Guard:
         """
         self._authenticator = Authenticator(settings, secrets)
         self._audit = AuditLog(settings.audit_file)
+        self._append_quotas = AppendQuotas()
         self._follower: CatalogFollower | None = None
         self._others_have: OthersHave | None = None
         self._streams: set[Call] = set()
@@ -137,11 +140,15 @@ class Guard:
         self, rpc: Rpc, serve: Serve, requests: AsyncIterator[Any], timeout_s: float | None = None
     ) -> Any:
         call = await self._begin(rpc)
+        deadline_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
 
         async def admitted() -> AsyncIterator[Any]:
             async for request in requests:
                 call.admit(request)
                 self._allowed(call)
+                has_quota = call.identity.quotas.append_bytes_per_s
+                if has_quota and isinstance(request, log_pb2.AppendRequest):
+                    await self._append_quotas.take(call, len(request.records), deadline_s)
                 yield request
 
         self._watch(call)
@@ -152,6 +159,7 @@ class Guard:
             raise
         finally:
             self._streams.discard(call)
+            self._append_quotas.ended(call)
 
     async def _stream(
         self, rpc: Rpc, serve: Serve, request: Any, timeout_s: float | None = None

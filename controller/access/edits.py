@@ -12,6 +12,7 @@ from typing import Final
 from alder.auth import tokens
 from alder.auth.access_list import NAME_CHARACTERS_MAX, grant_messages, grants_from, is_name
 from alder.auth.model import ADMIN, Grant, Right
+from alder.auth.quotas import check_quota
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.common_errors import invalid, over_limit
 from alder.v1 import access_pb2
@@ -81,7 +82,12 @@ def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> No
                 "exactly as `alder role list` shows it"
             )
         grants.remove(one)
-    access.roles[name].CopyFrom(access_pb2.Role(grants=grant_messages(grants)))
+    changed = access.roles[name]
+    del changed.grants[:]
+    changed.grants.extend(grant_messages(grants))
+    for quota, value in request.quotas.ListFields():
+        check_quota(quota.name, value)
+        setattr(changed.quotas, quota.name, value)
     _check_count(grants, EACH_MAX, "grants of one role")
     _check_count(access.roles, ENTRIES_MAX, "roles")
 

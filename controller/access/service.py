@@ -80,10 +80,12 @@ class Access:
     async def who_am_i(
         self, request: access_pb2.WhoAmIRequest, timeout_s: float | None = None
     ) -> access_pb2.WhoAmIResponse:
-        """Returns the authenticated caller's name, roles and grants."""
+        """Returns the authenticated caller's name, roles, grants and quotas."""
         caller = IDENTITY.get()
         grants = grant_messages(EVERY_GRANT if caller.node else caller.grants)
-        return access_pb2.WhoAmIResponse(user=caller.user, roles=caller.roles, grants=grants)
+        return access_pb2.WhoAmIResponse(
+            user=caller.user, roles=caller.roles, grants=grants, quotas=caller.quotas.to_proto()
+        )
 
     async def _change(self, edit: Callable[[access_pb2.AccessList], None]) -> Snapshot:
         def decide(state: CatalogState) -> Sequence[Change]:

@@ -261,7 +261,7 @@ class FragmentCalls:
                     fragment,
                     own.cut,
                     own.collection.keyed,
-                    self.tools,
+                    self.tools.limited_to(request.memory_bytes_max),
                     cancellation,
                     mode,
                     requested,

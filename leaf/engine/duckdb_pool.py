@@ -19,7 +19,7 @@ import duckdb
 import pyarrow as pa
 
 from alder.catalog.field_types import quote
-from alder.common_errors import forbidden, invalid, over_limit
+from alder.common_errors import forbidden, invalid, over_limit, over_memory
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
@@ -166,6 +166,17 @@ class Engine:
         self._lock = threading.Lock()
         self._idle: dict[bool, list[_Connection]] = {False: [], True: []}
         """The connections for tables (False) and for streams (True)."""
+        self._limited: dict[int, Engine] = {}
+
+    def limited_to(self, memory_bytes: int) -> "Engine":
+        """The pool for fragments under a memory quota. Does not block.
+
+        Each quota needs its own connections, because their settings are locked.
+        """
+        if memory_bytes >= self._memory_bytes:
+            return self
+        engine = Engine(memory_bytes, self._threads, self._directory, self._spill_bytes_max)
+        return self._limited.setdefault(memory_bytes, engine)
 
     def run(
         self,
@@ -212,7 +223,7 @@ class Engine:
                 connection.duckdb.unregister(name)
             healthy = True
         except duckdb.Error as error:
-            raise query_error(error) from error
+            raise query_error(error, self._memory_bytes) from error
         except pa.ArrowException as error:
             raise over_limit(
                 f"the query result is too large ({error}); read fewer rows or columns"
@@ -233,6 +244,8 @@ class Engine:
 
     def close(self) -> None:
         """Closes the idle connections."""
+        for engine in list(self._limited.values()):
+            engine.close()
         with self._lock:
             for idle in self._idle.values():
                 while idle:
@@ -297,7 +310,7 @@ def _result(
     return result
 
 
-def query_error(error: duckdb.Error) -> AlderError:
+def query_error(error: duckdb.Error, memory_bytes: int) -> AlderError:
     """Converts a DuckDB error to an AlderError with a matching reason and a one-line message."""
     kind, separator, rest = str(error).partition(": ")
     sentence = " ".join((rest if separator else kind).split("\n\nLINE")[0].split())
@@ -306,10 +319,10 @@ def query_error(error: duckdb.Error) -> AlderError:
     if isinstance(error, duckdb.InterruptException):
         return AlderError(Reason.DEADLINE, "the query was cancelled or its deadline passed")
     if isinstance(error, duckdb.OutOfMemoryException):
-        what = "disk space" if "max_temp_directory_size" in str(error) else "memory"
-        return over_limit(
-            f"the query needs more {what} than a leaf allows; read fewer rows ({sentence})"
-        )
+        advice = f"than a leaf allows; read fewer rows ({sentence})"
+        if "max_temp_directory_size" in str(error):
+            return over_limit(f"the query needs more disk space {advice}")
+        return over_memory(f"the query needs more memory {advice}", memory_bytes)
     if isinstance(error, duckdb.PermissionException):
         return forbidden(sentence)
     if isinstance(error, (duckdb.DataError, duckdb.TypeMismatchException, duckdb.BinderException)):

@@ -4,7 +4,7 @@ Every way gives the same kind of result, so that one can replace another, and te
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 
@@ -34,6 +34,16 @@ class FragmentTools:
     scan_bytes_max: int
     input_bytes_max: int = 32 << 20
     threads: ScanThreads = field(default_factory=lambda: ScanThreads(2))
+
+    def limited_to(self, memory_bytes: int) -> "FragmentTools":
+        """The tools for a fragment under a memory quota; 0 is no quota.
+
+        The kernels keep their own limits, because they fill caches that all users share.
+        """
+        if not memory_bytes:
+            return self
+        engine = self.engine.limited_to(memory_bytes)
+        return replace(self, engine=engine, scan_bytes_max=min(self.scan_bytes_max, memory_bytes))
 
     def close(self) -> None:
         """Ends the threads and closes the DuckDB connections. No fragment may be running."""

@@ -33,5 +33,5 @@ CLIENT_COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "token": LazyCommand(f"{__name__}.access", "Create, list and revoke access tokens."),
     "role": LazyCommand(f"{__name__}.access", "Grant privileges to roles, and revoke them."),
     "user": LazyCommand(f"{__name__}.access", "Grant roles to users, and revoke them."),
-    "whoami": LazyCommand(f"{__name__}.access", "Show your user, roles and privileges."),
+    "whoami": LazyCommand(f"{__name__}.access", "Show your user, roles, privileges and quotas."),
 }

@@ -11,9 +11,10 @@ import click
 
 from alder.auth.model import Grant, Right
 from alder.auth.node_secret import read_secrets
+from alder.auth.quotas import NO_QUOTAS, Quotas
 from alder.catalog.periods import parse_period
 from alder.cli.connecting import connect
-from alder.cli.options import format_option, print_json, print_table, server_option
+from alder.cli.options import format_option, parse_size, print_json, print_table, server_option
 from alder.client.access import Access
 
 _rights = click.argument(
@@ -136,6 +137,38 @@ def revoke(access: Access, name: str, rights: tuple[str, ...], on: str, form: st
     _print_done("revoked", f"{', '.join(rights)} on {on} from {name}", form)
 
 
+@role.command("quota")
+@click.argument("name", metavar="ROLE")
+@click.option("--concurrent-queries", type=int, help="The most queries that run or wait at once.")
+@click.option(
+    "--query-time", "query_time_s", type=float, metavar="SECONDS", help="Time limit of a query."
+)
+@click.option(
+    "--query-memory",
+    "query_memory_bytes",
+    type=parse_size,
+    metavar="SIZE",
+    help="Memory limit of a query, such as 256MiB.",
+)
+@click.option(
+    "--append-rate",
+    "append_bytes_per_s",
+    type=parse_size,
+    metavar="SIZE",
+    help="Bytes appended per second, such as 5MB.",
+)
+@_connected
+def set_quotas(access: Access, name: str, form: str, **quotas: Any) -> None:
+    """Set quotas for each user of ROLE, and create ROLE if it is new.
+
+    A quota that is not given keeps its value, and 0 removes a quota.
+    """
+    if all(value is None for value in quotas.values()):
+        raise click.UsageError("give at least one quota; `alder role list` shows the current ones")
+    access.set_quotas(name, **quotas)
+    _print_done("set", f"the quotas of {name}", form)
+
+
 @role.command("drop")
 @click.argument("name", metavar="ROLE")
 @_connected
@@ -148,12 +181,15 @@ def drop_role(access: Access, name: str, form: str) -> None:
 @role.command("list")
 @_connected
 def list_roles(access: Access, form: str) -> None:
-    """Show all roles with their grants."""
-    found = access.roles().items()
+    """Show all roles with their grants and quotas."""
+    quotas = access.quotas()
+    found = [(name, grants, quotas.get(name, NO_QUOTAS)) for name, grants in access.roles().items()]
+    columns = "role", "grants", "quotas"
     if form == "json":
-        print_json([{"role": name, "grants": grants} for name, grants in found])
+        print_json([dict(zip(columns, one, strict=True)) for one in found])
     else:
-        print_table(("role", "grants"), ((name, _grants_text(grants)) for name, grants in found))
+        rows = ((name, _grants_text(grants), _quotas_text(own)) for name, grants, own in found)
+        print_table(columns, rows)
 
 
 @click.group()
@@ -207,13 +243,15 @@ def list_users(access: Access, form: str) -> None:
 @click.command()
 @_connected
 def whoami(access: Access, form: str) -> None:
-    """Show your user, roles and privileges."""
+    """Show your user, roles, privileges and quotas."""
     me = access.whoami()
     if form == "json":
-        print_json({"user": me.user, "roles": me.roles, "grants": sorted(me.grants)})
+        print_json(
+            {"user": me.user, "roles": me.roles, "grants": sorted(me.grants), "quotas": me.quotas}
+        )
     elif me.user:
-        row = me.user, ", ".join(me.roles), _grants_text(me.grants)
-        print_table(("user", "roles", "grants"), [row])
+        row = me.user, ", ".join(me.roles), _grants_text(me.grants), _quotas_text(me.quotas)
+        print_table(("user", "roles", "grants", "quotas"), [row])
     else:
         click.echo("you have all privileges: authentication is off, or you authenticated as a node")
 
@@ -230,6 +268,10 @@ def _grants_text(grants: Iterable[Grant]) -> str:
     for one in sorted(grants):
         rights.setdefault(one.pattern, []).append(one.right)
     return "; ".join(f"{', '.join(rights[pattern])} on {pattern}" for pattern in sorted(rights))
+
+
+def _quotas_text(quotas: Quotas) -> str:
+    return "; ".join(f"{name} {value:,}" for name, value in asdict(quotas).items() if value)
 
 
 def _expiry_text(expires: datetime | None) -> str:
