@@ -7,6 +7,7 @@ ISO 8601 (UTC) and bytes in base64. In JSON, NaN and infinities become null.
 """
 
 import os
+import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
@@ -27,6 +28,8 @@ from alder.runtime import duckdb_engine
 
 _INTERRUPTED: Final = "Query interrupted"
 """The message of the RuntimeError that DuckDB sometimes raises after Ctrl-C."""
+_CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
+"""The control characters other than tab and newline."""
 
 
 def write(form: str, schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
@@ -72,23 +75,30 @@ def _lines(batches: Iterable[pa.RecordBatch], expression: str) -> Iterator[pa.Ch
                 yield evaluated(engine, batch, [f"{expression} AS line"]).to_arrow_table().column(0)
 
 
+def _write_text(text: str, sink: IO[bytes]) -> None:
+    """Escapes control characters for a terminal, which would obey them. Files get exact values."""
+    if sink.isatty():
+        text = _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    sink.write(text.encode())
+
+
 def _write_jsonl(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
     for lines in _lines(batches, json_object(schema, column_names(schema))):
-        sink.write(("\n".join(lines.to_pylist()) + "\n").encode())
+        _write_text("\n".join(lines.to_pylist()) + "\n", sink)
 
 
 def _write_json(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
     before = "[\n"
     for lines in _lines(batches, json_object(schema, column_names(schema))):
-        sink.write((before + ",\n".join(lines.to_pylist())).encode())
+        _write_text(before + ",\n".join(lines.to_pylist()), sink)
         before = ",\n"
     sink.write(b"[]\n" if before == "[\n" else b"\n]\n")
 
 
 def _write_csv(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
-    sink.write((csv_header(schema.names) + "\n").encode())
+    _write_text(csv_header(schema.names) + "\n", sink)
     for lines in _lines(batches, csv_row(schema, column_names(schema))):
-        sink.write(("\n".join(lines.to_pylist()) + "\n").encode())
+        _write_text("\n".join(lines.to_pylist()) + "\n", sink)
 
 
 def _write_arrow(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
