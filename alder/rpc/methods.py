@@ -18,10 +18,15 @@ MESSAGE_BYTES_MAX: Final = 64 << 20
 KEEPALIVE_MS: Final = 60_000
 CONNECT_MS_MAX: Final = 5_000
 """The time limit of one attempt to connect. A refused connection is tried again much sooner."""
+IDLE_MS_MAX: Final = 120_000
+"""A server closes a connection that has had no call for between one and two times this long."""
 CHANNEL_OPTIONS: Final[Sequence[tuple[str, int | str]]] = (
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", MESSAGE_BYTES_MAX),
     ("grpc.keepalive_time_ms", KEEPALIVE_MS),
+    # An idle client disconnects first, because a call would fail if the server closed the
+    # connection at that moment. The next call reconnects.
+    ("grpc.client_idle_timeout_ms", IDLE_MS_MAX // 3),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", CONNECT_MS_MAX),
     ("grpc.max_reconnect_backoff_ms", 2_000),

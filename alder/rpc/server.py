@@ -5,6 +5,7 @@ its traceback, and the client gets an INTERNAL error without the exception's mes
 """
 
 import logging
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from dataclasses import replace
@@ -25,7 +26,7 @@ from alder.auth.model import TOKEN_CHARACTERS_MAX, Credentials
 from alder.common_errors import invalid, unavailable
 from alder.errors import DETAILS_KEY, AlderError, Reason
 from alder.rpc.caller import CALLER, CREDENTIALS, ON_BEHALF_KEY
-from alder.rpc.methods import CHANNEL_OPTIONS, LEADER_HEALTH, Method, methods
+from alder.rpc.methods import CHANNEL_OPTIONS, IDLE_MS_MAX, LEADER_HEALTH, Method, methods
 from alder.rpc.security import AUTHORIZATION
 from alder.rpc.tls import TlsFiles
 from alder.runtime.logs.queries import QUERY_ID
@@ -39,6 +40,7 @@ HEALTH: Final = health_pb2.DESCRIPTOR.services_by_name["Health"]
 REFLECTION: Final = reflection_pb2.DESCRIPTOR.services_by_name["ServerReflection"]
 HANDSHAKE_MS_MAX: Final = 10_000
 """The time limit for the TLS and HTTP/2 handshakes of a new connection."""
+CONNECTIONS_MAX: Final = 8_192
 PENDING_CALLS_MAX: Final = 128
 """The number of calls that may be queued for the server.
 
@@ -73,6 +75,8 @@ class Server:
         options = (
             *SERVER_OPTIONS,
             ("grpc.server_handshake_timeout_ms", HANDSHAKE_MS_MAX),
+            ("grpc.max_connection_idle_ms", IDLE_MS_MAX),
+            ("grpc.max_allowed_incoming_connections", _connections_max()),
             ("grpc.so_reuseport", int(shared_port)),
         )
         self._server = grpc.aio.server(options=options)
@@ -215,6 +219,12 @@ class Server:
 def address_taken(address: str) -> AlderError:
     """The error for an address that can't be listened on."""
     return unavailable(f"can't listen on {address}: the port may be taken; choose another port")
+
+
+def _connections_max() -> int:
+    """Leaves three quarters of the process's file descriptors to shards and the other ports."""
+    files_max = os.sysconf("SC_OPEN_MAX")
+    return min(CONNECTIONS_MAX, files_max // 4) if files_max > 0 else CONNECTIONS_MAX
 
 
 def _credentials(context: Context, mutual: bool) -> Credentials:

@@ -24,7 +24,6 @@ from prometheus_client import (
     CollectorRegistry,
     ProcessCollector,
     make_wsgi_app,
-    start_http_server,
 )
 from prometheus_client.core import (
     CounterMetricFamily,
@@ -45,6 +44,7 @@ from alder.runtime.latency import BOUNDS_S, LATENCIES, PROCESSES_MAX, Timed, sha
 from alder.runtime.machine import THIS_HOST
 from alder.runtime.metrics import Sample, Shared
 from alder.v1 import common_pb2, tailer_pb2
+from alder_server.nodes.metrics_server import MetricsServer
 
 SCRAPE_S_MAX: Final = 5.0
 SHARE_EVERY_S: Final = 1.0
@@ -94,15 +94,9 @@ async def serve_metrics(
     registry.register(DeclaredMetrics(keepers, loop))
     for collector in (LatencyMetrics(), PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
-    server, thread = start_http_server(port, host.strip("[]"), CollectorRegistry())
-    server.set_app(_Routes(make_wsgi_app(registry), probes or {}, loop, token_file is None, token))
-
-    def close() -> None:
-        server.shutdown()
-        server.server_close()
-        thread.join()
-
-    stack.push_async_callback(asyncio.to_thread, close)
+    routes = _Routes(make_wsgi_app(registry), probes or {}, loop, token_file is None, token)
+    server = MetricsServer(host.strip("[]"), port, routes)
+    stack.push_async_callback(asyncio.to_thread, server.close)
 
 
 def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[Sample]]) -> None:

@@ -112,7 +112,7 @@ class _Guarded:
                 "header Authorization"
             )
         call = Call(self._backend, identity, request, Body(), send)
-        with connection.owner.working(connection.task):
+        with connection.owner.working(connection.task, identity.user, call.body.silence):
             answering = asyncio.create_task(self._answer(call))
             reading = asyncio.create_task(call.body.fill(receive))
             try:

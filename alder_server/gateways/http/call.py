@@ -14,6 +14,7 @@ from alder.common_errors import invalid, over_limit, unsupported
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.errors import json_response
+from alder_server.gateways.silence import Silence
 
 BODY_BYTES_MAX: Final = 2 << 20
 BODY_S: Final = 60.0
@@ -33,6 +34,7 @@ class Body:
 
     def __init__(self) -> None:
         self._pieces: asyncio.Queue[tuple[bytes, bool]] = asyncio.Queue(_PIECES_MAX)
+        self.silence = Silence()
 
     async def fill(self, receive: Receive) -> None:
         """Buffers the body. Returns when the client disconnects or the response is complete."""
@@ -43,7 +45,8 @@ class Body:
         """Yields the body in chunks, each with all the data that has arrived so far."""
         more = True
         while more:
-            come = [await self._pieces.get()]
+            with self.silence:
+                come = [await self._pieces.get()]
             come += [self._pieces.get_nowait() for _ in range(self._pieces.qsize())]
             more = come[-1][1]
             yield b"".join(data for data, _ in come)

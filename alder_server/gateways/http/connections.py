@@ -23,6 +23,7 @@ from uvicorn.server import ServerState
 from alder.errors import AlderError, Reason
 from alder_server.gateways.backend import common_name
 from alder_server.gateways.http.errors import raw_response
+from alder_server.gateways.silence import Silence, to_evict
 
 logger = logging.getLogger(__name__)
 IDLE_S: Final = 30
@@ -71,7 +72,7 @@ class Connections:
         self._state = ServerState()
         self._open: set[asyncio.Task[None]] = set()
         self._idle: dict[asyncio.Task[None], asyncio.TimerHandle] = {}
-        self._working: list[asyncio.Task[None]] = []
+        self._working: dict[asyncio.Task[None], tuple[str, Silence]] = {}
         self._held: dict[asyncio.Task[None], int] = {}
         listener.setblocking(False)
         self._accepting = asyncio.create_task(self._accept(listener), name="http-accept")
@@ -86,25 +87,34 @@ class Connections:
         await asyncio.wait({self._accepting, *self._open, *self._state.tasks})
 
     @contextmanager
-    def working(self, task: asyncio.Task[None]) -> Iterator[None]:
+    def working(self, task: asyncio.Task[None], user: str, silence: Silence) -> Iterator[None]:
         """Marks a connection as busy during the ``with`` block, so it is not closed as idle.
 
-        Raises AlderError(OVERLOADED) if too many requests are already running.
+        Raises AlderError(OVERLOADED) if too many requests are already running, unless a silent
+        upload can be closed instead.
         """
         if len(self._working) >= WORKING_MAX:
-            raise AlderError(
-                Reason.OVERLOADED, f"too many concurrent requests; the limit is {WORKING_MAX}", 1.0
-            )
+            self._evict_for(user)
         self._end_idle(task)
-        self._working.append(task)
+        request = self._working[task] = user, silence
         try:
             yield
         finally:
-            self._working.remove(task)
             self.hold(task, 0)
             # With pipelining, the next request may have begun.
-            if task in self._open and task not in self._working:
-                self._begin_idle(task)
+            if self._working.get(task) is request:
+                del self._working[task]
+                if task in self._open:
+                    self._begin_idle(task)
+
+    def _evict_for(self, user: str) -> None:
+        task = to_evict(self._working, user)
+        if task is None:
+            raise AlderError(
+                Reason.OVERLOADED, f"too many concurrent requests; the limit is {WORKING_MAX}", 1.0
+            )
+        del self._working[task]
+        task.cancel()
 
     def hold(self, task: asyncio.Task[None], size_bytes: int) -> None:
         """Counts ``size_bytes`` of a request's body against the memory limit for large bodies.

@@ -31,6 +31,7 @@ class State(enum.StrEnum):
     LIMIT = "54000"
     CANCELLED = "57014"
     SHUTDOWN = "57P01"
+    IDLE_SESSION = "57P05"
 
 
 STATES: Final[Mapping[Reason, str]] = {

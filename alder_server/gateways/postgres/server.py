@@ -19,6 +19,7 @@ from alder_server.gateways.backend import Backend
 from alder_server.gateways.postgres import startup
 from alder_server.gateways.postgres.errors import Fatal, PgError, State, translated
 from alder_server.gateways.postgres.wire import Wire
+from alder_server.gateways.silence import Silence, to_evict
 
 if TYPE_CHECKING:
     from alder_server.gateways.postgres.catalog.service import SystemCatalog
@@ -61,6 +62,7 @@ class _Gateway:
         self._wires: set[Wire] = set()
         self._logins: dict[Wire, None] = {}
         self._sessions: dict[str, Session] = {}
+        self._clients: dict[Wire, tuple[str, Silence]] = {}
         self._catalog: SystemCatalog | None = None
 
     async def close(self) -> None:
@@ -122,23 +124,32 @@ class _Gateway:
         from alder_server.gateways.postgres.session.protocol import Session
         from alder_server.gateways.postgres.session.queries import Queries
 
-        if len(self._sessions) >= SESSIONS_MAX:
-            raise Fatal(
-                State.TOO_MANY_CONNECTIONS,
-                f"too many connections (the limit is {SESSIONS_MAX}); close some, or use a "
-                "smaller pool",
-            )
+        if len(self._clients) >= SESSIONS_MAX:
+            self._evict_for(parameters["user"])
         self._catalog = self._catalog or SystemCatalog(self._backend)
         key = messages.BackendKeyData(secrets.randbits(31), secrets.token_bytes(4))
         session_id = _session_id(key)
         queries = Queries(self._backend, self._catalog, parameters, key.process_id, session_id)
         session = self._sessions[session_id] = Session(wire, self._backend.login, queries)
+        self._clients[wire] = parameters["user"], wire.silence
         try:
             wire.send(messages.AuthenticationOk())
             wire.send(key)
             await session.run()
         finally:
             del self._sessions[session_id]
+            self._clients.pop(wire, None)
+
+    def _evict_for(self, user: str) -> None:
+        """Closes an idle session to admit one of ``user``. Raises Fatal if none may be closed."""
+        full = f"too many connections (the limit is {SESSIONS_MAX})"
+        wire = to_evict(self._clients, user)
+        if wire is None:
+            raise Fatal(State.TOO_MANY_CONNECTIONS, f"{full}; close some, or use a smaller pool")
+        del self._clients[wire]
+        reason = f"this idle session was closed because the server has {full}; connect again"
+        wire.send(Fatal(State.IDLE_SESSION, reason).to_message())
+        wire.task.cancel()
 
     async def _cancel(self, session_id: str) -> None:
         """Handles a cancel request by cancelling the running statement of a session.

@@ -10,6 +10,7 @@ from pygwire.exceptions import PygwireError
 from pygwire.messages import PGMessage
 
 from alder_server.gateways.postgres.errors import Fatal, PgError, State
+from alder_server.gateways.silence import Silence
 
 LOGIN_BYTES_MAX: Final = 17 << 10
 """The maximum message size before the client has logged in."""
@@ -31,6 +32,7 @@ class Wire(asyncio.Protocol):
 
     def __init__(self, serve: Callable[["Wire"], Coroutine[None, None, None]]) -> None:
         self.ends_with_client = True
+        self.silence = Silence()
         self._serve = serve
         self._received = bytearray()
         self._wanted = 0
@@ -107,7 +109,8 @@ class Wire(asyncio.Protocol):
 
     async def flush(self) -> None:
         """Waits until the client has read the earlier data, then sends the buffered messages."""
-        await self._writable.wait()
+        with self.silence:
+            await self._writable.wait()
         self._write(self._unsent)
         self._unsent = bytearray()
 
@@ -163,7 +166,8 @@ class Wire(asyncio.Protocol):
             if self._paused:
                 self._paused = False
                 self.transport.resume_reading()
-            await self._arrived.wait()
+            with self.silence:
+                await self._arrived.wait()
 
 
 def decoded(kind: type[Message], payload: bytes) -> Message:

@@ -144,6 +144,14 @@ def test_idle_connections_do_not_lock_out_other_clients(server, client, monkeypa
         assert slow.ask(b"\0\0") == "closed"
 
 
+def test_an_idle_session_makes_way_when_the_server_is_full(server, client, monkeypatch):
+    monkeypatch.setattr(gateway, "SESSIONS_MAX", 1)
+    monkeypatch.setattr("alder_server.gateways.silence.SILENT_S_MIN", 0)
+    with RawClient(server.pg_port) as other:
+        assert other.start().ask(m.Query("SELECT 1")) == "T D C Z"
+    assert client.ask() == "57P05 closed"
+
+
 def test_session_resources_are_limited(server, client, monkeypatch):
     many = [m.Parse(f"s{n}", "SELECT 1") for n in range(STATEMENTS_MAX + 1)]
     assert client.ask(*many, m.Sync()) == "1 " * STATEMENTS_MAX + "54000 Z"

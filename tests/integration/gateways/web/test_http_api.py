@@ -315,6 +315,18 @@ def test_idle_connections_are_evicted_and_harm_no_other_client(http, monkeypatch
         assert client.recv(1) == b""
 
 
+def test_a_silent_upload_makes_way_when_the_server_is_full(http, monkeypatch) -> None:
+    path = created(http, "silent")
+    with closing(http.connection()) as upload:
+        upload.request("POST", path, "{}\n", {"content-length": "5"})
+        eventually(lambda: http.rows("SELECT count(*) FROM silent") == [(1,)], "the upload")
+        monkeypatch.setattr(connections, "WORKING_MAX", 1)
+        monkeypatch.setattr("alder_server.gateways.silence.SILENT_S_MIN", 0)
+        assert http.rows("SELECT 1") == [(1,)]
+        with pytest.raises(ConnectionError):
+            upload.getresponse()
+
+
 def test_a_result_has_the_warnings_about_its_statement(http):
     body = http("POST", "/v1/query", {"sql": "SELECT 5 < '2018-02-05'"}).body
     [warning] = json.loads(body)["info"]["warnings"]

@@ -132,3 +132,26 @@ def test_an_unauthenticated_caller_sees_no_names(tmp_path, has_token: bool) -> N
 
     port = free_port()
     asyncio.run(scenario())
+
+
+def test_silent_connections_are_closed_and_block_no_scrape(monkeypatch) -> None:
+    monkeypatch.setattr("alder_server.nodes.metrics_server.CONNECTIONS_MAX", 2)
+    monkeypatch.setattr("alder_server.nodes.metrics_server.IDLE_S_MAX", 3600)
+
+    async def scenario() -> None:
+        async with asyncio.timeout(WAIT_S_MAX), AsyncExitStack() as stack:
+            await serve_metrics(stack, "127.0.0.1", port := free_port(), [])
+
+            async def connect(sent=b""):
+                reader, writer = await asyncio.open_connection("127.0.0.1", port)
+                stack.enter_context(closing(writer)).write(sent)
+                return reader
+
+            oldest, _ = await connect(), await connect()
+            scrape = await connect(b"GET /metrics HTTP/1.0\r\n\r\n")
+            assert (await scrape.read()).startswith(b"HTTP/1.0 200")
+            assert await oldest.read() == b""
+            monkeypatch.setattr("alder_server.nodes.metrics_server.IDLE_S_MAX", 0.01)
+            assert await (await connect()).read() == b""
+
+    asyncio.run(scenario())
