@@ -57,7 +57,8 @@ class Diff:
         if query.lent_by:
             raise needs_own_privileges("DIFF", query.lent_by)
         names = await _names(node, run, server)
-        found = difference(node, server.queries.aggregates, names)
+        aggregates = server.queries.aggregates
+        found = await server.queries.with_parser(lambda _: difference(node, aggregates, names))
         return await self._compared(found, _QueryRunner(run, server))
 
     async def _compared(self, found: Difference, runner: "_QueryRunner") -> Answer:

@@ -209,7 +209,7 @@ class Queries:
         return prepared.at, in_zone(result, plan.instants, run.zone).schema
 
     async def with_parser(self, call: Callable[[Parser], T]) -> T:
-        """Calls a function with the parser, which only one thread may use at a time."""
+        """Calls a function with a parser on a planning thread. It must have no side effects."""
         return await self._planning.run(lambda: call(self._planning.parser))
 
     @property
@@ -223,7 +223,9 @@ class Queries:
         Raises AlderError if the statement is invalid or the caller may not run it.
         """
         allowed = await authorized(run, self._statements, self._metadata)
-        return self._plans.literal_tree(allowed.statement, run.request)
+        return await self._planning.run(
+            lambda: self._plans.literal_tree(allowed.statement, run.request)
+        )
 
     async def combined(self, sql: str, inputs: Sequence[Input], zone: str) -> pa.Table:
         """Runs a generated SELECT over tables in the aggregator's memory. Raises AlderError."""

@@ -8,6 +8,7 @@ collections over leaves, and the requested plan class.
 import json
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, TypeVar
 
 from aggregator.binding.binder import Bound, bind
@@ -24,6 +25,7 @@ from aggregator.statement import memberships, parameters, security, tree
 from aggregator.statement.assumptions import Assumptions, KnownSpellings, StringPath
 from aggregator.statement.bounded_functions import with_bounds
 from aggregator.statement.names import Names
+from aggregator.statement.syntax import SQL_BYTES_MAX
 from aggregator.statement.table_name import TableName
 from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
@@ -133,7 +135,9 @@ class PlanCache:
         this process.
         """
         zone = checked_zone(request.time_zone)
-        given = parameters.literals(parsed.statement, request.parameters, bool(zone))
+        is_large = sum(one.ByteSize() for one in request.parameters) > VALUES_BYTES_MAX
+        convert = partial(parameters.literals, parsed.statement, request.parameters, bool(zone))
+        given = await self._threads.run(convert) if is_large else convert()
         if any(isinstance(value, dict) and memberships.is_list(value) for value in given.values()):
             # List parameters change the structure of conditions, so the shape can't be shared.
             statement = parsed.statement
@@ -161,7 +165,8 @@ class PlanCache:
             zone,
             join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
         )
-        if sum(one.ByteSize() for one in request.parameters) > VALUES_BYTES_MAX:
+        # A statement can repeat a parameter, and cache keys are built on the event loop.
+        if is_large or sum(map(_size_bytes, values)) > SQL_BYTES_MAX:
             plan, _ = await self._threads.run(lambda: self._uncached_plan(spec))
             return plan
         left = json.dumps(others) if others else ""
@@ -185,7 +190,7 @@ class PlanCache:
             if found is None:
                 found = await self._threads.run(lambda: self._template(spec, free))
                 if not _lacks_spellings(found):
-                    self._plans.put(key, found)
+                    self._plans.put(key, found, spec.parsed.weight)
             if isinstance(found, Template):
                 return found.filled(free)
             if isinstance(found, Missing):
@@ -199,7 +204,7 @@ class PlanCache:
             return found
         plan, timeless = await self._threads.run(lambda: self._uncached_plan(spec))
         if timeless and not _lacks_spellings(plan):
-            self._plans.put(key, plan)
+            self._plans.put(key, plan, spec.parsed.weight)
         return plan
 
     def _template(
@@ -311,6 +316,10 @@ def _layouts(distributions: Sequence[Distribution]) -> Hashable:
     """
     slots = [one.slots for one in distributions]
     return tuple((one.sole, slots.index(one.slots)) for one in distributions)
+
+
+def _size_bytes(value: parameters.Value) -> int:
+    return len(value[1]) if isinstance(value, tuple) else tree.checked_size(value)
 
 
 def _reads_changes(name: str) -> bool:

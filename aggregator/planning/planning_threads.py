@@ -1,35 +1,98 @@
-"""Runs parsing and planning outside the event loop."""
+"""Runs parsing and planning outside the event loop, so that a slow plan does not block others."""
 
 import asyncio
+import sys
+import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar
 
 from aggregator.planning.planner import Planner
 from aggregator.statement import security
+from aggregator.statement.budget import Budget
 from aggregator.statement.syntax import Parser, too_deep
+from alder.common_errors import over_limit
+from alder.runtime.lanes import Workers, stopped
 
 T = TypeVar("T")
+THREADS: Final = 2
+"""One may be busy with a slow plan. More would only compete for the interpreter lock."""
+
+
+class _InUse(threading.local):
+    parser: Parser
+    planner: Planner
 
 
 class PlanningThreads:
-    """Runs planning work. Only that work may use ``parser`` and ``planner``."""
+    """Runs planning work, each piece with its own budget, parser and planner."""
 
     def __init__(self) -> None:
-        self._thread = ThreadPoolExecutor(1, "alder-plan")
         self.functions: Final = security.Catalog.of_engine()
-        self.parser: Final = Parser()
-        self.planner: Final = Planner(self.parser, self.functions)
+        self._workers = Workers(THREADS, "alder-plan")
+        self._in_use = _InUse()
+        self._idle = [self._opened()]
+        """A stack, so that the parser with the warmest caches is used next."""
+
+    @property
+    def parser(self) -> Parser:
+        """The parser of the calling work. Use it only inside :meth:`run`."""
+        return self._in_use.parser
+
+    @property
+    def planner(self) -> Planner:
+        """The planner of the calling work. Use it only inside :meth:`run`."""
+        return self._in_use.planner
 
     async def close(self) -> None:
-        """Waits for running work and releases the parser and the planner."""
-        await asyncio.to_thread(self._thread.shutdown)
-        self.planner.close()
-        self.parser.close()
+        """Waits for running work and releases the parsers and planners."""
+        await asyncio.to_thread(self._workers.threads.shutdown)
+        for parser, planner in self._idle:
+            planner.close()
+            parser.close()
 
     async def run(self, call: Callable[[], T]) -> T:
-        """Calls a function on a planning thread. Raises AlderError(LIMIT) for a too deep tree."""
+        """Calls a function on a planning thread, and stops it if the caller is cancelled.
+
+        The function may be started more than once. Raises AlderError(LIMIT) if its trees are too
+        large or too deep.
+        """
+        return await self._workers.run(lambda: self._attempt(call))
+
+    async def _attempt(self, call: Callable[[], T]) -> T:
+        # Only the event loop changes the stack, so an interrupt never hits the next user's work.
+        tools = self._idle.pop() if self._idle else None
+        budget = Budget()
+
+        def work() -> T:
+            nonlocal tools
+            tools = tools or self._opened()
+            self._in_use.parser, self._in_use.planner = tools
+            return budget.run(call)
+
+        def interrupt() -> None:
+            budget.stop()
+            if tools is not None:
+                tools[0].interrupt()
+
+        job = self._workers.threads.submit(work)
         try:
-            return await asyncio.get_running_loop().run_in_executor(self._thread, call)
+            return await asyncio.wrap_future(job)
         except RecursionError as error:
             raise too_deep() from error
+        except ValueError as error:
+            # Python has no class for this error, which any int() of a literal can raise.
+            if "integer string conversion" not in str(error):
+                raise
+            raise over_limit(
+                f"a number has more than {sys.get_int_max_str_digits()} digits; use a smaller one"
+            ) from error
+        except asyncio.CancelledError:
+            await stopped(job, interrupt)
+            raise
+        finally:
+            if tools is not None:
+                self._idle.append(tools)
+
+    def _opened(self) -> tuple[Parser, Planner]:
+        parser = Parser()
+        return parser, Planner(parser, self.functions)

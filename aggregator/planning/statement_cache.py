@@ -14,6 +14,8 @@ from alder.catalog.definitions import Version
 from alder.runtime.lru import LruCache
 
 _STATEMENTS_MAX: Final = 256
+_ENTRY_BYTES: Final = 128 << 10
+"""A statement counts as one more cache entry for each such part of its syntax tree."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +26,7 @@ class ParsedStatement:
     statement reads a view whose partials leaves cache. ``open_pivot``: a PIVOT whose values must be
     queried first. ``barriers``: the views that are security barriers for the user who runs the
     statement. ``marks``: the stored name bindings of the views and the saved query that the
-    statement uses.
+    statement uses. ``weight``: the number of cache entries that the statement counts as.
     """
 
     statement: Statement
@@ -34,6 +36,7 @@ class ParsedStatement:
     open_pivot: OpenPivot | None = None
     barriers: frozenset[str] = frozenset()
     marks: tuple[str, ...] = ()
+    weight: int = 1
 
 
 class StatementCache:
@@ -56,7 +59,7 @@ class StatementCache:
         parsed = self._statements.get(sql)
         if parsed is None:
             parsed = await self._threads.run(lambda: _parsed_statement(self._checked(sql)))
-            self._statements.put(sql, parsed)
+            self._statements.put(sql, parsed, parsed.weight)
         return parsed
 
     async def expanded(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
@@ -70,7 +73,7 @@ class StatementCache:
         found = self._expanded.get(key)
         if found is None:
             found = await self._threads.run(lambda: self._with_views(parsed, pinned))
-            self._expanded.put(key, found)
+            self._expanded.put(key, found, found.weight)
         return found
 
     async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
@@ -84,7 +87,7 @@ class StatementCache:
         if found is None:
             node = await self._threads.run(lambda: published.marked(parsed.statement.node, version))
             found = await self.of_tree(node)
-            self._expanded.put(key, found)
+            self._expanded.put(key, found, found.weight)
         return found
 
     async def of_tree(self, node: tree.Node) -> ParsedStatement:
@@ -128,8 +131,9 @@ class StatementCache:
 
 
 def _parsed_statement(statement: Statement) -> ParsedStatement:
+    weight = 1 + tree.checked_size(statement.node) // _ENTRY_BYTES
     shape = statement_shapes.shape_of(statement.sql, statement.node)
     pivot = open_pivots.first_open(statement.node)
     return ParsedStatement(
-        statement, shape, tuple(tables_read.tables(statement.node)), open_pivot=pivot
+        statement, shape, tuple(tables_read.tables(statement.node)), open_pivot=pivot, weight=weight
     )

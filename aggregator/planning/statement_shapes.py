@@ -130,7 +130,7 @@ def fits_any_value(bound: Bound) -> bool:
     a filled-in value would be interpreted as SQL.
     """
     placeholders = sum(_slot_of(part) is not None for part in tree.walk(bound.node))
-    return placeholders == _lookalikes(json.dumps(bound.node)) and all(
+    return placeholders == _lookalikes(tree.as_json(bound.node)) and all(
         _fits(column, value, bound)
         for part in tree.walk(bound.node)
         for column, value in _pairs(part)

@@ -57,7 +57,11 @@ def with_bounds(node: tree.Node, parser: Parser) -> tree.Node:
         arguments[place] = {**arguments[place], "expression": checked}
         return {**found, "arguments": arguments}
 
-    return bounded(node) if tree.calls(node, {*_SIZES, *_ALIKE}) else node
+    if not tree.calls(node, {*_SIZES, *_ALIKE}):
+        return node
+    node = bounded(node)
+    tree.checked_size(node)  # Nested calls double at each level; this fails before any copying.
+    return node
 
 
 def _checked(size: str, place: int, given: list[tree.Node], parser: Parser) -> tree.Node:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from aggregator.statement import memberships, tree
+from aggregator.statement import budget, memberships, tree
 from aggregator.statement.syntax import SQL_BYTES_MAX, Statement
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
@@ -99,6 +99,7 @@ def _with_elements(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node
         spread: list[tree.Node] = []
         for option in options:
             elements = _elements(option, nodes)
+            budget.spend(len(elements or ()))
             spread += [option] if elements is None else elements
         return tree.named(tree.one_of(value, spread), node["alias"])
     listed = memberships.list_of(node)
@@ -129,7 +130,7 @@ def _by_name(parameters: Sequence[query_pb2.Parameter]) -> dict[str, query_pb2.P
 
 
 def _natural(name: str) -> tuple[int, str]:
-    return (int(name), "") if name.isdecimal() else (0, name)
+    return (len(name), name) if name.isdecimal() else (0, name)
 
 
 def _count(number: int) -> str:
@@ -137,6 +138,7 @@ def _count(number: int) -> str:
 
 
 def _literal(parameter: query_pb2.Parameter, zoned: bool) -> Value:
+    budget.spend(budget.COPY_STEPS)
     match parameter.WhichOneof("value"):
         case "string_value":
             return "STRING", parameter.string_value

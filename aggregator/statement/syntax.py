@@ -6,6 +6,7 @@ Size and depth are limited here, so that no later step recurses too deeply.
 
 import json
 import re
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -14,7 +15,7 @@ from typing import Any, Final
 import duckdb
 from duckdb.sqltypes import DuckDBPyType
 
-from aggregator.statement import masking, tree
+from aggregator.statement import budget, masking, tree
 from aggregator.statement.templates import TEMPLATE, Templates
 from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
@@ -56,6 +57,16 @@ class Parser:
         self._printed: LruCache[str, str] = LruCache(_PRINTED_MAX)
         self.templates = Templates(lambda sql: self.parse(sql).node)
         self._types: LruCache[str, DuckDBPyType] = LruCache(_PRINTED_MAX)
+        self._setting_zone = threading.Lock()
+
+    def interrupt(self) -> None:
+        """Interrupts the evaluation of a constant. Any thread may call this."""
+        # An interrupted SET would leave this statement's zone to the next one.
+        if self._setting_zone.acquire(blocking=False):
+            try:
+                self._connection.interrupt()
+            finally:
+                self._setting_zone.release()
 
     def close(self) -> None:
         """Closes the DuckDB connection."""
@@ -67,13 +78,16 @@ class Parser:
         if not zone:
             yield
             return
-        duckdb_engine.set_zone(self._connection, zone)
-        self.zone = zone
+        self._set_zone(zone)
         try:
             yield
         finally:
-            self.zone = ""
-            duckdb_engine.set_zone(self._connection, "")
+            self._set_zone("")
+
+    def _set_zone(self, zone: str) -> None:
+        with self._setting_zone:
+            duckdb_engine.set_zone(self._connection, zone)
+        self.zone = zone
 
     def parse(self, sql: str) -> Statement:
         """Parses one SELECT. Raises AlderError: SYNTAX, UNSUPPORTED (not one SELECT), LIMIT."""
@@ -89,11 +103,7 @@ class Parser:
         if len(statements) != 1:
             raise _not_one_statement(len(statements))
         statement = statements[0]
-        if sum(1 for _ in tree.walk(statement["node"])) > NODES_MAX:
-            raise over_limit(
-                f"the statement has more than {NODES_MAX} syntax nodes; pass long lists as "
-                "parameters or join with a collection"
-            )
+        _check_nodes(sum(1 for _ in tree.walk(statement["node"])))
         names = frozenset(entry["key"] for entry in statement["named_param_map"])
         return Statement(sql, statement["node"], names)
 
@@ -109,11 +119,11 @@ class Parser:
         struct's field.
         """
         try:
-            text = json.dumps(query)
+            text = tree.as_json(query)
             known = self._printed.get(text)
             if known is not None:
                 return known
-            whole = json.dumps(self.templates.written_out(query)) if TEMPLATE in text else text
+            whole = tree.as_json(self.templates.written_out(query)) if TEMPLATE in text else text
             statement = f'{{"error":false,"statements":[{{"node":{whole},"named_param_map":[]}}]}}'
             masked = masking.masked_nuls(statement)
             if masked != statement:
@@ -187,11 +197,14 @@ class Parser:
 
     def _value(self, sql: str, *parameters: object) -> Any:
         """Runs a query that returns a single value."""
+        budget.spend(1)
         return self._connection.execute(sql, list(parameters) or None).fetchall()[0][0]
 
     def _serialised(self, sql: str) -> tree.Node:
         try:
             text = self._value("SELECT json_serialize_sql(?::VARCHAR)", sql)
+            # Loading a long text would block all other threads. Each expression has a class.
+            _check_nodes(text.count('"class":'))
             parsed: tree.Node = json.loads(masking.restored(text))
         except RecursionError as error:
             raise too_deep() from error
@@ -208,6 +221,14 @@ def check_size(sql: str) -> None:
         raise over_limit(
             f"the statement is longer than {SQL_BYTES_MAX} bytes; "
             "pass long lists as parameters or join with a collection"
+        )
+
+
+def _check_nodes(count: int) -> None:
+    if count > NODES_MAX:
+        raise over_limit(
+            f"the statement has more than {NODES_MAX} syntax nodes; pass long lists as "
+            "parameters or join with a collection"
         )
 
 

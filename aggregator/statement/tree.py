@@ -6,12 +6,21 @@ ones, with the constructors in this module.
 """
 
 import json
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from typing import Any, Final
+
+from aggregator.statement.budget import COPY_STEPS, spend, too_large
 
 Node = dict[str, Any]
 """A node of the syntax tree. DuckDB defines its values, hence Any."""
 
+TEXT_BYTES_MAX: Final = 96 << 20
+"""The limit for a tree as JSON. Printing a tree takes many times as much memory."""
+_ENTRY_BYTES: Final = 16
+"""The usual length of a key with its punctuation in JSON."""
+_STEP_BYTES: Final = 32
+"""Writing this much JSON costs one step of the budget."""
+_NESTED: Final = frozenset({dict, list})
 _IGNORED_KEYS: Final = frozenset({"alias", "query_location", "query_location_length"})
 _CONSTANT: Final = "VALUE_CONSTANT"
 """The node type of literals. Traversals don't descend into them, which speeds up long lists."""
@@ -23,6 +32,7 @@ def children(node: Node) -> list[Node]:
     found: list[Node] = []
     if node.get("type") != _CONSTANT:
         _add_nodes(node.values(), found)
+        spend(len(found))
     return found
 
 
@@ -48,7 +58,9 @@ def walk(node: Node) -> Iterator[Node]:
 def mapped(node: Node, change: Callable[[Node], Node]) -> Node:
     """A copy of the node in which each direct child is replaced by ``change(child)``."""
     if node.get("type") == _CONSTANT:
+        spend(1)
         return node
+    spend(COPY_STEPS)
     return dict(zip(node, _mapped_values(node.values(), change), strict=True))
 
 
@@ -102,17 +114,58 @@ def parameters(node: Node) -> frozenset[str]:
     return frozenset(part["identifier"] for part in walk(node) if part.get("class") == "PARAMETER")
 
 
+def checked_size(node: Node) -> int:
+    """Estimates the length of a tree as JSON. Raises AlderError(LIMIT) if it is too long.
+
+    A shared part counts each time that it occurs, but is visited only once.
+    """
+    size = _size(node.values(), {})
+    if size > TEXT_BYTES_MAX:
+        raise too_large()
+    return size
+
+
+def _size(values: Collection[Any], known: dict[int, int]) -> int:
+    size = len(values) * _ENTRY_BYTES
+    for value in values:
+        if type(value) is str:
+            size += len(value)
+        elif type(value) is dict:
+            inner = known.get(id(value))
+            if inner is None:
+                inner = known[id(value)] = _size(value.values(), known)
+            size += inner
+        elif type(value) is list and value:
+            spend(len(value))
+            size += _size(value, known)
+    return size
+
+
+def as_json(node: Node) -> str:
+    """Serializes a tree. Raises AlderError(LIMIT) if it is too large.
+
+    The size is checked first, because ``json.dumps`` can't be stopped and blocks all other threads.
+    """
+    spend(checked_size(node) // _STEP_BYTES)
+    return json.dumps(node)
+
+
 def identity(node: Node) -> str:
     """A string that is equal for two expressions if they differ only in aliases and location."""
 
-    def bare(value: object) -> object:
-        if isinstance(value, dict):
-            return {key: bare(item) for key, item in value.items() if key not in _IGNORED_KEYS}
-        if isinstance(value, list):
-            return [bare(item) for item in value]
-        return value
+    spend(checked_size(node) // _STEP_BYTES)
+    return json.dumps(_bare(node), sort_keys=True)
 
-    return json.dumps(bare(node), sort_keys=True)
+
+def _bare(value: Node | list[Any]) -> object:
+    if isinstance(value, list):
+        spend(len(value))
+        return [_bare(item) if type(item) in _NESTED else item for item in value]
+    return {
+        key: _bare(item) if type(item) in _NESTED else item
+        for key, item in value.items()
+        if key not in _IGNORED_KEYS
+    }
 
 
 def kind(node: Node) -> str:

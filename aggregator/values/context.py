@@ -5,14 +5,13 @@ from contextlib import contextmanager
 from functools import reduce
 from typing import Final
 
-from aggregator.statement import tree
+from aggregator.statement import budget, tree
 from aggregator.statement.bounded_functions import with_bounds
 from aggregator.statement.scope import Bindings
 from aggregator.statement.syntax import NODES_MAX, Parser
 from aggregator.values.types import NULL, OTHER, Origin, Type, engine_type, list_of
 from aggregator.values.value import Value
 from alder.catalog.field_types import quote
-from alder.common_errors import over_limit
 from alder.sql.text_times import Spellings, merged
 
 GROWN_NODES_MAX: Final = 20 * NODES_MAX
@@ -52,12 +51,10 @@ class Context:
 
     def spend(self, nodes: int) -> None:
         """Counts work. Raises AlderError(LIMIT) if the statement has grown too large."""
+        budget.spend(nodes)
         self._spent += nodes
         if self._spent > GROWN_NODES_MAX:
-            raise over_limit(
-                "the statement is too large once its aliases, views and coercions are written "
-                "out; nest fewer expressions, or cast mixed values to one type early"
-            )
+            raise budget.too_large()
 
     def measure(self, node: tree.Node) -> None:
         """Counts the nodes of an expression that is about to be repeated."""
