@@ -32,7 +32,8 @@ def children(node: Node) -> list[Node]:
     found: list[Node] = []
     if node.get("type") != _CONSTANT:
         _add_nodes(node.values(), found)
-        spend(len(found))
+        if found:
+            spend(len(found))
     return found
 
 
@@ -42,7 +43,7 @@ def _add_nodes(values: Iterable[Any], found: list[Node]) -> None:
     for value in values:
         if type(value) is dict:
             found.append(value)
-        elif type(value) is list:
+        elif type(value) is list and value:
             _add_nodes(value, found)
 
 
@@ -61,7 +62,13 @@ def mapped(node: Node, change: Callable[[Node], Node]) -> Node:
         spend(1)
         return node
     spend(COPY_STEPS)
-    return dict(zip(node, _mapped_values(node.values(), change), strict=True))
+    made = node.copy()
+    for key, value in node.items():
+        if type(value) is dict:
+            made[key] = change(value)
+        elif type(value) is list:
+            made[key] = _mapped_values(value, change) if value else []
+    return made
 
 
 def _mapped_values(values: Iterable[Any], change: Callable[[Node], Node]) -> list[Any]:
