@@ -6,6 +6,7 @@ import re
 import time
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -39,6 +40,7 @@ from alder.contract.interfaces import CatalogClient, LogClient, NodeDirectory, Q
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import CALLER, IDENTITY
 from alder.runtime.latency import LATENCIES, Timed
+from alder.runtime.watchdog import WATCHDOG, Owner
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 
 __all__ = ["Aggregator", "AggregatorSettings"]
@@ -136,7 +138,10 @@ class Aggregator:
             check_size(request.sql)
             command = self._command(request)
             free = self._bypasses_admission(request.sql, command)
-            with self._quotas.enforced(limit_s, exempt=free and command is not None):
+            with (
+                self._quotas.enforced(limit_s, exempt=free and command is not None),
+                _owned(run, exempt=free),
+            ):
                 place = None if free else self._gate.place(client, limit_s)
                 try:
                     async with asyncio.timeout(limit_s) as deadline:
@@ -173,7 +178,8 @@ class Aggregator:
         )
         run = Run(self._new_query_id(), asked, asked.sql, time.monotonic() + limit_s * LEAVES_SHARE)
         command = self._command(asked)
-        with self._quotas.enforced(limit_s, exempt=command is not None and command.always_runs):
+        exempt = command is not None and command.always_runs
+        with self._quotas.enforced(limit_s, exempt), _owned(run, exempt):
             try:
                 async with asyncio.timeout(limit_s):
                     with self._gate.place(CALLER.get(), limit_s) as place:
@@ -303,6 +309,14 @@ class Aggregator:
         if command is not None:
             return await command.run(run, self._server)
         return Answer.of_query(await self._queries.answer(run))
+
+
+def _owned(run: Run, exempt: bool) -> AbstractContextManager[None]:
+    """Names the query to the watchdog. Raises AlderError(QUARANTINED) if its user is held back."""
+    if exempt:
+        return nullcontext()
+    sql = run.sql or f"EXECUTE {run.request.saved_query.name}"
+    return WATCHDOG.owned_by(Owner(IDENTITY.get().user, sql, run.query_id))
 
 
 def _deadline_error() -> AlderError:

@@ -1,6 +1,5 @@
 """Runs the last step of a query in DuckDB, on a worker thread, and interrupts it if cancelled."""
 
-import asyncio
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -16,7 +15,7 @@ from aggregator.reads.direct_finish import finished
 from aggregator.reads.plan import Plan, Read
 from aggregator.reads.pushdown import ROWS
 from alder.contract.plan_classes import PlanClass
-from alder.runtime.lanes import Workers, stopped
+from alder.runtime.lanes import Workers, watched
 from alder.v1 import leaf_pb2
 
 _GROUPS_FINISHED: Final = frozenset(
@@ -97,15 +96,7 @@ async def combine(
         with engine.session(zone) as session, runs.on(session):
             return run(engine, session, sql, inputs, user_names, only_columns)
 
-    async def attempt() -> pa.Table:
-        job = workers.threads.submit(finished_rows)
-        try:
-            return await asyncio.wrap_future(job)
-        except asyncio.CancelledError:
-            await stopped(job, runs.interrupt)
-            raise
-
-    return await workers.run(attempt)
+    return await workers.run(lambda: watched(workers.threads, finished_rows, runs.interrupt))
 
 
 def finished_directly(plan: Plan, answers: Sequence[Gathered]) -> pa.Table | None:

@@ -38,6 +38,7 @@ from alder.contract.arrow_ipc import SMALL_BYTES
 from alder.contract.plan_classes import PlanClass
 from alder.contract.switches import copy_switches
 from alder.errors import AlderError
+from alder.rpc.caller import IDENTITY
 from alder.runtime.lanes import Workers
 from alder.runtime.logs.queries import TRACEPARENT
 from alder.runtime.lru import LruCache
@@ -213,6 +214,7 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
         fragment=read.fragment,
         latest=_reads_latest(run, read),
         query_id=run.query_id,
+        user=IDENTITY.get().user,
         traceparent=TRACEPARENT.get(),
         memory_bytes_max=memory_quota_bytes(),
     )

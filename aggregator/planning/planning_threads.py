@@ -11,7 +11,7 @@ from aggregator.statement import security
 from aggregator.statement.budget import Budget
 from aggregator.statement.syntax import Parser, too_deep
 from alder.common_errors import over_limit
-from alder.runtime.lanes import Workers, stopped
+from alder.runtime.lanes import Workers, watched
 
 T = TypeVar("T")
 THREADS: Final = 2
@@ -74,9 +74,8 @@ class PlanningThreads:
             if tools is not None:
                 tools[0].interrupt()
 
-        job = self._workers.threads.submit(work)
         try:
-            return await asyncio.wrap_future(job)
+            return await watched(self._workers.threads, work, interrupt)
         except RecursionError as error:
             raise too_deep() from error
         except ValueError as error:
@@ -86,9 +85,6 @@ class PlanningThreads:
             raise over_limit(
                 f"a number has more than {sys.get_int_max_str_digits()} digits; use a smaller one"
             ) from error
-        except asyncio.CancelledError:
-            await stopped(job, interrupt)
-            raise
         finally:
             if tools is not None:
                 self._idle.append(tools)

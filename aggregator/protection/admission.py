@@ -1,16 +1,20 @@
 """Admission control: some queries run, some are queued, and all others are refused.
 
 Each client's queries are served in arrival order, and clients take turns, so a client that sends
-many queries mostly delays itself. A query that would wait beyond its deadline is refused too,
-because it would take the turn of a query that can still finish in time. A refusal says when to
-retry, estimated from recent query durations. A statement is not parsed until it is admitted.
+many queries mostly delays itself. A refusal says when to retry, estimated from recent query
+durations. A statement is not parsed until it is admitted.
+
+**Work on a query that misses its deadline is wasted.** So a query may wait only for as long as
+leaves it time to run. It is refused at once if the queue is expected to take longer, and at its
+turn if the queue did take longer. Running queries share the cores and slow each other down, so
+fewer run at the same time while they miss their deadlines.
 
 **New calls have priority over queued queries.** One event loop both accepts calls and works on
 queries. gRPC needs several loop iterations to accept a call, and accepts calls one at a time. The
 more queries run, the longer an iteration takes. If every free execution slot were filled at once,
-calls would pile up and expire before they are accepted. So a queued query gets a free slot only
-after some iterations without a new call. Under heavy load, fewer queries run and the excess is
-refused immediately.
+calls would pile up and expire before they are accepted. So while other queries run, a query
+gets a free slot only after some iterations without a new call. Under heavy load, fewer queries run
+and the excess is refused immediately.
 
 **Long queries don't block short ones.** A query that has been queued for a while gets a brief trial
 run outside the regular slots, called the express lane (:mod:`alder.runtime.lanes`), in which a
@@ -40,11 +44,24 @@ QUIET_TURNS: Final = 6
 """After this many event loop iterations without a new call, no call is pending. gRPC needs five
 iterations from one call to the next.
 """
-SLOT_FREE_S_MAX: Final = 0.005
-"""The longest time for which new calls can keep a queued query from taking a free slot.
+CALLS_AHEAD_MAX: Final = 12
+"""How many new calls can keep a queued query from taking a free slot.
 
 This limit ensures that some queries run under any load.
 """
+SLOTS_MIN: Final = 2
+"""This many queries start at once under any load."""
+SLOTS_REGAINED: Final = 0.05
+"""A missed deadline closes one execution slot. A query in time reopens this part of one."""
+RUN_MARGIN: Final = 2.0
+"""A queued query keeps this multiple of the average query duration for its run."""
+WAIT_SHARES: Final = (0.25, 0.75)
+"""The least and the most of its time that a query may wait. The least applies if the average query
+is too long for the deadline: this query may be a short one.
+"""
+LATE_SHARE: Final = 0.9
+"""A query that has used this share of its time counts as late. Calls to leaves time out early."""
+_TOO_LATE: Final = "query queue too long for the deadline"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +70,14 @@ class AdmissionSettings:
 
     running_max: int = 8
     waiting_max: int = 64
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    """When a query arrived, and how long it then had until its deadline."""
+
+    arrived_s: float
+    limit_s: float
 
 
 class Admission:
@@ -70,7 +95,10 @@ class Admission:
         self._gap_s = 0.0
         self._left_s: float | None = None
         self._quiet_turns = 0
-        self._slot_free_since_s = 0.0
+        self._calls_ahead = 0
+        self._requests: dict[int, _Request] = {}
+        self._slots = float(settings.running_max)
+        self._slots_min = min(SLOTS_MIN, settings.running_max)
 
     @property
     def awaits_quiet(self) -> bool:
@@ -79,26 +107,31 @@ class Admission:
         The slot is assigned once no new calls arrive. As long as a query waits in this way, the
         caller must call :meth:`turn` after each event loop iteration.
         """
-        return bool(self._clients) and len(self._running) < self._settings.running_max
+        return bool(self._clients) and self._free_slots() > 0
 
     def ask(self, ticket: int, client: str, left_s: float, now_s: float) -> bool:
         """Admits a query. Returns true if it runs at once, and false if it is queued.
 
         ``left_s`` is the time until its deadline. Raises AlderError(OVERLOADED) if the queue is
-        full, or if the expected wait exceeds the deadline.
+        full, or if the expected wait leaves the query too little time to run.
         """
         self._quiet_turns = 0
-        if not self._clients and len(self._running) < self._settings.running_max:
+        self._calls_ahead += self.awaits_quiet
+        if not self._clients and len(self._running) < self._slots_min:
+            self._requests[ticket] = _Request(now_s, left_s)
             self._running[ticket] = now_s
             return True
         held_up = self._is_held_up(now_s)
         newcomer = held_up and client not in self._waiting
-        if len(self._clients) >= self._settings.waiting_max * (2 if newcomer else 1):
+        free = self._free_slots()
+        if len(self._clients) - free >= self._settings.waiting_max * (2 if newcomer else 1):
             raise self._refusal("query queue full", now_s)
-        if not held_up and self._count_ahead(client) * self._turn_s(now_s) > left_s:
-            raise self._refusal("query queue too long for the deadline", now_s)
+        wait_s = (self._count_ahead(client) - free) * self._turn_s(now_s)
+        if not held_up and wait_s > self._wait_s_max(left_s):
+            raise self._refusal(_TOO_LATE, now_s)
         if not self._clients:
             self._gap_s, self._left_s = 0.0, None
+        self._requests[ticket] = _Request(now_s, left_s)
         self._clients[ticket] = client
         self._waiting.setdefault(client, deque()).append(ticket)
         return False
@@ -109,18 +142,30 @@ class Admission:
         Returns the ticket of a queued query that may run now, or None.
         """
         self._quiet_turns += 1
-        overdue = now_s - self._slot_free_since_s >= SLOT_FREE_S_MAX
+        overdue = self._calls_ahead >= CALLS_AHEAD_MAX
         if not self.awaits_quiet or (self._quiet_turns < QUIET_TURNS and not overdue):
             return None
-        self._quiet_turns = 0
-        self._slot_free_since_s = now_s
+        self._quiet_turns = self._calls_ahead = 0
         return self._next(now_s)
+
+    def begin(self, ticket: int, now_s: float) -> None:
+        """Call this before a queued query starts, in a slot or on trial.
+
+        Raises AlderError(OVERLOADED) if it has waited too long, and another query can use its turn.
+        """
+        request = self._requests[ticket]
+        late = now_s - request.arrived_s > self._wait_s_max(request.limit_s)
+        others = len(self._clients) - (ticket in self._clients)
+        if late and others and not self._is_held_up(now_s):
+            self._running.pop(ticket, None)  # It must not count as a very short query.
+            raise self._refusal(_TOO_LATE, now_s)
 
     def leave(self, ticket: int, now_s: float) -> None:
         """Removes a query that has ended or stopped waiting."""
         begun_s = self._running.pop(ticket, None)
+        request = self._requests.pop(ticket)
         if begun_s is not None:
-            self._slot_free_since_s = now_s
+            self._adjust_slots(request, now_s)
             self._mean_s = _mean(self._mean_s, now_s - begun_s)
             if self._clients:
                 if self._left_s is not None:
@@ -136,21 +181,36 @@ class Admission:
         """The estimated time until another query is admitted."""
         return min(max((len(self._clients) + 1) * self._turn_s(now_s), RETRY_S_MIN), RETRY_S_MAX)
 
+    def _free_slots(self) -> int:
+        return max(int(self._slots) - len(self._running), 0)
+
+    def _adjust_slots(self, ended: _Request, now_s: float) -> None:
+        late = now_s - ended.arrived_s >= ended.limit_s * LATE_SHARE
+        if not self._clients:
+            change = 1.0
+        elif late and ended.limit_s * RUN_MARGIN >= self._mean_s:
+            change = -1.0  # A far shorter deadline says nothing about the load.
+        else:
+            change = SLOTS_REGAINED
+        self._slots = min(max(self._slots + change, self._slots_min), self._settings.running_max)
+
+    def _wait_s_max(self, limit_s: float) -> float:
+        least, most = WAIT_SHARES
+        return min(max(limit_s - RUN_MARGIN * self._mean_s, limit_s * least), limit_s * most)
+
     def _is_held_up(self, now_s: float) -> bool:
         """True if all execution slots are held by long-running queries."""
-        full = len(self._running) >= self._settings.running_max
-        return full and now_s - max(self._running.values()) >= TRIAL_S
+        return not self._free_slots() and now_s - max(self._running.values()) >= TRIAL_S
 
     def _turn_s(self, now_s: float) -> float:
         """Estimates the time until the next queued query can start.
 
         The estimate is the recent interval between query completions while others were queued. If
         that interval is unknown, the estimate is the average query duration divided by the number
-        of execution slots. The elapsed time of the running queries gives a lower bound.
+        of execution slots. The elapsed time of the newest running query gives a lower bound.
         """
-        so_far_s = sum(now_s - begun_s for begun_s in self._running.values())
-        so_far_s /= max(len(self._running), 1) * self._settings.running_max
-        return max(self._gap_s or self._mean_s / self._settings.running_max, so_far_s)
+        so_far_s = now_s - max(self._running.values(), default=now_s)
+        return max(self._gap_s or self._mean_s / self._slots, so_far_s / self._slots)
 
     def _count_ahead(self, client: str) -> int:
         """Counts the queued queries that would run before a new query of this client."""
@@ -193,7 +253,8 @@ class Gate:
         self._tickets = itertools.count()
         self._waiting: dict[int, asyncio.Future[None]] = {}
         self._counts_turns = False
-        self._express = ExpressLane()
+        # A trial beside a free slot would only bypass the priority of new calls.
+        self._express = ExpressLane(lambda: not self._admission.awaits_quiet)
 
     def place(self, client: str, left_s: float) -> "Place":
         """Reserves an execution slot or a queue position for a query.
@@ -219,7 +280,14 @@ class Gate:
         finish.
         """
         turn = self._waiting.get(ticket)
-        return await (query() if turn is None else self._express.run(turn, query))
+        if turn is None:
+            return await query()
+
+        def begin() -> Awaitable[T]:
+            self._admission.begin(ticket, self._clock_s())
+            return query()
+
+        return await self._express.run(turn, begin)
 
     def leave(self, ticket: int) -> None:
         """Frees a query's execution slot or queue position."""

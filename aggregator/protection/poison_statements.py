@@ -12,32 +12,19 @@ long. A fragment is never resent to a leaf that crashed while running it. The me
 current time as an argument.
 """
 
-import hashlib
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
-from alder.sql.tokens import Kind, tokens
+from alder.sql.fingerprint import fingerprint
 
 DEATHS_MAX: Final = 2
 MEMORY_S: Final = 3_600.0
 DOUBLINGS_MAX: Final = 6
 SUSPECTS_MAX: Final = 1_000
 SQL_CHARACTERS_MAX: Final = 500
-_LITERALS: Final = frozenset({Kind.TEXT, Kind.NUMBER})
-_LISTS: Final = re.compile(r"\?(?: , \?)+")
-
-
-def fingerprint(sql: str) -> str:
-    """Hashes a statement to 16 hex digits, equal for statements that differ only in literals."""
-    words = " ".join(
-        "?" if token.kind in _LITERALS else token.text.lower() for token in tokens(sql)
-    )
-    shape = _LISTS.sub("?", words)
-    return hashlib.blake2b(shape.encode("utf-8", "surrogatepass"), digest_size=8).hexdigest()
 
 
 @dataclass(slots=True)

@@ -93,9 +93,10 @@ class RunningQuery:
     def to_proto(self) -> query_pb2.RunningQuery:
         """Converts the query to its protobuf message, without the counts that must be hidden."""
         counted = Progress() if self.progress.concealed else self.progress
+        sql = without_secrets(self.sql)
         return query_pb2.RunningQuery(
             query_id=self.query_id,
-            sql=self.sql,
+            sql=sql if len(sql) <= SQL_CHARACTERS_MAX else sql[: SQL_CHARACTERS_MAX - 1] + "…",
             client=self.client,
             started_us=self.started_us,
             stage=self.progress.stage.value,
@@ -122,10 +123,8 @@ class Running:
         self, query_id: str, sql: str, client: str, progress: Progress
     ) -> Iterator[RunningQuery]:
         """Registers a query as running for the duration of the ``with`` block."""
-        sql = without_secrets(sql)
-        text = sql if len(sql) <= SQL_CHARACTERS_MAX else sql[: SQL_CHARACTERS_MAX - 1] + "…"
         query = RunningQuery(
-            query_id, text, client, self._wall_clock_us(), progress, IDENTITY.get().user
+            query_id, sql, client, self._wall_clock_us(), progress, IDENTITY.get().user
         )
         self._queries[query_id] = query
         try:

@@ -1,7 +1,8 @@
 """Resolves server addresses, and fails over between them.
 
 All calls go to one address until that address fails. A failed call is retried at the next address
-only if a retry is safe: if the call was never sent, or is read-only.
+only if a retry is safe: if the call was never sent, or is read-only. A read also waits for a server
+process that is restarting.
 """
 
 import math
@@ -42,6 +43,11 @@ _READING_METHODS: Final = frozenset(
     }
 )
 _CHANGING_VERBS: Final = frozenset({"ALTER", "CANCEL", "CREATE", "DROP"})
+RESTART_S: Final = 10.0
+"""For how long reads are retried after a server that had responded became unreachable."""
+LOST_RESPONSES_MAX: Final = 3
+"""A read fails after its connection broke this often, because the read may be the cause."""
+_RETRY_EVERY_S: Final = 0.05
 
 
 def resolve_target(target: str | None) -> str:
@@ -92,6 +98,7 @@ class Channel:
             for one in addresses
         ]
         self._current = 0
+        self._down_since_s = math.inf
 
     @property
     def was_reached(self) -> bool:
@@ -101,20 +108,22 @@ class Channel:
     def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
         """Calls a method such as ``Query.status`` and returns its response."""
         deadline_s = deadline_of(timeout_s)
-        return self.at_any(
+        return self._retried(
             lambda endpoint: endpoint.unary(method, request, left_s(deadline_s)),
             lambda: _only_reads(method, request),
+            deadline_s,
         )
 
     def stream(self, method: str, request: Message, timeout_s: float | None) -> ResponseStream:
         """Starts a call with a streamed response, and waits for the first message.
 
-        Failover to another address is possible only until that message arrives.
+        The call can be retried only until that message arrives.
         """
         deadline_s = deadline_of(timeout_s)
-        return self.at_any(
+        return self._retried(
             lambda endpoint: endpoint.stream(method, request, left_s(deadline_s)),
             lambda: _only_reads(method, request),
+            deadline_s,
         )
 
     def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
@@ -148,6 +157,31 @@ class Channel:
                     raise
                 lost = error
         raise lost or nobody_at(self.address)
+
+    def _retried(
+        self, call: Callable[[Endpoint], _Result], is_read: Callable[[], bool], deadline_s: float
+    ) -> _Result:
+        """Like :meth:`at_any`, but repeats a read while the server may be restarting."""
+        lost = 0
+        while True:
+            down_since_s = math.inf
+            try:
+                return self.at_any(call, is_read)
+            except (NotSent, NoAnswer) as error:
+                down_since_s = now_s = time.monotonic()
+                if isinstance(error, NoAnswer):
+                    lost += 1
+                else:
+                    down_since_s = min(now_s, self._down_since_s)
+                # An error with a retry delay comes from an overloaded server, which is running.
+                if isinstance(error, TlsFailed) or error.retry_s or not is_read():
+                    raise
+                late = now_s + 2 * _RETRY_EVERY_S > min(deadline_s, down_since_s + RESTART_S)
+                if late or lost >= LOST_RESPONSES_MAX or not self.was_reached:
+                    raise
+            finally:
+                self._down_since_s = down_since_s
+            self.closed.wait(_RETRY_EVERY_S)
 
     def leave(self, endpoint: Endpoint) -> None:
         """Switches away from a failed endpoint, so that later calls try the next address first."""

@@ -11,10 +11,13 @@ Work may thus be started more than once, so it must have no side effects.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
+
+from alder.common_errors import over_limit
+from alder.runtime.watchdog import OUT_OF_MEMORY, WATCHDOG, ShortOfMemory
 
 T = TypeVar("T")
 PATIENCE_S: Final = 0.25
@@ -35,7 +38,9 @@ class ExpressLane:
     Short work finishes there instead of waiting behind long work. Use it from one event loop.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, is_open: Callable[[], bool] = lambda: True) -> None:
+        """No work is sent to the lane while ``is_open`` returns false."""
+        self._is_open = is_open
         self._waiting: dict[asyncio.Future[None], int] = {}
         """The callers that wait for the lane or hold it, each with its number of earlier trials."""
 
@@ -49,8 +54,8 @@ class ExpressLane:
         trials = 0
         while not turn.done():
             await asyncio.wait([turn], timeout=PATIENCE_S * BACKOFF**trials)
-            if turn.done():
-                break
+            if turn.done() or not self._is_open():
+                continue
             with self._queued(trials) as entered, suppress(_TooLong):
                 await asyncio.wait([turn, entered], return_when=asyncio.FIRST_COMPLETED)
                 if not turn.done():
@@ -111,8 +116,15 @@ class Workers:
     async def run(self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs ``work`` when a thread is free.
 
-        ``work`` must use only one thread, and must release that thread if it is cancelled.
+        ``work`` must use only one thread, and must release that thread if it is cancelled. If it
+        fails because other work may have used up the memory, it runs once more.
         """
+        with suppress(ShortOfMemory):
+            return await self._run_in_turn(work)
+        await WATCHDOG.wait_for_memory()
+        return await self._run_in_turn(work)
+
+    async def _run_in_turn(self, work: Callable[[], Awaitable[T]]) -> T:
         if not self._free.locked():
             async with self._free:
                 return await work()
@@ -126,13 +138,41 @@ class Workers:
                 self._free.release()
 
 
-async def stopped(job: Future[Any], interrupt: Callable[[], None]) -> None:
+async def watched(threads: Executor, call: Callable[[], T], interrupt: Callable[[], None]) -> T:
+    """Runs a call that evaluates a user's expressions on a thread, under the watchdog.
+
+    If the caller is cancelled, the call is interrupted; see :func:`stopped`. Raises the errors of
+    the call, and AlderError(LIMIT) if the watchdog stops it.
+    """
+    with WATCHDOG.job() as job:
+        try:
+            running = threads.submit(job.run, call)
+            try:
+                async with asyncio.timeout(None) as job.timeout:
+                    return await asyncio.wrap_future(running)
+            finally:
+                job.interrupted = True
+                await stopped(running, interrupt, lambda: job.abandoned)
+                if job.abandoned and job.owner.error is not None:
+                    raise job.owner.error
+        except Exception as error:
+            # Libraries report a refused allocation in many ways, even as damaged data.
+            if job.shortage is not None and not job.abandoned:
+                raise job.shortage from error
+            if isinstance(error, MemoryError):
+                raise over_limit(OUT_OF_MEMORY) from error
+            raise
+
+
+async def stopped(
+    job: Future[Any], interrupt: Callable[[], None], abandoned: Callable[[], bool] = lambda: False
+) -> None:
     """Interrupts a job and waits until its thread is free, even if the caller is cancelled.
 
     DuckDB ignores an interrupt before its statement has begun, so the interrupt is repeated.
     """
     cancelled = None
-    while not job.cancel() and not job.done():
+    while not job.cancel() and not job.done() and not abandoned():
         interrupt()
         try:
             await asyncio.sleep(INTERRUPT_EVERY_S)

@@ -15,6 +15,7 @@ from alder_server.nodes.budget import (
     PROCESS_RESERVE_BYTES,
     aggregator_defaults,
     memory_budget,
+    process_limit_bytes,
     with_defaults,
 )
 from alder_server.nodes.controller_states import ControllerStates
@@ -36,6 +37,7 @@ from alder_server.nodes.parts import (
     start,
 )
 from alder_server.nodes.security import auth_of, secure_node, warnings_of
+from alder_server.nodes.watched_process import watch_process
 
 SPILL: Final = "spill"
 """The directory for data that does not fit into an aggregator's memory. Wiped at each start."""
@@ -85,6 +87,7 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         CHECKPOINTS: CheckpointRouter(directory.checkpoints),
     }
     address = await serve_users(stack, config.listen, listeners, services, security)
+    watch_process(process_limit_bytes([], settings, ingests=False), address)
     await announce(
         stack,
         catalog,

@@ -6,7 +6,7 @@ This module imports no tier, because a node loads only its own.
 """
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar, cast
 
@@ -41,6 +41,7 @@ AGGREGATOR_WEIGHT: Final = _KNOWN_VALUES_WEIGHT + _FINAL_STAGES_WEIGHT + _GATHER
 _QUERY_BYTES_WANTED: Final = 768 * MIB
 """If each query would get less memory than this, fewer queries run at the same time."""
 _QUERY_BYTES_MIN: Final = 64 * MIB
+_PROCESS_LIMIT_BYTES_MIN: Final = 768 * MIB
 
 logger = logging.getLogger(__name__)
 
@@ -127,6 +128,25 @@ def aggregator_defaults(budget: MemoryBudget, given: Table, processes: int = 1) 
         # Whoever sets the limit for one query expects that every query may reach it.
         "gathered_total_bytes_max": 0 if "gathered_bytes_max" in given else gathered_bytes,
     }
+
+
+def process_limit_bytes(leaves: Sequence[Any], aggregator: Any, *, ingests: bool) -> int:
+    """The memory above which the watchdog stops the queries of a process.
+
+    It is the sum of what the settings of the process's leaves and aggregator allow, so it also
+    follows sizes from a settings file. ``aggregator`` is None if the process has none.
+    """
+    size_bytes = INGEST_RESERVE_BYTES if ingests else 0
+    for leaf in leaves:
+        size_bytes += sum(getattr(leaf, name) for name in LEAF_CACHE_WEIGHTS)
+        size_bytes += max(leaf.query_threads * leaf.query_memory_bytes, leaf.scan_bytes_max)
+    if aggregator is not None:
+        size_bytes += PROCESS_RESERVE_BYTES + aggregator.known_values_bytes
+        size_bytes += aggregator.query_threads * aggregator.engine.memory_bytes_max
+        size_bytes += aggregator.gathered_total_bytes_max or (
+            aggregator.admission.running_max * aggregator.gathered_bytes_max
+        )
+    return max(size_bytes, _PROCESS_LIMIT_BYTES_MIN)
 
 
 def _queries(pool_bytes: int, cores: int, given: Table, processes: int) -> tuple[int, int]:

@@ -11,6 +11,7 @@ from alder_server.nodes.budget import (
     LEAF_WEIGHT,
     leaf_defaults,
     memory_budget,
+    process_limit_bytes,
     with_defaults,
 )
 from alder_server.nodes.parts import (
@@ -29,6 +30,7 @@ from alder_server.nodes.parts import (
 )
 from alder_server.nodes.readiness import Readiness
 from alder_server.nodes.security import secure_node
+from alder_server.nodes.watched_process import watch_process
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.decode import DecodeLimits
@@ -60,6 +62,8 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     await metrics(stack, config, keepers=[leaf], probes=readiness.probes)
     services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
     address = await serve(stack, config.listen, security.services(services), security.server())
+    limit_bytes = process_limit_bytes([settings], None, ingests=True)
+    watch_process(limit_bytes, address, may_restart=readiness.may_restart)
     await announce(
         stack, catalog, config, catalog_pb2.NODE_ROLE_LEAF, address, generation=leaf.generation
     )

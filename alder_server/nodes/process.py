@@ -6,7 +6,7 @@ import logging
 import resource
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
 from contextvars import ContextVar
 from functools import partial
@@ -37,6 +37,10 @@ A signal does not interrupt startup, so long waits during startup must poll this
 """
 FAIL: Final[ContextVar[Callable[[Exception], None]]] = ContextVar("fail", default=lambda _: None)
 """Holds a function that stops the process in an orderly way, and ends it with the given error."""
+RUN_UNTIL_EXIT: Final[ContextVar[Callable[[Coroutine[None, None, None]], None] | None]] = (
+    ContextVar("run_until_exit", default=None)
+)
+"""Holds a function that runs a task until all components have stopped."""
 
 
 def run_until_signal(build: Build, warnings: Sequence[str] = ()) -> None:
@@ -114,6 +118,7 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
         loop.add_signal_handler(number, stop.set)
     loop.set_exception_handler(log_lost_exception)
     tasks = [asyncio.create_task(one()) for one in (summarize_repeats, sample_disks_forever)]
+    RUN_UNTIL_EXIT.set(lambda work: tasks.append(asyncio.create_task(work)))
     async with AsyncExitStack() as stack:
         stack.callback(_raise_first, failures)
         line = await build(stack)

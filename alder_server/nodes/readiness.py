@@ -8,9 +8,11 @@ receives rows.
 """
 
 import asyncio
+import logging
+import random
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from typing import Final
 
@@ -18,9 +20,13 @@ from alder.catalog.positions import PositionVector
 from alder.cluster.membership import CatalogFollower
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError
+from alder.runtime.watchdog import WATCHDOG
 from alder.v1 import leaf_pb2
 
+logger = logging.getLogger(__name__)
 ANSWER_S_MAX: Final = 1.5
+RECONNECT_S: Final = 2.5
+"""Aggregators reconnect to a restarted leaf within this time."""
 ShardKey = tuple[int, int]
 """The id of a collection, and the number of a shard."""
 Reports = Mapping[ShardKey, leaf_pb2.ReplicaReport]
@@ -71,6 +77,7 @@ class Readiness:
         self._monotonic_s = monotonic_s
         self._peer_positions: dict[ShardKey, PeerPositions] = {}
         self._has_started = False
+        self._was_needed = False
 
     async def started(self) -> list[str]:
         """The startup probe, which fails until the leaf has caught up for the first time.
@@ -87,14 +94,51 @@ class Readiness:
         behind, faults = await self._check()
         return behind + faults
 
-    async def _check(self) -> tuple[list[str], list[str]]:
-        snapshot, now_s = self._follower.snapshot, self._monotonic_s()
-        shards = {
+    async def may_restart(self) -> bool:
+        """True if the other replicas can take over. Otherwise waits a moment before it returns.
+
+        One statement can make all leaves need a restart. Each leaf announces its restart before it
+        looks at the others, so at least one of two sees the other's announcement and backs off.
+        """
+        WATCHDOG.restarting = True
+        needed = await self._needed_replicas()
+        if not needed and not self._was_needed:
+            return True
+        WATCHDOG.restarting, self._was_needed = False, bool(needed)
+        if needed:
+            logger.warning("the restart waits until another replica can serve %s", needed[0])
+        await asyncio.sleep(random.uniform(0.1, 0.5) + (0.0 if needed else RECONNECT_S))
+        return False
+
+    async def _needed_replicas(self) -> list[str]:
+        """The replicated shards that only this leaf can serve at the moment."""
+        shards = self._shards()
+        own = await self._reports(self._node_id) or {}
+        peers = list({leaf for _, leaves in shards.values() for leaf in leaves} - {self._node_id})
+        answers = dict(zip(peers, await asyncio.gather(*map(self._reports, peers)), strict=True))
+
+        def takes_over(leaf: str, key: ShardKey) -> bool:
+            due = PositionVector.from_proto(own.get(key, leaf_pb2.ReplicaReport()).positions)
+            report = (answers.get(leaf) or {}).get(key, leaf_pb2.ReplicaReport())
+            return not _fault(report) and PositionVector.from_proto(report.positions).reaches(due)
+
+        return [
+            name
+            for key, (name, leaves) in shards.items()
+            if len(leaves) > 1 and not any(takes_over(leaf, key) for leaf in leaves)
+        ]
+
+    def _shards(self) -> dict[ShardKey, tuple[str, Sequence[str]]]:
+        """The name and the leaves of each shard that has a replica on this leaf."""
+        return {
             (collection.collection_id, shard.shard): (f"{name}/{shard.shard}", shard.leaves)
-            for name, collection in snapshot.collections.items()
+            for name, collection in self._follower.snapshot.collections.items()
             for shard in collection.shards
             if self._node_id in shard.leaves
         }
+
+    async def _check(self) -> tuple[list[str], list[str]]:
+        shards, now_s = self._shards(), self._monotonic_s()
         peers = {leaf for _, leaves in shards.values() for leaf in leaves} - {self._node_id}
         answers = await asyncio.gather(*map(self._reports, peers))
         # Read this leaf's positions last, so that rows arriving meanwhile don't count as lag.
@@ -125,6 +169,8 @@ class Readiness:
             client = self._directory.leaf(leaf)
             answer = await client.replicas(leaf_pb2.ReplicasRequest(), ANSWER_S_MAX)
         except AlderError:
+            return None
+        if answer.restarting and leaf != self._node_id:
             return None
         return {(one.collection_id, one.shard): one for one in answer.replicas}
 

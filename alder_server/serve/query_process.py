@@ -21,6 +21,7 @@ from alder.rpc.security import PLAIN, ChannelSecurity
 from alder.rpc.wrapping import wrapped
 from alder.v1 import query_pb2
 from alder_server.nodes.aggregator import SPILL
+from alder_server.nodes.budget import process_limit_bytes
 from alder_server.nodes.gateways import WithWarnings, serve_users
 from alder_server.nodes.metrics import share_metrics
 from alder_server.nodes.parts import (
@@ -35,6 +36,7 @@ from alder_server.nodes.parts import (
     serve,
     start,
 )
+from alder_server.nodes.watched_process import watch_process
 from alder_server.serve.standalone import TAILER_ID, Standalone, remove_leftovers
 from leaf.following.service import FollowingLeaves
 from leaf.following.subscriber import SILENT_S
@@ -125,6 +127,7 @@ async def query_process(
         CLUSTER: cluster,
         CHECKPOINTS: clients.checkpoint_client(bulk),
     }
+    watch_process(process_limit_bytes([settings.leaf], settings.aggregator, ingests=False))
     await serve_users(stack, server.listen, server.listeners, services, security, shared_port=True)
     return name
 

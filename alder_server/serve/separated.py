@@ -5,6 +5,7 @@ process, which runs the log, the catalog, the tailer and the shard stores.
 """
 
 import socket
+import sys
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, closing, contextmanager
 from dataclasses import replace
@@ -27,6 +28,7 @@ from alder_server.nodes.parts import (
     start,
 )
 from alder_server.nodes.process import say_ready
+from alder_server.nodes.watched_process import offences_file, watch_process
 from alder_server.serve.query_process import UPDATES, WRITER, Siblings, query_process
 from alder_server.serve.shares import share_of, writer_share
 from alder_server.serve.standalone import Standalone, ingest_parts, remove_leftovers
@@ -42,6 +44,8 @@ def run_separated(server: Standalone, processes: int) -> None:
         TemporaryDirectory(prefix="alder-") as sockets,
         closing(Supervisor()) as supervisor,
     ):
+        if sys.platform == "linux":
+            offences_file()
         whole = server.settings
         server = replace(server, listen=listen, settings=share_of(whole, processes))
         writer = replace(server, settings=writer_share(whole, processes, server.leaves))
@@ -94,6 +98,7 @@ async def _writer_process(server: Standalone, siblings: Siblings, stack: AsyncEx
     await serve(stack, siblings.address(WRITER), security.services(services), security.server())
     stack.push_async_callback(parts.controller.drain)
     await start(stack, publisher.start, publisher.close)
+    watch_process(server.limit_bytes, has_tailer=True)
     return WRITER
 
 

@@ -27,7 +27,7 @@ from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
 from alder_log.guard import LogGuard
 from alder_log.trimming.trimmer import LogTrimmer
 from alder_server.nodes.aggregator import SPILL
-from alder_server.nodes.budget import MemoryBudget
+from alder_server.nodes.budget import MemoryBudget, process_limit_bytes
 from alder_server.nodes.controller import control_checkpoints, control_plane
 from alder_server.nodes.gateways import Listeners, WithWarnings, serve_users
 from alder_server.nodes.metrics import serve_metrics
@@ -44,6 +44,7 @@ from alder_server.nodes.parts import (
     start,
 )
 from alder_server.nodes.security import Security, metrics_token_file, secure, warnings_of
+from alder_server.nodes.watched_process import watch_process
 from controller.jobs.service import Cluster
 from controller.service import Controller
 from controller.settings import ControllerSettings
@@ -91,6 +92,12 @@ class Standalone:
     def leaf_ids(self) -> list[str]:
         """The names of the leaves, which are also the names of their directories."""
         return [f"leaf-{index}" for index in range(self.leaves)]
+
+    @property
+    def limit_bytes(self) -> int:
+        """The watchdog's memory limit for the process that has the log and the leaves."""
+        leaves = [self.settings.leaf] * self.leaves
+        return process_limit_bytes(leaves, self.settings.aggregator, ingests=True)
 
     @property
     def warnings(self) -> list[str]:
@@ -156,6 +163,7 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         CHECKPOINTS: parts.checkpoints,
     }
     address = await serve_users(stack, server.listen, server.listeners, services, security)
+    watch_process(server.limit_bytes, address, has_tailer=True)
     stack.push_async_callback(catalog.drain)
     return server.ready_line(address)
 

@@ -26,6 +26,7 @@ from alder.runtime.lanes import Workers
 from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.logs.queries import QUERY_ID, level_of
 from alder.runtime.traces import server_span
+from alder.runtime.watchdog import WATCHDOG, Owner
 from alder.v1 import leaf_pb2
 from leaf.calls.activity import Activity
 from leaf.calls.input_builds import InputBuilds
@@ -166,6 +167,7 @@ class FragmentCalls:
             server_span("alder.fragment", request.traceparent, request.query_id) as span,
             nullcontext() if QUERY_ID.get() == request.query_id else _logged(request),
             LATENCIES.timing(Timed.FRAGMENT_TOTAL),
+            WATCHDOG.owned_by(Owner(request.user, request.fragment.sql, request.query_id)),
             ExitStack() as own,
         ):
             if span is not None:

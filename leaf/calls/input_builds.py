@@ -8,10 +8,10 @@ from functools import partial
 from typing import Final
 
 from alder.errors import AlderError
+from alder.runtime.lanes import watched
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import ShardKey
 from leaf.node.served import ServedShard, ServedShards
-from leaf.node.threads import interruptible
 
 logger = logging.getLogger(__name__)
 WAITING_MAX: Final = 16
@@ -61,7 +61,8 @@ class InputBuilds:
                     return
                 stop = Cancellation()
                 try:
-                    await interruptible(self._thread, partial(build, stop), stop, BUILD_S_MAX)
-                except AlderError as error:
+                    async with asyncio.timeout(BUILD_S_MAX):
+                        await watched(self._thread, partial(build, stop), stop.cancel)
+                except (AlderError, TimeoutError) as error:
                     # The next query that reads the same pages reports the error.
-                    logger.info("could not prepare columns for a repeated aggregation: %s", error)
+                    logger.info("could not prepare columns for a repeated aggregation: %r", error)

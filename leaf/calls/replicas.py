@@ -13,6 +13,7 @@ from pathlib import Path
 from alder.common_errors import unavailable
 from alder.contract.health import State, state_of
 from alder.runtime.store.failures import store_failure
+from alder.runtime.watchdog import WATCHDOG
 from alder.v1.leaf_pb2 import ReplicaReport, ReplicasRequest, ReplicasResponse
 from leaf.calls.activity import Activity
 from leaf.calls.log_needs import LogNeedsCalls
@@ -54,7 +55,9 @@ class ReplicaCalls:
         if request.wait_ms and (building := progress.keys() & self._keys(request)):
             await wait_for(lambda: not building <= progress.keys(), request.wait_ms / 1_000)
         keys = self._keys(request)
-        response = ReplicasResponse(replicas=map(self._report, keys))
+        response = ReplicasResponse(
+            replicas=map(self._report, keys), restarting=WATCHDOG.restarting
+        )
         if request.with_fragments:
             response.fragments.extend(self.activity.fragments(request.collection_id))
         if request.with_log_needs:

@@ -10,8 +10,9 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import TypeVar
 
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
-from alder.runtime.lanes import Workers, stopped
+from alder.runtime.lanes import Workers, stopped, watched
 from leaf.engine.duckdb_pool import Cancellation
 
 T = TypeVar("T")
@@ -25,6 +26,9 @@ async def uninterrupted(threads: Executor, call: Callable[[], T]) -> T:
     except asyncio.CancelledError:
         await asyncio.wait({future})
         raise
+    except MemoryError as error:
+        # The watchdog refuses large allocations until it has stopped the query that is the cause.
+        raise unavailable("the leaf is short of memory; try again") from error
 
 
 async def interruptible(
@@ -60,7 +64,7 @@ async def in_turn(
 
     def attempt() -> Awaitable[T]:
         cancellation = Cancellation()
-        return interruptible(workers.threads, partial(call, cancellation), cancellation, None)
+        return watched(workers.threads, partial(call, cancellation), cancellation.cancel)
 
     try:
         async with asyncio.timeout(timeout_s):

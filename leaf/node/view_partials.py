@@ -16,7 +16,9 @@ from functools import partial
 
 from alder.catalog.model import Snapshot
 from alder.errors import AlderError, Reason
+from alder.runtime.lanes import watched
 from alder.runtime.lru import CacheUsage
+from alder.runtime.watchdog import WATCHDOG, Owner
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import Follower, ShardKey, Shards
@@ -71,8 +73,7 @@ class ViewPartialsBuilder:
                     await self._woken.wait()
 
     async def drain(self) -> None:
-        """Cancels the running build and waits for it to end."""
-        self._cancellation.cancel()
+        """Ends the thread, after :meth:`run_forever` has been cancelled."""
         await asyncio.to_thread(self._thread.shutdown)
 
     async def _maintain(self, key: ShardKey) -> None:
@@ -80,19 +81,17 @@ class ViewPartialsBuilder:
             for shard in shards.values():
                 if not shard.partial_store.kept:
                     continue
+                self._cancellation.resume()
                 call = partial(self._build_missing, shard, self.follower.snapshot)
-                building = asyncio.get_running_loop().run_in_executor(self._thread, call)
+                # A view that forces restarts holds back only the builds of its own collection.
+                owner = Owner(sql=f"accelerated views of collection_{key[0]}")
                 try:
-                    await asyncio.shield(building)
+                    with WATCHDOG.owned_by(owner):
+                        await watched(self._thread, call, self._cancellation.cancel)
                 except AlderError as error:
                     logger.error("partials of shard %s could not be built: %s", key, error)
                     if error.reason is Reason.CORRUPT:
                         self.suspect(key)
-                finally:
-                    # The build is unfinished here only if the leaf is closing.
-                    if not building.done():
-                        self._cancellation.cancel()
-                    await asyncio.wait({building})
 
     def _build_missing(self, shard: Shard, snapshot: Snapshot) -> None:
         """Removes obsolete partials, and builds missing ones up to the disk limit."""

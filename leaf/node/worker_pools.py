@@ -6,7 +6,9 @@ can prevent that.
 """
 
 import os
+import resource
 import signal
+import sys
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from multiprocessing.context import SpawnContext, SpawnProcess
@@ -67,5 +69,9 @@ def _begin() -> None:
     log_like_parent()
     leave_out_pandas()
     share_memory()
+    # The leaf's watchdog may have lowered the limit at the moment when this process inherited it.
+    _, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    if sys.platform == "linux":
+        resource.setrlimit(resource.RLIMIT_DATA, (hard, hard))
     end_with_parent()
     quick_import("leaf.segment.merge_job")

@@ -29,6 +29,11 @@ class Engine:
         self._connection.register("cells", pa.table({"v": column}))
         try:
             table = self._connection.sql(f"SELECT {selected} FROM cells").to_arrow_table()
+        except duckdb.OutOfMemoryException as error:
+            # Callers take a duckdb.Error for a bad record, but a refused allocation is temporary.
+            if "allocation" in str(error).partition("\n")[0].lower():
+                raise MemoryError(str(error)) from error
+            raise
         except UnicodeDecodeError as error:
             # DuckDB truncates the input that it includes in an error, even inside a character.
             raise duckdb.InvalidInputException("a text can't be read as JSON") from error

@@ -12,8 +12,8 @@ from running_queries import ENDLESS, asker, numbered_cluster
 from waiting import WAIT_S_MAX, until
 
 from aggregator.protection.admission import (
+    CALLS_AHEAD_MAX,
     QUIET_TURNS,
-    SLOT_FREE_S_MAX,
     Admission,
     AdmissionSettings,
     Gate,
@@ -69,14 +69,73 @@ def test_constant_new_calls_delay_queued_queries_only_briefly() -> None:
     assert admission.ask(0, "a", LATER_S, 0.0)
     assert not admission.ask(1, "a", LATER_S, 0.0)
     admission.leave(0, 7.0)
-    admitted, now_s = None, 7.0
-    while admitted is None:
-        with pytest.raises(AlderError):
-            admission.ask(2, "b", LATER_S, now_s)
-        now_s += 0.001
-        admitted = admission.turn(now_s)
-    assert admitted == 1
-    assert now_s == pytest.approx(7.0 + SLOT_FREE_S_MAX, abs=0.0011)
+    admitted = []
+    for ticket in range(2, 2 + CALLS_AHEAD_MAX):
+        with suppress(AlderError):
+            admission.ask(ticket, "b", LATER_S, 7.0)
+        admitted.append(admission.turn(7.0))
+    assert admitted == [None] * (CALLS_AHEAD_MAX - 1) + [1]
+
+
+def test_beside_running_queries_a_new_one_lets_pending_calls_go_first() -> None:
+    admission = Admission(AdmissionSettings(running_max=4, waiting_max=0))
+    asked = [admission.ask(ticket, "a", LATER_S, 0.0) for ticket in range(4)]
+    assert asked == [True, True, False, False]
+    assert quiet(admission, 0.0) == [2, 3]
+
+
+def completed_share(cost_s: float, load: float) -> float:
+    """Simulates a minute of queries that share one core and have a deadline of 1 s.
+
+    Returns the share of the core's time that went to queries which ended in time.
+    """
+    admission, step_s = Admission(AdmissionSettings()), cost_s / 8
+    deadlines_s, work_s, completed = {}, {}, 0
+
+    def leave(ticket):
+        admission.leave(ticket, now_s)
+        work_s.pop(ticket, None)
+        del deadlines_s[ticket]
+
+    for step in range(round(60 / step_s)):
+        now_s = step * step_s
+        if step % (8 / load) == 0:
+            with suppress(AlderError):
+                if admission.ask(step, f"client {step % 15}", 1.0, now_s):
+                    work_s[step] = cost_s
+                deadlines_s[step] = now_s + 1.0
+        for ticket in quiet(admission, now_s):
+            try:
+                admission.begin(ticket, now_s)
+                work_s[ticket] = cost_s
+            except AlderError:
+                leave(ticket)
+        work_s = {ticket: left_s - step_s / len(work_s) for ticket, left_s in work_s.items()}
+        for ticket, deadline_s in list(deadlines_s.items()):
+            done = work_s.get(ticket, 1) <= 0
+            completed += done
+            if done or now_s >= deadline_s:
+                leave(ticket)
+    return completed * cost_s / 60
+
+
+@pytest.mark.parametrize("load", [2, 4])
+@pytest.mark.parametrize(("cost_s", "least"), [(0.05, 0.95), (0.2, 0.8)])
+def test_admitted_queries_complete_under_overload(cost_s, least, load) -> None:
+    assert completed_share(cost_s, load) >= least
+
+
+def test_a_query_that_has_waited_too_long_gives_its_turn_to_the_next() -> None:
+    admission = Admission(AdmissionSettings(running_max=1))
+    for ticket in range(3):
+        admission.ask(ticket, "a", 1.0, 0.0)
+    admission.leave(0, 0.8)
+    assert quiet(admission, 0.8) == [1]
+    with pytest.raises(AlderError, match="too long for the deadline"):
+        admission.begin(1, 0.8)
+    admission.leave(1, 0.8)
+    assert quiet(admission, 0.8) == [2]
+    admission.begin(2, 0.8)  # Nobody else could use the slot.
 
 
 def test_a_refusal_says_when_to_retry() -> None:
@@ -101,8 +160,9 @@ def test_a_refusal_says_when_to_retry() -> None:
 
 def test_the_retry_time_follows_how_fast_the_queue_advances() -> None:
     admission = Admission(AdmissionSettings(running_max=4, waiting_max=2))
-    asked = [admission.ask(ticket, "a", LATER_S, 0.0) for ticket in range(6)]
-    assert asked == [True] * 4 + [False] * 2
+    for ticket in range(6):
+        admission.ask(ticket, "a", LATER_S, 0.0)
+    assert quiet(admission, 0.0) == [2, 3]
     for ticket in range(4):
         admission.leave(ticket, 0.0)
     for ticket in range(4, 50):
@@ -121,10 +181,10 @@ def test_a_query_that_would_wait_beyond_its_deadline_is_refused_at_once() -> Non
     for ticket in range(2, 12):
         assert not admission.ask(ticket, "greedy", LATER_S, 2.0)
     with pytest.raises(AlderError, match="query queue too long for the deadline") as caught:
-        admission.ask(12, "greedy", 19.0, 2.0)
+        admission.ask(12, "greedy", 21.0, 2.0)  # It would start in time, but not finish.
     assert caught.value.reason is Reason.OVERLOADED
-    assert not admission.ask(13, "greedy", 21.0, 2.0)
-    assert not admission.ask(14, "modest", 3.0, 2.0), "one of another client goes before"
+    assert not admission.ask(13, "greedy", 27.0, 2.0)
+    assert not admission.ask(14, "modest", 6.0, 2.0), "one of another client goes before"
 
 
 @given(st.lists(st.tuples(st.sampled_from("asl"), st.integers(0, 30)), max_size=120))
@@ -140,7 +200,7 @@ def test_the_running_limit_holds_and_no_query_is_lost(steps: list[tuple[str, int
                 runs = admission.ask(number, f"client {which % 3}", LATER_S, 0.0)
                 (running if runs else waiting).add(number)
             except AlderError:
-                assert len(waiting) == 4
+                assert len(running) + len(waiting) == 7
         elif step == "s":
             admitted = set(quiet(admission, 0.0))
             assert admitted <= waiting
