@@ -6,7 +6,7 @@ import re
 import time
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, aclosing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -23,6 +23,7 @@ from aggregator.commands.slow_log import SlowLog
 from aggregator.execution.model import AggregatorSettings, Run
 from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
+from aggregator.execution.unread_results import UnreadResults
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
 from aggregator.protection.running import Running, Stage
@@ -34,7 +35,7 @@ from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.cluster.membership import CatalogFollower
 from alder.common_errors import invalid
-from alder.contract.arrow_ipc import SMALL_BYTES, stream_pieces, to_bytes
+from alder.contract.arrow_ipc import SMALL_BYTES, to_bytes
 from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient, NodeDirectory, QueryService
 from alder.errors import AlderError, Reason
@@ -84,6 +85,7 @@ class Aggregator:
         self._new_query_id = new_query_id or _query_ids()
         self._queries = Queries(follower, directory, self._settings, wall_clock_us, log, spill)
         self._running = Running(wall_clock_us, siblings)
+        self._unread = UnreadResults(self._settings.engine, spill)
         self._slow_log = SlowLog(self._queries, self._settings.slow_query_s)
         self._gate = Gate(self._settings.admission, time.monotonic)
         self._quotas = QueryQuotas()
@@ -158,12 +160,15 @@ class Aggregator:
             trailer = _trailer(run, answer)
             log_missing_shards(trailer)
             if answer.rows.nbytes <= SMALL_BYTES:
-                yield query_pb2.ExecuteResponse(arrow=to_bytes(answer.rows), trailer=trailer)
+                whole = to_bytes(answer.rows)
+                del answer  # The rows may be a slice of a large table.
+                yield query_pb2.ExecuteResponse(arrow=whole, trailer=trailer)
                 return
-            pieces = stream_pieces(answer.rows)
-            while (piece := await asyncio.to_thread(next, pieces, None)) is not None:
-                query.check()
-                yield query_pb2.ExecuteResponse(arrow=piece)
+            async with aclosing(self._unread.pieces(answer.rows, query.user)) as pieces:
+                del answer  # Frees the rows if they move to a file.
+                async for piece in pieces:
+                    query.check()
+                    yield query_pb2.ExecuteResponse(arrow=piece)
             query.check()
             yield query_pb2.ExecuteResponse(trailer=trailer)
 

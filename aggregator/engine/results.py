@@ -34,24 +34,25 @@ def collected(
         kept.append(batch)
         size_bytes += batch.nbytes
         if directory is not None and size_bytes > memory_bytes_max:
-            return _in_file(schema, kept, source, directory)
+            return in_file(schema, kept, source, directory)
     return pa.Table.from_batches(kept, schema=schema)
 
 
-def _in_file(
+def in_file(
     schema: pa.Schema,
     begun: list[pa.RecordBatch],
     rest: Iterator[pa.RecordBatch],
     directory: Path,
 ) -> pa.Table:
+    """Writes batches to a file, and returns them as a memory-mapped table. Empties ``begun``."""
     with tempfile.NamedTemporaryFile(prefix="result-", dir=directory) as file:
-        with pa.ipc.new_file(file.name, schema) as writer:
+        with pa.ipc.new_stream(file.name, schema) as writer:
             for batch in begun:
                 writer.write_batch(batch)
             begun.clear()
             for batch in rest:
                 writer.write_batch(batch)
-        return pa.ipc.open_file(pa.memory_map(file.name)).read_all()
+        return pa.ipc.open_stream(pa.memory_map(file.name)).read_all()
 
 
 def _bounded(batches: Iterable[pa.RecordBatch], size_bytes_max: int) -> Iterator[pa.RecordBatch]:

@@ -1,5 +1,6 @@
 """Runs a plan: gathers its reads from the leaves, then combines them into the result."""
 
+import asyncio
 import time
 from collections.abc import Container, Sequence
 from dataclasses import replace
@@ -19,6 +20,7 @@ from aggregator.execution.model import (
     left_s,
     since_us,
 )
+from aggregator.execution.unread_results import moved_to_file
 from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import LeafError
 from aggregator.gather.distinct_count import SealedValuesCache, count_distinct
@@ -149,6 +151,11 @@ class PlanRunner:
         result = finished_directly(plan, answers) if direct else None
         if result is None:
             result = await finish(self._engine, self._finishing, plan, answers, run.zone)
+        elif (
+            self._engine.directory
+            and result.get_total_buffer_size() > self._engine.settings.result_memory_bytes_max
+        ):
+            result = await asyncio.to_thread(moved_to_file, result, self._engine.directory)
         if plan.constant and result.nbytes <= SMALL_BYTES:
             self._constants.put((plan.sql, run.zone), result)
             if not run.request.parameters:
