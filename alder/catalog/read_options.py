@@ -19,6 +19,8 @@ KINDS: Final = ("text", "number", "boolean", "date", "time")
 DAY_FIRST: Final = "day-first"
 MONTH_FIRST: Final = "month-first"
 _Value = TypeVar("_Value")
+_DIGITS_MAX: Final = 4_300
+"""Python does not convert longer numbers."""
 _YES_NO: Final = {"yes": True, "true": True, "no": False, "false": False}
 _DELIMITERS: Final = {
     "comma": ",", "semicolon": ";", "tab": "\t", "\\t": "\t", "pipe": "|", "space": " ",
@@ -107,7 +109,7 @@ def _count(name: str, texts: Mapping[str, str]) -> int | None:
     text = texts.get(name)
     if text is None:
         return None
-    if not (text.isascii() and text.isdigit()):
+    if not (text.isascii() and text.isdigit() and len(text) <= _DIGITS_MAX):
         raise invalid(f"{name}={text} is not a number of lines; use 0, 1, 2 ...")
     return int(text)
 
@@ -117,7 +119,7 @@ def _encoding(text: str | None) -> str | None:
         return None
     try:
         return codecs.lookup(text).name
-    except LookupError:
+    except (LookupError, ValueError):
         raise invalid(
             f"encoding={text} is not known; use a name like utf-8, utf-16, windows-1252, shift_jis"
         ) from None

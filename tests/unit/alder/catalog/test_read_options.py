@@ -59,3 +59,9 @@ def test_invalid_options_are_rejected_with_the_valid_form(name: str, text: str, 
 def test_decimal_and_thousands_separators_must_differ() -> None:
     with pytest.raises(AlderError, match="same character"):
         ReadOptions.parse({"decimal": ",", "thousands": "comma"})
+
+
+@pytest.mark.parametrize("options", [{"encoding": "a\0"}, {"skip": "9" * 5_000}])
+def test_values_that_python_refuses_to_convert_are_invalid(options: dict[str, str]) -> None:
+    with pytest.raises(AlderError, match=f"{min(options)}="):
+        ReadOptions.parse(options)
