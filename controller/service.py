@@ -22,7 +22,6 @@ from alder.cluster.source_history import SourceHistory
 from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_validator import LogValidator
-from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller.access.service import Access
 from controller.catalog import Catalog, Decision, Store
@@ -31,6 +30,7 @@ from controller.collections import definitions, log_trimming, rebuild, requests,
 from controller.collections.creation import created
 from controller.collections.partitions import registered
 from controller.collections.rebuild_start import checked_copy
+from controller.collections.transformations import checked_ordinal_bits
 from controller.duplicates import Duplicates
 from controller.jobs.service import Cluster
 from controller.jobs.survey import Survey
@@ -162,7 +162,7 @@ class Controller:
         if request.name in self.snapshot.collections:
             raise requests.already_exists(request.name)
         definitions.check_unused(self.snapshot, request.name)
-        bits = await asyncio.to_thread(ordinal_bits_of, request.settings.transform_sql)
+        bits = await checked_ordinal_bits(request.settings.transform_sql)
         request.settings.ordinal_bits = bits
         requests.check_transformed(CollectionSettings.from_proto(request.settings))
         await self._wait_for_leaf(timeout_s)

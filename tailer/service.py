@@ -46,6 +46,7 @@ from tailer.partition.ownership import CatalogChanges, partitions_of
 from tailer.partition.paused import PausedPartition
 from tailer.partition.problem_log import ProblemLog
 from tailer.partition.redrive import RedrivenPartition, Redriver, ask_all_replicas
+from tailer.partition.verdicts import PartitionVerdicts, VerdictStore
 from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
 from tailer.settings import TailerSettings
@@ -80,12 +81,13 @@ class Tailer:
         settings: TailerSettings | None = None,
         holds_lease: Callable[[], bool] = lambda: True,
         open_source: Callable[..., PartitionSource] = open_partition,
+        is_replay: bool = False,
     ) -> None:
         """Creates the tailer.
 
         The function ``holds_lease`` returns whether this node's lease is valid; the default always
         returns True. The function ``open_source`` creates the reader of a partition, and has the
-        signature of ``open_partition``.
+        signature of ``open_partition``. With ``is_replay``, the tailer stores no verdicts.
         """
         self._node_id = node_id
         self._follower = follower
@@ -100,6 +102,9 @@ class Tailer:
         self._workload = Workload(self._settings)
         self._audit = Audit(directory, self._settings.ask_timeout_s)
         self._positions = PositionCalls(directory, self._settings.ask_timeout_s)
+        self._verdicts = VerdictStore(
+            catalog, self._positions, self._settings.ask_timeout_s, read_only=is_replay
+        )
         self._changes = CatalogChanges()
         self._followed: set[PartitionId] = set()
         self._partitions: dict[PartitionId, tuple[PartitionLanes, asyncio.Task[None]]] = {}
@@ -179,11 +184,16 @@ class Tailer:
             offsets.setdefault((record.source, record.partition), set()).add(record.offset)
         response = quarantine_pb2.RedriveResponse()
         for (name, number), wanted in sorted(offsets.items()):
-            what = self._redriven(collection, name, number, answers.paths)
-            redriver = Redriver(what, self._directory, self._executor, self._settings, fence)
+            verdicts = PartitionVerdicts(
+                self._verdicts, lambda: collection, (name, number), is_redrive=True
+            )
+            what = self._redriven(collection, name, number, answers.paths, verdicts)
+            executor = self._workload.build_executor(collection, self._executor)
+            redriver = Redriver(what, self._directory, executor, self._settings, fence)
             try:
                 outcomes = await redriver.redrive(wanted)
             finally:
+                verdicts.cancelled.set()
                 what.reads.close()
             for offset, reason in sorted(outcomes.items()):
                 position = quarantine_pb2.RecordPosition(
@@ -223,13 +233,20 @@ class Tailer:
         return collection
 
     def _redriven(
-        self, collection: Collection, name: str, number: int, paths: frozenset[str]
+        self,
+        collection: Collection,
+        name: str,
+        number: int,
+        paths: frozenset[str],
+        verdicts: PartitionVerdicts,
     ) -> RedrivenPartition:
         for source in collection.sources:
             for partition in source.partitions:
                 if (source.name, partition.partition) == (name, number):
                     reads = self._open(collection, source, partition)
-                    builder = partial(builder_of, collection, name, number, self._settings, paths)
+                    builder = partial(
+                        builder_of, collection, name, number, self._settings, paths, verdicts
+                    )
                     return RedrivenPartition(collection, source, partition, reads, builder)
         raise invalid(f"collection {collection.name!r} has no partition {name}/{number}")
 
@@ -318,6 +335,7 @@ class Tailer:
             self._settings,
             self._executor,
             self._workload,
+            self._verdicts,
         )
 
     def _reconcile_partitions(

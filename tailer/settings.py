@@ -86,9 +86,15 @@ class TailerSettings:
     kafka: KafkaSettings = field(default_factory=KafkaSettings)
     """How Kafka topics are read."""
     worker_threads: int = 2
-    """The number of threads that decode records and read files."""
+    """The number of threads that decode records and read files, and of processes that transform."""
+    transform_replay_factor: int = 4
+    """Multiplies a transformation's limits on time and memory for a record that passed before."""
 
     def __post_init__(self) -> None:
+        if self.transform_replay_factor < 1:
+            raise invalid(
+                f"transform_replay_factor must be at least 1, not {self.transform_replay_factor}"
+            )
         if self.changed_files not in CHANGED_FILES:
             raise invalid(
                 f"changed_files must be {' or '.join(CHANGED_FILES)}, not {self.changed_files!r}"

@@ -10,62 +10,64 @@ The documents of a record must depend on this record alone (invariant I1). So fu
 only on their arguments, and nothing may count, sort or join rows of different records. If one
 record can't be transformed, the others are not affected.
 
-The SQL that runs is generated from the validated syntax tree. Extra columns in that tree number the
-records and sort the documents of each record: first by the SELECT within the union, then by the
-element positions in the lists in FROM. This is necessary because DuckDB joins these lists in an
-order that depends on the other rows. Lists in the select list keep their order.
+The SQL runs in worker processes, with limits on CPU time and memory. Two runs may disagree on a
+record that is close to a limit, so there are two limits, far apart:
+
+- A record that stays within ``BATCH_LIMITS`` is transformed, and nothing is stored.
+- Any other record is tried alone with ``RECORD_LIMITS``. The outcome, good or bad, is proposed as
+  its verdict, and every run follows the first verdict that was stored.
+
+Two runs therefore agree, unless one stays within the lower limits and the other exceeds the higher.
 """
 
-import itertools
-import json
+import threading
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final
+from functools import cache, lru_cache
+from typing import Final, Protocol
 
-import duckdb
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.catalog.field_types import quote
-from alder.common_errors import invalid, over_limit
+from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
-from alder.runtime import duckdb_engine
-from alder.sql.transformation_tree import (
-    BRANCH,
-    BRANCHES_MAX,
-    INPUT,
-    PLACES,
-    ROW,
-    Node,
-    branches_of,
-    lists_max,
-    numbered,
-    unnests,
-    unsupported,
+from alder.runtime.limited_pool import LimitedPool
+from alder.runtime.limited_process import LimitExceeded, Limits
+from alder.sql.transformation_engine import (
+    DOCUMENT,
+    MADE_BYTES_MAX,
+    NO_RECORDS,
+    Compiled,
+    TransformationEngine,
 )
+from alder.sql.transformation_tree import ROW
 
-DOCUMENT: Final = "_doc"
-COLUMNS: Final = pa.schema(
-    [
-        (DOCUMENT, pa.string()),
-        ("_source", pa.string()),
-        ("_partition", pa.int32()),
-        ("_offset", pa.int64()),
-        ("_log_time", pa.timestamp("us")),
-    ]
-)
-"""The columns of ``_input``; documents must be valid JSON."""
-KAFKA_COLUMNS: Final = pa.schema([*COLUMNS, ("_key", pa.string()), ("_headers", pa.string())])
-"""The columns of ``_input`` for a transformation that reads Kafka keys or headers."""
 TEXT_CHARACTERS_MAX: Final = 16_384
-MEMORY_BYTES: Final = 256_000_000
 ORDINAL_BITS: Final = 10
 """The number of bits for numbering the documents made from one record, if there can be several."""
-MADE_BYTES_MAX: Final = 16 << 20
-"""The maximum size of the documents made from one record, and from one batch of records."""
-_BATCH_ROWS: Final = 8_192
-_REASON_CHARACTERS_MAX: Final = 300
+BATCH_LIMITS: Final = Limits(2.0, 512 << 20)
+RECORD_LIMITS: Final = Limits(20.0, 1 << 30)
+"""The limits are not settings, because they must be the same on all tailers and at all times."""
+TOO_EXPENSIVE: Final = "it needs too much memory or CPU time"
+"""The quarantine reason of a rejected record. Digests include it, so it must never change."""
+_WORKERS: Final = 2
+_SLICE_ROWS_MAX: Final = 32_768
+_SLICE_DIVISOR: Final = 32
+"""A slice that exceeds the limits costs a new process, so it is divided by much more than two."""
+
+
+class Verdicts(Protocol):
+    """The stored verdicts for one reader of a partition; see :mod:`alder.catalog.verdicts`."""
+
+    cancelled: threading.Event
+    """Set when the reader has stopped, which ends its running statement."""
+
+    def known(self, records: pa.Table) -> dict[int, bool]:
+        """For the index of each record that has a verdict, whether the record is rejected."""
+
+    def decide(self, record: pa.Table, rejected: bool) -> bool:
+        """Proposes a verdict, and returns whether the stored one rejects the record."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,56 +104,72 @@ class _Run:
 
 
 class Transformation:
-    """A validated SELECT that turns records into documents, with its own DuckDB connection.
+    """A validated SELECT that turns records into documents. Use from one thread at a time."""
 
-    Only one thread may use it at a time. ``explodes`` is True if one record may become several
-    documents.
-    """
-
-    def __init__(self, sql: str, ordinal_bits: int = ORDINAL_BITS) -> None:
+    def __init__(
+        self,
+        sql: str,
+        ordinal_bits: int = ORDINAL_BITS,
+        verdicts: Verdicts | None = None,
+        workers: int = _WORKERS,
+        replay_factor: int = 1,
+    ) -> None:
         """Checks the statement. A record may become at most ``2 ** ordinal_bits`` documents.
+
+        Without ``verdicts``, a record that needs one is an error. ``replay_factor`` multiplies
+        ``RECORD_LIMITS`` for what has passed before: a stored statement, and accepted records.
 
         Raises AlderError: SYNTAX, FORBIDDEN, UNSUPPORTED, WRONG_TYPE, LIMIT.
         """
         if len(sql) > TEXT_CHARACTERS_MAX:
             raise over_limit(f"a transformation may have at most {TEXT_CHARACTERS_MAX} characters")
         self._documents_max = 1 << ordinal_bits
-        self._connection = duckdb_engine.connect(memory_bytes=MEMORY_BYTES)
-        node = self._parsed(sql)
-        branches = list(branches_of(node))
-        self.explodes = len(branches) > 1 or any(map(unnests, branches))
-        if len(branches) > BRANCHES_MAX:
-            raise over_limit(
-                f"a transformation may combine at most {BRANCHES_MAX} SELECTs with UNION ALL"
-            )
-        self._order = [ROW, BRANCH, *PLACES[: lists_max(branches)]]
+        self._verdicts = verdicts
+        self._cancelled = verdicts.cancelled if verdicts else threading.Event()
+        self._pool = _pool(workers)
+        self._replay_limits = Limits(
+            RECORD_LIMITS.cpu_s * replay_factor, RECORD_LIMITS.memory_bytes * replay_factor
+        )
+        self._compiled = _compiled(self._pool, sql, self._replay_limits)
+        self.explodes = self._compiled.explodes
+        """True if one record may become several documents."""
+        self._slice_rows = _SLICE_ROWS_MAX
+        self._good_slices = 0
+
+    def check_constants(self) -> None:
+        """Raises AlderError(LIMIT) if the statement exceeds its limits even without records."""
         try:
-            self._sql = self._prepared(node, COLUMNS)
-        except AlderError:
-            # Add the Kafka columns only if needed: they would shadow aliases with the same names.
-            self._sql = self._prepared(node, KAFKA_COLUMNS)
+            self._call(NO_RECORDS, RECORD_LIMITS)
+        except LimitExceeded as error:
+            raise _too_expensive(error) from error
 
     def apply(self, records: pa.Table) -> Iterator[Transformed]:
         """Converts records to documents, and yields the documents in batches of limited size.
 
-        If the SQL uses a column of :data:`KAFKA_COLUMNS`, the table ``records`` must have that
-        column.
+        If the SQL uses a Kafka column, the table ``records`` must have that column. Raises
+        AlderError if a record can be neither transformed nor rejected now, after yielding the
+        documents of the records before it.
         """
-        numbered = records.append_column(ROW, pa.array(range(records.num_rows), pa.int64()))
+        numbered = records.append_column(ROW, pa.array(np.arange(records.num_rows)))
         runs: list[_Run] = []
         size_bytes = 0
-        for run in self._runs(numbered, records.num_rows):
-            runs.append(run)
-            size_bytes += run.made.nbytes
-            if size_bytes > MADE_BYTES_MAX:
+        try:
+            for run in self._all_runs(numbered):
+                runs.append(run)
+                size_bytes += run.made.nbytes
+                if size_bytes > MADE_BYTES_MAX:
+                    yield self._joined(runs)
+                    runs, size_bytes = [], 0
+        except AlderError:
+            if runs:
                 yield self._joined(runs)
-                runs, size_bytes = [], 0
+            raise
         if runs:
             yield self._joined(runs)
 
     def _joined(self, runs: Sequence[_Run]) -> Transformed:
         made = pa.concat_tables([run.made for run in runs])
-        by = self._order if self.explodes else [ROW]
+        by = self._compiled.order if self.explodes else [ROW]
         # The sort is stable, so elements of a list in the select list keep their order.
         made = made.sort_by([(name, "ascending") for name in by])
         failed = {row: reason for run in runs for row, reason in run.failed.items()}
@@ -174,104 +192,70 @@ class Transformation:
             rows, documents = rows[kept], documents.filter(pa.array(kept))
         return Transformed(runs[-1].end, rows, documents, failed)
 
-    def _runs(self, records: pa.Table, end: int) -> Iterator[_Run]:
-        """Transforms ``records``. If that fails, bisects them to isolate the records that fail.
+    def _all_runs(self, records: pa.Table) -> Iterator[_Run]:
+        known = self._verdicts.known(records) if self._verdicts else {}
+        begin = 0
+        for row, rejected in sorted(known.items()):
+            yield from self._runs(records[begin:row])
+            record, begin = records.slice(row, 1), row + 1
+            yield self._run_of(record, TOO_EXPENSIVE if rejected else self._replayed(record))
+        yield from self._runs(records[begin:])
 
-        The records are a slice of a batch, and ``end`` is the exclusive end index of that slice.
-        """
-        if not records.num_rows:
-            return
+    def _runs(self, records: pa.Table) -> Iterator[_Run]:
+        """Transforms records in slices. A slice that fails is divided, down to single records."""
+        while records.num_rows:
+            part = records.slice(0, self._slice_rows)
+            try:
+                outcome = self._call(part, BATCH_LIMITS)
+            except LimitExceeded:
+                if part.num_rows > 1:
+                    self._slice_rows = -(-part.num_rows // _SLICE_DIVISOR)
+                    self._good_slices = 0
+                    continue
+                outcome = self._by_verdict(part)
+            self._good_slices += part.num_rows == self._slice_rows
+            if self._good_slices == _SLICE_DIVISOR:
+                self._slice_rows = min(2 * self._slice_rows, _SLICE_ROWS_MAX)
+                self._good_slices = 0
+            if isinstance(outcome, str) and part.num_rows > 1:
+                yield from self._runs(part[: part.num_rows // 2])
+                yield from self._runs(part[part.num_rows // 2 :])
+            else:
+                yield self._run_of(part, outcome)
+            records = records.slice(part.num_rows)
+
+    def _by_verdict(self, record: pa.Table) -> pa.Table | str:
+        """Transforms or rejects a record that exceeds ``BATCH_LIMITS`` by itself."""
+        if self._verdicts is None:
+            raise LimitExceeded(f"transforming a record needs more than {BATCH_LIMITS}")
         try:
-            yield _Run(end, self._run(records), {})
-        except (duckdb.Error, _OutputTooLargeError) as error:
-            if records.num_rows == 1:
-                failed = {records.column(ROW)[0].as_py(): _reason(error)}
-                yield _Run(end, self._nothing, failed)
-                return
-            middle = records.num_rows // 2
-            yield from self._runs(records.slice(0, middle), end - records.num_rows + middle)
-            yield from self._runs(records.slice(middle), end)
+            outcome = self._call(record, RECORD_LIMITS)
+        except LimitExceeded:
+            outcome = None
+        if self._verdicts.decide(record, rejected=outcome is None):
+            return TOO_EXPENSIVE
+        return self._replayed(record) if outcome is None else outcome
 
-    def _run(self, records: pa.Table) -> pa.Table:
-        """Runs the SQL. Raises _OutputTooLargeError as soon as the output exceeds its limit."""
-        self._connection.register("records", records)
+    def _replayed(self, record: pa.Table) -> pa.Table | str:
         try:
-            batches, size_bytes = [], 0
-            with self._connection.sql(self._sql).to_arrow_reader(_BATCH_ROWS) as reader:
-                for batch in reader:
-                    batches.append(batch)
-                    size_bytes += batch.nbytes
-                    if size_bytes > MADE_BYTES_MAX:
-                        raise _OutputTooLargeError(
-                            f"it becomes more than {MADE_BYTES_MAX >> 20} MB of documents"
-                        )
-                return pa.Table.from_batches(batches, reader.schema).cast(self._nothing.schema)
-        except (duckdb.InternalException, duckdb.FatalException):
-            # DuckDB refuses all further statements after such an error.
-            self._connection = duckdb_engine.connect(memory_bytes=MEMORY_BYTES)
-            raise
-        except UnicodeDecodeError as error:
-            # DuckDB shortens text in its messages, sometimes in the middle of a character.
-            raise duckdb.InvalidInputException("a value can't be converted") from error
-
-    @property
-    def _nothing(self) -> pa.Table:
-        order = [(name, pa.int64()) for name in self._order]
-        return pa.schema([*order, (DOCUMENT, pa.string())]).empty_table()
-
-    def _prepared(self, node: Node, columns: pa.Schema) -> str:
-        """Generates the SQL to execute from the transformation's validated syntax tree.
-
-        Raises AlderError if DuckDB can't run that SQL.
-        """
-        select = self._text(numbered(node, itertools.count(), len(self._order) - 2))
-        given = ", ".join(
-            f"CAST({name} AS JSON) AS {name}" if name in {DOCUMENT, "_headers"} else name
-            for name in columns.names
-        )
-        source = f"WITH {INPUT} AS (SELECT {given}, {ROW} FROM records)"
-        self._connection.register("records", _NO_RECORDS)
-        try:
-            found = self._connection.execute(f"DESCRIBE {source} {select}").fetchall()
-        except duckdb.Error as error:
-            raise AlderError(
-                Reason.WRONG_TYPE, f"the transformation is invalid: {_reason(error)}"
+            return self._call(record, self._replay_limits)
+        except LimitExceeded as error:
+            raise LimitExceeded(
+                f"the record at offset {record.column('_offset')[0]} was transformed before, but "
+                f"now {error.message}; raise the tailer setting transform_replay_factor, or run "
+                "`alder rebuild` to quarantine the record"
             ) from error
-        finally:
-            self._connection.unregister("records")
-        every = [str(name) for name, *_ in found]
-        if len({name.lower() for name in every}) < len(every):
-            raise invalid("the transformation names a column twice; use AS to rename one")
-        names = [name for name in every if name not in self._order]
-        quoted = [f"{_literal(name)}, made.{quote(name)}" for name in names]
-        whole = names == [DOCUMENT]
-        document = f"made.{DOCUMENT}" if whole else f"json_object({', '.join(quoted)})"
-        order = ", ".join(f"CAST(made.{name} AS BIGINT) AS {name}" for name in self._order)
-        return (
-            f"SELECT {order}, CAST({document} AS VARCHAR) AS {DOCUMENT} "
-            f"FROM ({source} {select}) AS made"
-        )
 
-    def _parsed(self, sql: str) -> Node:
-        query = "SELECT json_serialize_sql(?::VARCHAR)"
-        try:
-            parsed: Node = json.loads(self._connection.execute(query, [sql]).fetchall()[0][0])
-        except (duckdb.Error, RecursionError) as error:
-            raise AlderError(
-                Reason.SYNTAX, f"the transformation can't be parsed: {_reason(error)}"
-            ) from error
-        if parsed["error"]:
-            message = str(parsed["error_message"]).splitlines()[0]
-            raise AlderError(Reason.SYNTAX, f"the transformation can't be parsed: {message}")
-        if len(parsed["statements"]) != 1:
-            raise unsupported("it is not exactly one statement")
-        node: Node = parsed["statements"][0]["node"]
-        return node
+    def _call(self, records: pa.Table, limits: Limits) -> pa.Table | str:
+        # Pickling a slice would send the buffers of the whole batch.
+        copy = records.take(np.arange(records.num_rows))
+        return self._pool.call(limits, self._cancelled, "run", self._compiled, copy)
 
-    def _text(self, node: Node) -> str:
-        tree = {"error": False, "statements": [{"node": node, "named_param_map": []}]}
-        query = "SELECT json_deserialize_sql(?::JSON)"
-        return str(self._connection.execute(query, [json.dumps(tree)]).fetchall()[0][0])
+    def _run_of(self, records: pa.Table, outcome: pa.Table | str) -> _Run:
+        last = records.column(ROW)[-1].as_py()
+        if isinstance(outcome, str):
+            return _Run(last + 1, self._compiled.schema.empty_table(), {last: outcome})
+        return _Run(last + 1, outcome, {})
 
 
 def ordinal_bits_of(sql: str) -> int:
@@ -286,20 +270,29 @@ def ordinal_bits_of(sql: str) -> int:
         raise AlderError(
             Reason.SYNTAX, "the transformation contains a NUL character; write it as chr(0)"
         )
-    return ORDINAL_BITS if sql and Transformation(sql).explodes else 0
+    if not sql:
+        return 0
+    transformation = Transformation(sql)
+    transformation.check_constants()
+    return ORDINAL_BITS if transformation.explodes else 0
 
 
-_NO_RECORDS: Final = KAFKA_COLUMNS.empty_table().append_column(ROW, pa.array([], pa.int64()))
+@cache
+def _pool(workers: int) -> LimitedPool:
+    return LimitedPool(TransformationEngine, workers)
 
 
-class _OutputTooLargeError(Exception):
-    """The total size of the documents made from a batch of records exceeds the limit."""
+@lru_cache(maxsize=256)
+def _compiled(pool: LimitedPool, sql: str, limits: Limits) -> Compiled:
+    try:
+        compiled: Compiled = pool.call(limits, threading.Event(), "compile", sql)
+    except LimitExceeded as error:
+        raise _too_expensive(error) from error
+    return compiled
 
 
-def _literal(text: str) -> str:
-    return "'" + text.replace("'", "''") + "'"
-
-
-def _reason(error: Exception) -> str:
-    line = (str(error).splitlines() or [type(error).__name__])[0]
-    return line[:_REASON_CHARACTERS_MAX]
+def _too_expensive(error: LimitExceeded) -> LimitExceeded:
+    return LimitExceeded(
+        f"the transformation {error.message} before it reads any record; simplify its constant "
+        "expressions"
+    )

@@ -106,7 +106,14 @@ async def replayed(
     nodes = _Leaves(leaf, [s.shard for s in placed.shards if s.leaf == DISCARDING_LEAF])
     ends = {one.key: one.end for one in coverage.ranges}
     tailer = Tailer(
-        KEEPING_LEAF, catalog, follower, nodes, part, settings, open_source=partial(_opened, ends)
+        KEEPING_LEAF,
+        catalog,
+        follower,
+        nodes,
+        part,
+        settings,
+        open_source=partial(_opened, ends),
+        is_replay=True,
     )
     await leaf.start()
     try:

@@ -1,6 +1,5 @@
 """Checks, before a rebuild begins, that the sources still have the records that it needs."""
 
-import asyncio
 from collections.abc import Callable
 from typing import Final
 
@@ -9,10 +8,10 @@ from alder.catalog.positions import PositionVector
 from alder.contract.interfaces import LogClient, SourceReach
 from alder.contract.log_reach import expired_in, missing_in_log
 from alder.rpc.caller import IDENTITY
-from alder.sql.transformation import ordinal_bits_of
 from alder.v1 import catalog_pb2, log_pb2
 from controller.collections import rebuild, sources
 from controller.collections.redefinition import check_reveals_nothing, redefined
+from controller.collections.transformations import checked_ordinal_bits
 
 HOLD_MS: Final = 60_000
 """How long the log's start is held while a rebuild begins. Afterwards its new copy holds it."""
@@ -31,7 +30,7 @@ async def checked_copy(
     AlderError(OUT_OF_RANGE) if the rebuild would lose rows that the request does not give up, and
     the errors of :func:`redefined` and :func:`check_reveals_nothing`.
     """
-    ordinal_bits = await asyncio.to_thread(ordinal_bits_of, request.transform_sql)
+    ordinal_bits = await checked_ordinal_bits(request.transform_sql)
 
     def changed(collection: Collection) -> Collection:
         wanted = redefined(collection, request, ordinal_bits)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.sources import Source, SourcePartition
@@ -19,6 +19,7 @@ from alder.contract.interfaces import PushDirectory
 from alder.contract.lag import EndsSeen
 from alder.contract.push import Push
 from alder.errors import AlderError, Reason
+from alder.runtime.limited_process import LimitExceeded
 from alder.v1 import leaf_pb2, tailer_pb2
 from tailer.partition import events, state_machine
 from tailer.partition.encoded_range import PreparedRange, check_generations, covers
@@ -27,11 +28,15 @@ from tailer.partition.grouping import LaneStatus
 from tailer.partition.leaf_calls import LeafPositions, PositionCalls, failure_of, joined, push
 from tailer.partition.losses import check_may_skip
 from tailer.partition.reader import PartitionReader
+from tailer.partition.verdicts import PartitionVerdicts, VerdictStore
 from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
 from tailer.rows.row_builder import Builder
 from tailer.settings import RANGES_MAX, TailerSettings
 from tailer.sources.model import PartitionSource, Range
+
+_EXPENSIVE_RETRY_S: Final = 300.0
+"""The delay before a transformation that exceeded its limits may use up those resources again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +56,7 @@ class Feed:
     settings: TailerSettings
     executor: Executor
     workload: Workload
+    verdicts: VerdictStore
 
 
 class Owner(Protocol):
@@ -99,10 +105,11 @@ class Lane:
         self.quarantined = 0
         self.applied_log_time_us = 0
         self._reads_log = feed.source.url == LOG_SOURCE
+        self._verdicts = PartitionVerdicts(feed.verdicts, lambda: owner.collection, self._key)
         self._reader = PartitionReader(
             feed.open(),
             self._make_builder,
-            feed.executor,
+            feed.workload.build_executor(owner.collection, feed.executor),
             feed.workload.log_wait_ms if self._reads_log else lambda: feed.settings.read_wait_ms,
             feed.workload.file_gate(owner.collection, shard_map.leaves),
             None if feed.source.is_topic else feed.ends,
@@ -127,6 +134,7 @@ class Lane:
     def close(self) -> None:
         """Makes this reader ignore all further events, because it no longer feeds any replica."""
         self._is_closed = True
+        self._verdicts.cancelled.set()
         self._note_busy(False)
 
     @property
@@ -281,10 +289,12 @@ class Lane:
                     return None
                 failures += 1
                 self._reader.error = error.message
-                if error.reason is Reason.OUT_OF_RANGE and not self.state.ranges:
+                is_expensive = isinstance(error, LimitExceeded)
+                if (is_expensive or error.reason is Reason.OUT_OF_RANGE) and not self.state.ranges:
                     known = self.state.positions
                     self.release(frozenset(one for one in known if known[one] == offset))
-                await asyncio.sleep(self._feed.settings.delay_s(failures))
+                delay_s = self._feed.settings.delay_s(failures)
+                await asyncio.sleep(_EXPENSIVE_RETRY_S if is_expensive else delay_s)
 
     def _handle(self, event: events.Event) -> None:
         if self._is_closed:
@@ -401,4 +411,6 @@ class Lane:
             self._generations = frozenset(one for one in leader_epochs if one > 0)
 
     def _make_builder(self) -> Builder:
-        return builder_of(self._owner.collection, *self._key, self._feed.settings, self._paths)
+        return builder_of(
+            self._owner.collection, *self._key, self._feed.settings, self._paths, self._verdicts
+        )

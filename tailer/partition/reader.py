@@ -78,6 +78,8 @@ class PartitionReader:
         self._builder: Builder | None = None
         self._built_to = 0
         self._pending: deque[Rows] = deque()
+        self._unbuilt: RawBatch | None = None
+        """The rest of the last batch, if the builder stopped early."""
         self._preparing = threading.Lock()
         self._next_read_s = 0.0
 
@@ -98,9 +100,16 @@ class PartitionReader:
             rows = self._pending.popleft()
             return await loop.run_in_executor(self._executor, prepare, rows, replicas())
         self._pending.clear()
-        raw = await self._read(offset, leader_epoch)
+        raw, self._unbuilt = self._unbuilt, None
+        if raw is None or raw.begin != offset:
+            raw = await self._read(offset, leader_epoch)
         begun_s = time.monotonic()
-        prepared, rest = await loop.run_in_executor(self._executor, self._build, raw, replicas())
+        try:
+            building = loop.run_in_executor(self._executor, self._build, raw, replicas())
+            prepared, rest, self._unbuilt = await building
+        except AlderError:
+            self._release()
+            raise
         ended_s = time.monotonic()
         LATENCIES.observe(Timed.PUSH_DECODE, ended_s - begun_s)
         if raw.end == self.source_end:
@@ -173,7 +182,7 @@ class PartitionReader:
 
     def _build(
         self, raw: RawBatch, replicas: Sequence[Replica]
-    ) -> tuple[PreparedRange, list[Rows]]:
+    ) -> tuple[PreparedRange, list[Rows], RawBatch | None]:
         # A cancelled read may still be running in its thread.
         with self._preparing:
             # A builder reports each new field only once. A replica that lost rows also lost those
@@ -182,8 +191,10 @@ class PartitionReader:
                 self._builder = self._make_builder()
             self._built_to = raw.end
             first, *rest = self._builder.build(raw)
+            self._built_to = end = (rest[-1] if rest else first).range.end
+        unbuilt = raw.since(end) if end < raw.end else None
         prepared = prepare(first, replicas)
-        return replace(prepared, is_loss=True) if raw.is_loss else prepared, rest
+        return replace(prepared, is_loss=True) if raw.is_loss else prepared, rest, unbuilt
 
     def _release(self) -> None:
         self._builder = None

@@ -140,7 +140,7 @@ class Redriver:
         outcomes = dict.fromkeys(offsets, GONE)
         left = sorted(outcomes)
         loop = asyncio.get_running_loop()
-        builder = self._what.make_builder()
+        builder = await loop.run_in_executor(self._executor, self._what.make_builder)
         while left:
             try:
                 raw = await self._what.reads.read(left[0], self._settings.read_wait_ms)
@@ -155,8 +155,11 @@ class Redriver:
             if raw.is_loss:
                 continue
             chosen = chosen_of(raw, np.asarray(wanted, dtype=np.int64))
-            for rows in await loop.run_in_executor(self._executor, builder.build, chosen):
-                outcomes |= await self._apply(rows, present_in(chosen, rows))
+            while chosen.begin < chosen.end:
+                built = await loop.run_in_executor(self._executor, builder.build, chosen)
+                for rows in built:
+                    outcomes |= await self._apply(rows, present_in(chosen, rows))
+                chosen = chosen.since(built[-1].range.end)
         return outcomes
 
     async def _apply(self, rows: Rows, offsets: Sequence[int]) -> Outcomes:

@@ -1,8 +1,9 @@
 """Resource limits that all partitions of one tailer share, so that many partitions stay cheap."""
 
 import asyncio
-from collections import defaultdict
+from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Final
+from weakref import WeakValueDictionary
 
 from alder.catalog.model import Collection
 from tailer.settings import TailerSettings
@@ -17,9 +18,9 @@ class Workload:
     """The shared limits on file reads, memory and log polling. Use from one event loop."""
 
     def __init__(self, settings: TailerSettings) -> None:
-        self._file_gates: defaultdict[frozenset[str], asyncio.Semaphore] = defaultdict(
-            lambda: asyncio.Semaphore(2 * settings.worker_threads)
-        )
+        self._file_gates: WeakValueDictionary[object, asyncio.Semaphore] = WeakValueDictionary()
+        self._executors: WeakValueDictionary[int, Executor] = WeakValueDictionary()
+        self._threads = settings.worker_threads
         self.busy: set[object] = set()
         """The lanes (partition readers) that are not idle. They share the read-ahead memory."""
         self.log_lanes = 0
@@ -32,10 +33,23 @@ class Workload:
         A reader that waits for a slow leaf keeps its permit, because it still holds the rows in
         memory. With one shared semaphore, a slow leaf could therefore block all file reads. To
         prevent that, readers that feed only some of the collection's leaves use separate
-        semaphores.
+        semaphores. So does each collection with a transformation, which may be slow too.
         """
         is_common = leaves.issuperset(collection.shards_by_leaf())
-        return self._file_gates[frozenset() if is_common else leaves]
+        owner = collection.collection_id if collection.settings.transform_sql else None
+        key = owner, None if is_common else leaves
+        return self._file_gates.setdefault(key, asyncio.Semaphore(2 * self._threads))
+
+    def build_executor(self, collection: Collection, shared: Executor) -> Executor:
+        """Returns the threads that build the rows of a collection.
+
+        A collection with a transformation has its own, because they may wait for a worker process
+        for a long time. They end when the last reader that uses them is garbage collected.
+        """
+        if not collection.settings.transform_sql:
+            return shared
+        own = ThreadPoolExecutor(self._threads, "transform")
+        return self._executors.setdefault(collection.collection_id, own)
 
     def log_wait_ms(self) -> int:
         """Returns how long a read of the embedded log may wait for a record, in milliseconds.

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from alder.catalog.model import Collection
 from alder.catalog.paths import RECORD_FIELDS
-from alder.sql.transformation import Transformation
+from alder.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
 from tailer.rows.transformed import TransformingBuilder
@@ -17,6 +17,7 @@ def builder_of(
     partition: int,
     settings: TailerSettings,
     paths: Iterable[str],
+    verdicts: Verdicts | None = None,
 ) -> Builder:
     """Creates the row builder for one partition of a source.
 
@@ -41,6 +42,12 @@ def builder_of(
     rows = RowBuilder(spec, settings, JsonDecoder(settings.decode, known))
     if not kept.transform_sql:
         return rows
-    transformation = Transformation(kept.transform_sql, kept.ordinal_bits)
+    transformation = Transformation(
+        kept.transform_sql,
+        kept.ordinal_bits,
+        verdicts,
+        settings.worker_threads,
+        settings.transform_replay_factor,
+    )
     numbered = kept.ordinal_bits > 0
     return TransformingBuilder(source, partition, transformation, settings, rows, numbered)

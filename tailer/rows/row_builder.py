@@ -85,7 +85,10 @@ class Builder(Protocol):
     """Builds the rows of one partition, one batch after the other."""
 
     def build(self, raw: RawBatch) -> list[Rows]:
-        """Converts a non-empty batch to rows, split into one or more consecutive offset ranges."""
+        """Converts a non-empty batch to rows, split into one or more consecutive offset ranges.
+
+        The last range may end before the batch does. The caller then passes the rest again.
+        """
         ...
 
 

@@ -16,7 +16,9 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.sql.transformation import KAFKA_COLUMNS, Transformation, Transformed
+from alder.errors import AlderError
+from alder.sql.transformation import Transformation, Transformed
+from alder.sql.transformation_engine import KAFKA_COLUMNS
 from tailer.decode import JsonDecoder, TableDecoder
 from tailer.decode.typed.json_columns import has_json_columns
 from tailer.rows.row_builder import Builder, Rows, refusal
@@ -49,7 +51,10 @@ class TransformingBuilder:
         self._tables = TableDecoder()
 
     def build(self, raw: RawBatch) -> list[Rows]:
-        """Runs the transformation on a batch, then builds rows from the new documents."""
+        """Runs the transformation on a batch, then builds rows from the new documents.
+
+        Stops early once the rows fill a push, because each small record may become megabytes.
+        """
         records = raw.records
         is_valid = isinstance(records, pa.Table) and not has_json_columns(records)
         if isinstance(records, pa.Table):
@@ -60,12 +65,19 @@ class TransformingBuilder:
             return [self._finished(rows, raw, good) for rows in self._then.build(raw)]
         found: list[Rows] = []
         begin = raw.begin
-        for made in self._transformation.apply(self._input(raw, good)):
-            is_last = made.end == len(good)
-            end = raw.end if is_last else int(raw.offsets[good[made.end]])
-            for rows in self._then.build(self._transformed(raw, good, made, begin, end)):
-                found.append(self._finished(rows, raw, good))
-            begin = end
+        try:
+            for made in self._transformation.apply(self._input(raw, good)):
+                is_last = made.end == len(good)
+                end = raw.end if is_last else int(raw.offsets[good[made.end]])
+                for rows in self._then.build(self._transformed(raw, good, made, begin, end)):
+                    found.append(self._finished(rows, raw, good))
+                begin = end
+                if sum(one.table.nbytes for one in found) > self._settings.push_size_bytes_max:
+                    break
+        except AlderError:
+            # Deliver the earlier rows first, so that the partition stalls exactly at the cause.
+            if not found:
+                raise
         return found
 
     def _input(self, raw: RawBatch, good: NDArray[np.int64]) -> pa.Table:

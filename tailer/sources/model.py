@@ -85,6 +85,11 @@ class RawBatch:
             types=None if self.types is None else self.types.filter(flags),
         )
 
+    def since(self, begin: int) -> "RawBatch":
+        """Removes the records before offset ``begin``."""
+        quarantined = tuple(entry for entry in self.quarantined if entry.offset >= begin)
+        return replace(self.where(self.offsets >= begin), begin=begin, quarantined=quarantined)
+
     def before(self, end: int) -> "RawBatch":
         """Truncates the batch at offset ``end``. The result has no known leader epoch."""
         quarantined = tuple(entry for entry in self.quarantined if entry.offset < end)

@@ -18,7 +18,6 @@ from alder.runtime import duckdb_engine
 _USERS = (
     "aggregator.planning.finishing_sql",
     "aggregator.statement.syntax",
-    "alder.sql.transformation",
     "leaf.engine.duckdb_pool",
     "tailer.decode.engine",
 )

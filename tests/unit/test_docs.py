@@ -23,7 +23,8 @@ from alder.cli.main import COMMANDS, cli
 from alder.client import Connection, connect
 from alder.config import SERVER_VARIABLE
 from alder.sql.tokens import statements
-from alder.sql.transformation import COLUMNS, Transformation
+from alder.sql.transformation import Transformation
+from alder.sql.transformation_engine import COLUMNS
 from alder_log import LogSettings
 from alder_server.nodes.budget import MemoryBudget, aggregator_defaults, leaf_defaults
 from controller.settings import ControllerSettings

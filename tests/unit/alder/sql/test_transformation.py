@@ -7,7 +7,9 @@ import pyarrow as pa
 import pytest
 
 from alder.errors import AlderError, Reason
-from alder.sql.transformation import COLUMNS, MADE_BYTES_MAX, Transformation
+from alder.runtime.limited_process import Limits
+from alder.sql.transformation import Transformation, ordinal_bits_of
+from alder.sql.transformation_engine import COLUMNS, MADE_BYTES_MAX
 
 
 def records(documents: list[str]) -> pa.Table:
@@ -254,3 +256,16 @@ def test_large_output_comes_in_several_parts() -> None:
     assert len(parts) > 2
     assert sum(len(part.rows) for part in parts) == 400 * 200
     assert all(part.documents.nbytes < 3 * MADE_BYTES_MAX for part in parts)
+
+
+@pytest.mark.slow
+def test_a_new_transformation_with_an_expensive_constant_is_refused(monkeypatch) -> None:
+    monkeypatch.setattr("alder.sql.transformation.RECORD_LIMITS", Limits(20, 250 << 20))
+    with pytest.raises(AlderError, match="before it reads any record"):
+        ordinal_bits_of("SELECT len(repeat('x', 200000000)) AS n FROM _input")
+
+
+def test_a_record_that_fails_late_in_a_large_batch_is_isolated() -> None:
+    sql = "SELECT CAST(_doc->>'$.n' AS BIGINT) AS n FROM _input"
+    made, failed = applied(sql, ['{"n": 1}'] * 20_000 + ['{"n": "x"}'])
+    assert (len(made), list(failed)) == (20_000, [20_000])
