@@ -1,4 +1,4 @@
-"""200 dashboard queries on the JSONBench events: four panels with varying filter values."""
+"""Dashboard queries on the JSONBench events: four panels with varying filters, and a scan."""
 
 from itertools import product
 from typing import Final
@@ -21,6 +21,15 @@ _PANELS: Final = (
     "SELECT commit.operation AS operation, count(*) AS n FROM {table} "
     "WHERE commit.collection = '{event}' AND time_us < {end} GROUP BY operation ORDER BY n DESC",
 )
+
+
+def groupings(table: str, first: int, count: int) -> list[str]:
+    """Returns groupings over all events. Each has its own literal, so no cached partial helps."""
+    return [
+        f"SELECT commit.collection AS event, count(*) AS n FROM {table} "
+        f"WHERE time_us % 1000003 <> {number} GROUP BY event ORDER BY n DESC"
+        for number in range(first, first + count)
+    ]
 
 
 def statements(table: str, events: int) -> list[str]:

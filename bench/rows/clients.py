@@ -1,5 +1,6 @@
 """A1, A4, A5, A7 and L6: query overhead, many clients, overload, authentication and memory."""
 
+import itertools
 import shutil
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
@@ -24,6 +25,7 @@ RESPONSE_S_MAX: Final = 1.0
 """In A5, a query that takes longer than this counts as failed."""
 REFUSED_MS_MAX: Final = 50.0
 _PATIENT_S: Final = 60.0
+_GROUPINGS: Final = 100_000
 _CALLS: Final = 1000
 _WITHOUT: Final = "without auth"
 _TURNS: Final = 4
@@ -75,15 +77,30 @@ def panels(world: World) -> Row:
 def overload(world: World) -> Row:
     """A5: successful queries per second when the load exceeds the server's capacity."""
     row = Row("A5", "goodput beyond the sustainable rate, open loop")
-    path = _statements(world)
-    seconds = world.options.clients_s / 3
-    target = world.alder.target
-    peak = clients.closed(target, path, seconds, CLIENTS, seconds)
-    _errors(row, peak)
-    row.compare(f"peak throughput, {CLIENTS} clients", "queries/s", peak.rate)
-    for factor, share in ((1, None), (2, 0.9), (4, 0.8)):
-        rate = peak.rate * factor
-        outcome = clients.paced(target, path, seconds, rate, RESPONSE_S_MAX)
+    literals = itertools.count(0, _GROUPINGS)
+
+    def new_groupings() -> Path:
+        made = dashboards.groupings(COLLECTION, next(literals), _GROUPINGS)
+        return clients.write(world.scratch / "groupings.jsonl", made)
+
+    await_settled(world.alder.plain, COLLECTION, SEAL_ROWS, MERGED_S)
+    _overload(world, row, "panels", lambda: _statements(world))
+    _overload(world, row, "scans", new_groupings)
+    row.notes.append("the load generator shares the cores; each peak is measured before its load")
+    return row
+
+
+def _overload(world: World, row: Row, name: str, statements: Callable[[], Path]) -> None:
+    seconds, target = world.options.clients_s / 3, world.alder.target
+    # With cold caches the peak would be too low, and the shares too good.
+    clients.closed(target, statements(), seconds, CLIENTS, _PATIENT_S)
+    alone = clients.closed(target, statements(), seconds / 4, 1, _PATIENT_S)
+    row.compare(f"{name}: one client, p50", "ms", figures.percentile(alone.completed_ms, 0.5))
+    for factor, share in ((1, None), (2, 0.95), (4, 0.9)):
+        peak = clients.closed(target, statements(), seconds, CLIENTS, _PATIENT_S)
+        _errors(row, peak)
+        rate, load = peak.rate * factor, f"{name} at {factor} x load"
+        outcome = clients.paced(target, statements(), seconds, rate, RESPONSE_S_MAX)
         world.say(
             f"{rate:,.0f}/s: {outcome.rate:,.0f} completed, {len(outcome.refused_ms)} refused, "
             f"{len(outcome.dropped_ms)} dropped, {len(outcome.failed_ms)} failed"
@@ -94,22 +111,21 @@ def overload(world: World) -> Row:
             if share is None
             else Verdict(f">= {share:.0%} of peak", reached, reached >= share)
         )
-        row.compare(f"done in {RESPONSE_S_MAX:g} s at {factor} x load", "queries/s", outcome.rate,
+        row.compare(f"{load}: done in {RESPONSE_S_MAX:g} s", "queries/s", outcome.rate,
                     {"peak": peak.rate}, [verdict])  # fmt: skip
         if turned_away := [*outcome.refused_ms, *outcome.dropped_ms]:
             slowest = figures.percentile(turned_away, 0.99)
             quick = Verdict(
                 f"< {REFUSED_MS_MAX:g} ms", slowest / REFUSED_MS_MAX, slowest < REFUSED_MS_MAX
             )
-            row.compare(f"refused or dropped at {factor} x load, p99", "ms", slowest, {}, [quick])
+            row.compare(f"{load}: refused or dropped, p99", "ms", slowest, {}, [quick])
         others = {
             "refused": outcome.refused_ms,
             "dropped by gRPC": outcome.dropped_ms,
             "timed out or failed": outcome.failed_ms,
         }
         for what, calls in others.items():
-            row.compare(f"{what} at {factor} x load", "", len(calls))
-    return row
+            row.compare(f"{load}: {what}", "", len(calls))
 
 
 def shared_memory(world: World) -> Row:

@@ -215,6 +215,7 @@ def test_generated_expensive_statements_end_and_harm_no_other_client(tmp_path):
     pairs = random.Random(1).sample(pairs, volume.size(1, 50))
     # One user would soon be held back, and the remaining statements would not run.
     users = [f"user{number}" for number in range(len(pairs))]
+    outcomes, latest_s = set(), 0
     with Server(tmp_path, "2GiB").running(*users) as server:
         for number, (expression, (shape, variable)) in enumerate(pairs):
             sql, user = shape.format(expression.format(n=variable)), users[number]
@@ -228,6 +229,8 @@ def test_generated_expensive_statements_end_and_harm_no_other_client(tmp_path):
             eventually(lambda user=user: not server.queries_of(user), "its end on the server")
             late_s = time.monotonic() - begun_s - timeout_s
             print(f"{late_s:+.1f} s, {starts(server.serve)} starts, {outcome}: {sql}")
-            assert outcome in ("a result", Reason.LIMIT, Reason.DEADLINE)
-            # Only the long form can count on a quiet machine.
-            assert late_s <= volume.size(WAIT_S_MAX, 5)
+            outcomes.add(outcome)
+            latest_s = max(latest_s, late_s)
+    assert outcomes <= {"a result", Reason.LIMIT, Reason.DEADLINE}
+    # Only the long form can count on a quiet machine.
+    assert latest_s <= volume.size(WAIT_S_MAX, 5)

@@ -16,7 +16,7 @@ from jvm import free_port
 from waiting import WAIT_S_MAX, eventually
 
 from alder.client import Connection, OperationalError, ProgrammingError, connect, producers
-from alder.client.channel import resolve_target
+from alder.client.channel import LOST_RESPONSES_MAX, resolve_target
 from alder.errors import AlderError, Reason
 
 
@@ -177,6 +177,24 @@ connection.append("gh", [b"parent"])
 def test_a_query_fails_over_to_the_next_address(breaking: Connection, model: Model) -> None:
     assert breaking.execute("SELECT 7").fetchall() == [(7,)]
     assert len(model.queries) == 2
+
+
+@pytest.mark.parametrize("breaks", [1, 100])
+def test_a_read_is_retried_a_few_times_at_its_only_address(server, model, breaks) -> None:
+    def restart() -> None:
+        if len(model.queries) <= breaks:
+            gateway.cut()
+            gateway.mend()
+
+    with closing(Gateway(server[0])) as gateway, connect(gateway.address) as connection:
+        gateway.open()
+        model.after_message = restart
+        if breaks == 1:
+            assert connection.execute("SELECT 7").fetchall() == [(7,)]
+        else:
+            with pytest.raises(OperationalError, match="broke before the response"):
+                connection.execute("SELECT 7")
+    assert len(model.queries) == min(breaks + 1, LOST_RESPONSES_MAX)
 
 
 def test_a_change_that_was_sent_is_not_repeated(breaking: Connection, model: Model) -> None:
