@@ -148,7 +148,7 @@ class PlanRunner:
             if kept is not None:
                 return kept
         direct = not run.request.no_direct_lookup
-        result = finished_directly(plan, answers) if direct else None
+        result: pa.Table = finished_directly(plan, answers) if direct else None
         if result is None:
             result = await finish(self._engine, self._finishing, plan, answers, run.zone)
         elif (
