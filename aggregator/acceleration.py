@@ -137,7 +137,13 @@ class Accelerator:
             grants = publisher.grants | {Grant(Right.QUERY, view.name)}
             run.rights = replace(publisher, grants=grants)
             run.borrow_from(view.name)
-        return await self.queries.prepare(run)
+        prepared = await self.queries.prepare(run)
+        if run.depends_on_reader:
+            raise unsupported(
+                f"the view {view.name} can't be accelerated, because it depends on its reader "
+                "through current_user or a claim; accelerate only views without them"
+            )
+        return prepared
 
 
 def _newer_than(seen: Snapshot) -> Callable[[Snapshot], bool]:

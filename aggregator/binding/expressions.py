@@ -8,7 +8,7 @@ from aggregator.binding import functions
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import Outputs, Query
 from aggregator.binding.scope import BOUND, Column, Found, Scope, unknown_column
-from aggregator.statement import instants, tree
+from aggregator.statement import instants, reader_values, tree
 from aggregator.statement.access import key_of, steps
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.security import CLOCK, is_volatile
@@ -30,7 +30,7 @@ _LITERALS: Final = {
     "NULL_LITERAL": types.NULL,
 }
 _KEYWORDS: Final = {name: CLOCK[name] for name in CLOCK_COLUMNS} | dict.fromkeys(
-    ("current_catalog", "current_role", "current_schema", "current_user", "session_user", "user"),
+    ("current_catalog", "current_role", "current_schema", "session_user", "user"),
     "VARCHAR",
 )
 """The functions that SQL writes without parentheses, and their types."""
@@ -226,7 +226,10 @@ class Expressions:
     def _access(self, node: tree.Node, scope: Scope) -> Column:
         """A name or another expression, followed by any number of ``.key`` and ``[index]``."""
         base, chain = steps(node)
-        if base["type"] == "COLUMN_REF":
+        user = reader_values.fallback(base)
+        if user is not None and self._resolved(base["column_names"], scope) is None:
+            found = Column("", self.value(user, scope))
+        elif base["type"] == "COLUMN_REF":
             keys = [*map(key_of, chain), None]
             count = keys.index(None)
             found = self._name([*base["column_names"], *map(str, keys[:count])], scope)

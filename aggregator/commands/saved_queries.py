@@ -6,6 +6,7 @@ argument is never inserted into a statement as SQL text.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import ClassVar, Final
 
 from aggregator.commands.definitions import DEFINED, Creation, select_text
@@ -14,6 +15,7 @@ from aggregator.commands.parsing import reader_after, table
 from aggregator.execution.model import Run
 from aggregator.statement import privileges, tree
 from aggregator.statement.names import did_you_mean, nearest_of
+from aggregator.statement.reader_values import with_explicit_user
 from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
@@ -57,7 +59,8 @@ class CreateQuery:
         parameters = await server.queries.with_parser(self._parameters)
         statement = await server.queries.statement(self.sql)
         self._check_parameters([one.name for one in parameters], statement.statement.parameters)
-        version = await self._checked(run, server, Version(0, self.sql, (), tuple(parameters)))
+        sql = await server.queries.with_parser(partial(with_explicit_user, self.sql))
+        version = await self._checked(run, server, Version(0, sql, (), tuple(parameters)))
         return await self.creation.define(run, server, version)
 
     def _parameters(self, parser: Parser) -> list[Parameter]:

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import ClassVar, Final
 
 from aggregator.commands.definitions import DEFINED, Creation, select_text, wait_for_revision
@@ -10,6 +11,7 @@ from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import only_table, reader_after
 from aggregator.execution.model import Run
 from aggregator.statement import privileges, views
+from aggregator.statement.reader_values import with_explicit_user
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Version
@@ -39,7 +41,8 @@ class CreateView:
         statement = await server.queries.statement(self.sql)
         if statement.statement.parameters:
             raise invalid("a view can't have parameters; use CREATE QUERY instead")
-        version, schema = await server.queries.bound(run, Version(0, self.sql, self.columns))
+        sql = await server.queries.with_parser(partial(with_explicit_user, self.sql))
+        version, schema = await server.queries.bound(run, Version(0, sql, self.columns))
         self._check_names(schema.names)
         return await self.creation.define(run, server, version)
 

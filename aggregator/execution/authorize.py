@@ -11,6 +11,7 @@ from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import Run
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.statement import privileges, views
+from aggregator.statement.reader_values import BARE_USER
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Identity, Right
 from alder.catalog.definitions import Version
@@ -50,7 +51,8 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     if run.version is not None and run.version.tables:
         parsed = await statements.marked(parsed, run.version)
     if run.rights.node:
-        return Authorized(await statements.expanded(parsed, await _views(run, parsed, metadata)))
+        pinned = await _views(run, parsed, metadata)
+        return Authorized(await _expanded(run, statements, parsed, pinned))
     tables = [TableName.decode(name) for name in parsed.tables]
     if not run.lent_by:
         note_names([privileges.resolved(table.name, metadata.snapshot) for table in tables])
@@ -72,7 +74,16 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     if lending:
         run.borrow_from(min(lending))
         pinned = {key: replace(one, barrier=one.name in lending) for key, one in pinned.items()}
-    return Authorized(await statements.expanded(parsed, pinned), check.collections)
+    return Authorized(await _expanded(run, statements, parsed, pinned), check.collections)
+
+
+async def _expanded(
+    run: Run, statements: StatementCache, parsed: ParsedStatement, pinned: views.Views
+) -> ParsedStatement:
+    parsed = await statements.expanded(parsed, pinned)
+    run.depends_on_reader = parsed.reader_uses not in ((), (BARE_USER,))
+    # The reader is the caller. `run.rights` may be those of a saved query's publisher.
+    return await statements.for_reader(parsed, IDENTITY.get())
 
 
 def _recheck(

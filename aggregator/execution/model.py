@@ -84,6 +84,8 @@ class Run:
     """The syntax tree of ``sql``. Set if the tree has name bindings, which the text lacks."""
     unbound: Sequence[tuple[str, Version]] = ()
     """The views and saved query in this query whose names are not all bound to fields yet."""
+    depends_on_reader: bool = False
+    """The statement or one of its views calls ``current_user()`` or reads a claim."""
 
     @property
     def zone(self) -> str:

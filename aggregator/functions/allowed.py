@@ -9,7 +9,11 @@ WITHIN_RADIUS: Final = "geo_within_radius"
 WITHIN_BOX: Final = "geo_within_box"
 WITHIN_POLYGON: Final = "geo_within_polygon"
 GEO: Final = frozenset({DISTANCE, WITHIN_RADIUS, WITHIN_BOX, WITHIN_POLYGON})
-OWN: Final = frozenset({MATCH, SCORE}) | GEO
+CURRENT_USER: Final = "current_user"
+CURRENT_CLAIM: Final = "current_claim"
+CURRENT_CLAIM_LIST: Final = "current_claim_list"
+OF_READER: Final = frozenset({CURRENT_USER, CURRENT_CLAIM, CURRENT_CLAIM_LIST})
+OWN: Final = frozenset({MATCH, SCORE}) | GEO | OF_READER
 """Alder's own functions, which are rewritten as plain SQL before anything runs."""
 
 VOLATILE: Final = frozenset({"random", "uuid", "gen_random_uuid", "uuidv4", "uuidv7"})

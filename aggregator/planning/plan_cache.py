@@ -177,6 +177,7 @@ class PlanCache:
             parsed.accelerated,
             parsed.barriers,
             parsed.marks,
+            parsed.reader,
             versions,
             frozenset(texts.items()),
             _layouts(list(distributions.values())),

@@ -7,9 +7,18 @@ from typing import Final
 from aggregator.planning import statement_shapes
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_shapes import Shape
-from aggregator.statement import dialect, open_pivots, published, tables_read, tree, views
+from aggregator.statement import (
+    dialect,
+    open_pivots,
+    published,
+    reader_values,
+    tables_read,
+    tree,
+    views,
+)
 from aggregator.statement.open_pivots import OpenPivot
 from aggregator.statement.syntax import Statement
+from alder.auth.model import Identity
 from alder.catalog.definitions import Version
 from alder.runtime.lru import LruCache
 
@@ -37,6 +46,9 @@ class ParsedStatement:
     barriers: frozenset[str] = frozenset()
     marks: tuple[str, ...] = ()
     weight: int = 1
+    reader_uses: tuple[reader_values.Use, ...] = ()
+    reader: tuple[reader_values.Value, ...] = ()
+    """The reader's values that were filled in. Cache keys need them, as the SQL text lacks them."""
 
 
 class StatementCache:
@@ -46,6 +58,7 @@ class StatementCache:
         self._threads = threads
         self._statements: LruCache[str, ParsedStatement] = LruCache(_STATEMENTS_MAX)
         self._expanded: LruCache[Hashable, ParsedStatement] = LruCache(_STATEMENTS_MAX)
+        self._filled: LruCache[Hashable, ParsedStatement] = LruCache(_STATEMENTS_MAX)
 
     def knows(self, sql: str) -> bool:
         """True if a statement with this text is cached."""
@@ -74,6 +87,25 @@ class StatementCache:
         if found is None:
             found = await self._threads.run(lambda: self._with_views(parsed, pinned))
             self._expanded.put(key, found, found.weight)
+        return found
+
+    async def for_reader(self, parsed: ParsedStatement, reader: Identity) -> ParsedStatement:
+        """Fills in the reader's user name and claims. The views must be expanded already."""
+        if not parsed.reader_uses:
+            return parsed
+        values = {use: reader_values.value_of(use, reader) for use in parsed.reader_uses}
+        statement, own = parsed.statement, tuple(values.values())
+
+        def fill() -> ParsedStatement:
+            node = reader_values.filled(statement.node, values, self._threads.parser)
+            made = _derived(_parsed_statement(replace(statement, node=node)), parsed)
+            return replace(made, marks=parsed.marks, reader=own)
+
+        key = statement.sql, parsed.tables, parsed.marks, parsed.barriers, parsed.accelerated, own
+        found = self._filled.get(key)
+        if found is None:
+            found = await self._threads.run(fill)
+            self._filled.put(key, found, found.weight)
         return found
 
     async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
@@ -112,9 +144,7 @@ class StatementCache:
         return statement
 
     def _rewritten(self, parsed: ParsedStatement, node: tree.Node) -> ParsedStatement:
-        return replace(
-            self._of_tree(node), accelerated=parsed.accelerated, barriers=parsed.barriers
-        )
+        return _derived(self._of_tree(node), parsed)
 
     def _of_tree(self, node: tree.Node) -> ParsedStatement:
         made = _parsed_statement(
@@ -130,10 +160,22 @@ class StatementCache:
         return replace(expanded, accelerated=accelerated, barriers=barriers, marks=marks)
 
 
+def _derived(made: ParsedStatement, source: ParsedStatement) -> ParsedStatement:
+    """Gives a rewritten statement the properties of its source that its SQL text does not show."""
+    return replace(
+        made, accelerated=source.accelerated, barriers=source.barriers, reader=source.reader
+    )
+
+
 def _parsed_statement(statement: Statement) -> ParsedStatement:
     weight = 1 + tree.checked_size(statement.node) // _ENTRY_BYTES
     shape = statement_shapes.shape_of(statement.sql, statement.node)
     pivot = open_pivots.first_open(statement.node)
     return ParsedStatement(
-        statement, shape, tuple(tables_read.tables(statement.node)), open_pivot=pivot, weight=weight
+        statement,
+        shape,
+        tuple(tables_read.tables(statement.node)),
+        open_pivot=pivot,
+        weight=weight,
+        reader_uses=reader_values.uses(statement),
     )

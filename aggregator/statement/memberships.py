@@ -26,13 +26,13 @@ def is_list(node: tree.Node) -> bool:
 def list_of(node: tree.Node) -> tree.Node | None:
     """The list that a membership test searches; None for any other expression."""
     if _is_any(node):
-        return _unnested(node)
+        return unnested(node)
     return tree.arguments(node)[0] if _is_contains(node) else None
 
 
 def without_any(node: tree.Node) -> tree.Node:
     """Rewrites ``value = ANY(list)``, which is parsed as a subquery, to ``list_contains``."""
-    listed = _unnested(node) if _is_any(node) else None
+    listed = unnested(node) if _is_any(node) else None
     return node if listed is None else tree.function("list_contains", listed, node["child"])
 
 
@@ -60,7 +60,7 @@ def _is_contains(node: tree.Node) -> bool:
     return name in CONTAINS and len(tree.arguments(node)) == 2
 
 
-def _unnested(node: tree.Node) -> tree.Node | None:
+def unnested(node: tree.Node) -> tree.Node | None:
     """The list in ``ANY(list)``, which is parsed as ``SELECT unnest(list)``; else None."""
     query = node["subquery"]["node"]
     items = query.get("select_list", [])

@@ -4,7 +4,7 @@ import hmac
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
 
@@ -97,7 +97,8 @@ class AccessList:
             raise not_accepted()
         if now_s >= principal.expires_s:
             raise expired()
-        return self.privileges_of(principal)
+        identity = self.privileges_of(principal)
+        return replace(identity, claims=principal.claims) if principal.claims else identity
 
     def privileges_of(self, who: Publisher | Principal) -> Identity:
         """Returns a user's current privileges.

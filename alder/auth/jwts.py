@@ -5,7 +5,7 @@ Import this module only when it is needed, because its cryptography library load
 
 import base64
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 import orjson
@@ -13,6 +13,7 @@ from joserfc import jws, jwt
 from joserfc.errors import ExpiredTokenError, JoseError
 
 from alder.auth.access_list import expired, is_name
+from alder.auth.claims import claim_of
 from alder.auth.issuer_keys import IssuerKeys, Key
 from alder.auth.model import JWT, TOKEN_CHARACTERS_MAX, Principal, not_accepted
 from alder.auth.settings import JwtSettings
@@ -52,7 +53,7 @@ class Jwts:
         )
 
     async def principal_of(self, token: str) -> Principal:
-        """Verifies a JWT and returns its user, roles and expiry time.
+        """Verifies a JWT and returns its user, roles, expiry time and claims.
 
         Raises AlderError(UNAUTHENTICATED, UNAVAILABLE).
         """
@@ -75,7 +76,7 @@ class Jwts:
         except JoseError as error:
             raise _refused(error.description) from None
         name = self._settings.audience_claim
-        audiences = _claim(claims, name)
+        audiences = claim_of(claims, name)
         if self._settings.audience not in (
             audiences if isinstance(audiences, list) else [audiences]
         ):
@@ -83,12 +84,12 @@ class Jwts:
                 f"its claim {name} is {audiences!r:.200}; check auth.jwt.audience and "
                 "auth.jwt.audience_claim"
             )
-        user = _claim(claims, self._settings.user_claim)
+        user = claim_of(claims, self._settings.user_claim)
         if not is_name(user):
             raise _refused(f"its claim {self._settings.user_claim} is not a valid user name")
-        claimed = _claim(claims, self._settings.roles_claim)
+        claimed = claim_of(claims, self._settings.roles_claim)
         roles = filter(is_name, claimed if isinstance(claimed, list) else [claimed])
-        return Principal(user, JWT, tuple(roles), min(claims["exp"], _LAST_SECOND))
+        return Principal(user, JWT, tuple(roles), min(claims["exp"], _LAST_SECOND), claims)
 
 
 def _key_id(token: str) -> object:
@@ -109,14 +110,6 @@ def _signed_claims(token: str, key_id: object, keys: Sequence[Key]) -> dict[str,
             except _MALFORMED as error:
                 cause = f"{str(error)!r:.200}"
     raise _refused(f"it is not signed by any key in auth.jwt.keys ({cause})")
-
-
-def _claim(claims: object, name: str) -> Any:
-    """Looks up a claim by its exact name (which may be a URL), or else as a dotted path."""
-    if not name or not isinstance(claims, Mapping):
-        return None
-    outer, _, inner = name.partition(".")
-    return claims[name] if name in claims else _claim(claims.get(outer), inner)
 
 
 def _refused(why: str) -> AlderError:

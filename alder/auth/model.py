@@ -2,6 +2,7 @@
 
 import enum
 import math
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Final
@@ -46,6 +47,8 @@ class Identity:
     roles: tuple[str, ...] = ()
     node: bool = False
     quotas: Quotas = NO_QUOTAS
+    claims: Mapping[str, object] | None = field(default=None, compare=False, repr=False)
+    """The claims of the caller's JWT. Only the node that verified the JWT has them."""
 
     def may(self, right: Right, name: str = ALL) -> bool:
         """True if the caller has the privilege on ``name`` (by default, on all names)."""
@@ -118,6 +121,7 @@ class Principal:
     proof: str
     claimed_roles: tuple[str, ...] = ()
     expires_s: float = math.inf
+    claims: Mapping[str, object] | None = field(default=None, compare=False, repr=False)
 
 
 JWT: Final = "jwt"

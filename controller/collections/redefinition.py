@@ -12,7 +12,7 @@ from alder.catalog.index_settings import IndexSetting, with_index_settings
 from alder.catalog.model import Collection
 from alder.common_errors import forbidden
 from alder.v1 import catalog_pb2
-from controller.collections.requests import check_storage, check_transformed
+from controller.collections.requests import check_has_no_reader, check_storage, check_transformed
 from controller.collections.sources import without_sources
 
 
@@ -26,6 +26,7 @@ def redefined(
     """
     settings = serving.settings
     if request.HasField("transform_sql"):
+        check_has_no_reader(request.transform_sql)
         settings = replace(settings, transform_sql=request.transform_sql, ordinal_bits=ordinal_bits)
     if request.HasField("retain_us"):
         settings = replace(settings, retain_us=request.retain_us)

@@ -24,6 +24,7 @@ from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
+from alder.sql.tokens import name_of, tokens
 from alder.v1 import catalog_pb2
 from controller.settings import ControllerSettings
 
@@ -97,10 +98,32 @@ def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
             "change events in an envelope contain whole documents and mark their own deletions, "
             "so --merge and --deleted do not apply; leave --merge and --deleted out"
         )
+    check_has_no_reader(kept.transform_sql)
     if kept.merge and request.log_partitions > 1:
         raise invalid(
             "--merge can't be used with several log partitions, because all patches of a key "
             "must be in one partition; leave --partitions out to get a single partition"
+        )
+
+
+def check_has_no_reader(transform_sql: str) -> None:
+    """Raises AlderError(UNSUPPORTED) if a new transformation uses ``current_user``.
+
+    DuckDB would return its own name. The other checks of transformations can't refuse this, because
+    they also apply to stored transformations, which must keep running.
+    """
+    if "current_user" not in transform_sql.lower():
+        return
+    words = ["", *((name_of(one) or one.text).lower() for one in tokens(transform_sql)), "", ""]
+    places = [at for at, word in enumerate(words) if word == "current_user"]
+    # Once the text defines the name, as an alias or a struct's key, it may also refer to it.
+    is_defined = any(
+        words[at - 1] == "as" or words[at + 1] == ":" != words[at + 2] for at in places
+    )
+    if not is_defined and any(words[at - 1] != "." and words[at + 1] != "(" for at in places):
+        raise unsupported(
+            "current_user is not available to a transformation, which runs without a user; use it "
+            "in a view, or write AS current_user to name a column"
         )
 
 

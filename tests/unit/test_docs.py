@@ -269,7 +269,9 @@ def connection(first_query: tuple[str, str]) -> Iterator[Connection]:
         tokens = [
             opened.append("events", [event, event], partition=0),
             opened.append("events", [event], partition=1),
-            opened.append("orders", [*orders, {"id": 2, "state": "sent", "total": 10}]),
+            opened.append(
+                "orders", [*orders, {"id": 2, "state": "sent", "total": 10, "tenant": "a"}]
+            ),
             opened.append("posts", [{"text": "Heavy snow", "lang": "en"}]),
             opened.append("shops", [{"name": "bakery", "place": [8.54, 47.371]}]),
         ]

@@ -14,6 +14,8 @@ from http_client import Http
 from postgres_client import connected, fails_with
 from waiting import eventually
 
+from aggregator.engine import engine
+from aggregator.gather import scatter
 from alder.auth.quotas import Quotas
 from alder.cli.main import cli
 from alder.client import Error, producers
@@ -34,8 +36,8 @@ def site(tmp_path_factory):
         with site.connect() as admin:
             for name in "events", "sink":
                 admin.create_collection(name, shards=1, log_partitions=1)
-            admin.append("events", [{"n": n} for n in range(1_000)])
-            admin.execute("FROM events")
+            appended = admin.append("events", [{"n": n, "pad": f"{n:5000}"} for n in range(1_000)])
+            admin.execute("FROM events", min_positions=appended)
             admin.access.grant("all", ["query", "append"])
         yield site
 
@@ -133,23 +135,20 @@ WIDE = "repeat(md5(n::text), 600)"
 LARGE = {
     "aggregator": "SELECT len(list(range)) FROM range(5000000)",
     "leaf": f"SELECT n, length(max({WIDE} || {WIDE})) FROM events GROUP BY n",
-    "gathered": " UNION ALL ".join(
-        f"SELECT max(length(s)) FROM (SELECT {WIDE} s FROM events LIMIT {limit})"
-        for limit in (998, 999)
-    ),
+    "gathered": " UNION ALL ".join(f"SELECT pad FROM events WHERE n <> {n}" for n in range(8)),
 }
 
 
 @pytest.mark.parametrize("where", LARGE)
 def test_the_memory_quota_lowers_each_limit_for_its_user_only(site, where, monkeypatch):
-    leaf_errors = Mock(wraps=duckdb_pool.query_error)
-    monkeypatch.setattr(duckdb_pool, "query_error", leaf_errors)
+    module = {"aggregator": engine, "leaf": duckdb_pool, "gathered": scatter}[where]
+    monkeypatch.setattr(module, "over_memory", Mock(wraps=module.over_memory))
     token = user_with(site, query_memory_bytes=32 << 20)
     with site.connect(token.secret) as user, site.connect() as admin:
         user.execute("SET code_kernels = false")
         with exceeds("query_memory_bytes", Reason.LIMIT):
             user.execute(LARGE[where], timeout_s=30)
-        assert leaf_errors.called == (where == "leaf")
+        assert module.over_memory.called, "another limit stopped the query"
         assert admin.execute(LARGE[where], timeout_s=30).fetchall()
         joined = "SELECT count(*) FROM events a JOIN events b USING (n)"
         assert user.execute(joined).fetchall() == [(1_000,)]
@@ -187,5 +186,5 @@ def test_the_client_outwaits_refusals_beyond_its_usual_retry_time(site, monkeypa
     monkeypatch.setattr(producers, "RETRY_S", 0.01)
     with site.connect(user_with(site, append_bytes_per_s=10_000).secret) as user:
         user.append("sink", [{"j": 1, "a": "x" * 15_000}])
-        user.append("sink", [{"j": 2}])
-        assert user.execute("SELECT sum(j) FROM sink").fetchall() == [(3,)]
+        last = user.append("sink", [{"j": 2}])
+        assert user.execute("SELECT sum(j) FROM sink", min_positions=last).fetchall() == [(3,)]

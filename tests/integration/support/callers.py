@@ -31,6 +31,7 @@ from alder_server.nodes.leaf import leaf_node
 from alder_server.nodes.tailer import tailer_node
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.service import Leaf
+from leaf.settings import LeafSettings
 
 ROLES = {
     "reader": ("query", "events*"),
@@ -109,11 +110,11 @@ class Site:
                         "revoked": create().secret,
                         "other secret": create().secret[:-8] + "0" * 8,
                         "other server": new_token(),
-                        "expired JWT": _jwt(user, exp=int(time.time()) - 3600),
-                        "other audience": _jwt(user, aud="mail"),
-                        "other issuer": _jwt(user, iss="another"),
-                        "other signature": _jwt(user, ECKey.generate_key("P-256")),
-                        "valid JWT": _jwt(user),
+                        "expired JWT": jwt_of(user, exp=int(time.time()) - 3600),
+                        "other audience": jwt_of(user, aud="mail"),
+                        "other issuer": jwt_of(user, iss="another"),
+                        "other signature": jwt_of(user, ECKey.generate_key("P-256")),
+                        "valid JWT": jwt_of(user),
                     }
                     access.revoke_token(tokens["revoked"])
                 tokens["valid"] = create().secret
@@ -121,7 +122,7 @@ class Site:
         return found
 
 
-def _jwt(user: str, key: ECKey = _KEY, **claims: object) -> str:
+def jwt_of(user: str, key: ECKey = _KEY, **claims: object) -> str:
     usual = {**_CLAIMS, "sub": user, "roles": [user], "exp": int(time.time()) + 3600}
     return jwt.encode({"alg": "ES256"}, usual | claims, key)
 
@@ -137,8 +138,9 @@ def _auth(root: Path) -> tuple[dict[str, object], str]:
 
 
 @contextmanager
-def one_process(root: Path, tls: bool = False) -> Iterator[Site]:
-    settings = StandaloneSettings(auth=settings_from(AuthSettings, _auth(root)[0], "auth"))
+def one_process(root: Path, tls: bool = False, **leaf: object) -> Iterator[Site]:
+    auth = settings_from(AuthSettings, _auth(root)[0], "auth")
+    settings = StandaloneSettings(auth=auth, leaf=LeafSettings(**leaf))
     with listening(root, auth=True, tls=tls, settings=settings) as server:
         yield Site({"server": server.target}, server.pg_port, server.http_port, server.secret)
 

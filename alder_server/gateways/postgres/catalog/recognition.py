@@ -10,7 +10,8 @@ from alder_server.gateways.postgres.catalog.tables import INPUTS
 
 _TOKENS_MAX: Final = 5_000
 """The maximum number of SQL tokens examined: five times the longest query that tools send."""
-_CALLED: Final = FUNCTIONS.keys() - {"format", "user"} | {"pg_get_keywords"}
+_CALLED: Final = FUNCTIONS.keys() - {"format", "user", "current_user"} | {"pg_get_keywords"}
+_CLAIMS: Final = frozenset({"current_claim", "current_claim_list"})
 _HINT: Final = re.compile(
     r"pg_|information_schema|current_[cdrsu]|session_user|select\s+user\b|version\s*\(|"
     r"reg(class|type|namespace)|_privilege|_description|_ident|quote_literal|set_config|format_type"
@@ -25,7 +26,7 @@ def is_catalog_query(sql: str) -> bool:
     words = [name_of(one) or one.text for one in islice(tokens(lowered), _TOKENS_MAX)]
     if not words or words[0] not in {"select", "with", "table", "("}:
         return False
-    if "from" not in words and not BARE.isdisjoint(words):
+    if "from" not in words and not BARE.isdisjoint(words) and _CLAIMS.isdisjoint(words):
         return True
     return any(map(_is_system_name, ["", *words], words, [*words[1:], ""]))
 

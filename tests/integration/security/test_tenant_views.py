@@ -1,0 +1,216 @@
+"""One view serves all tenants: it sees the reader's name and claims, and nobody else's."""
+
+from contextlib import suppress
+from unittest.mock import Mock
+
+import callers
+import psycopg
+import pyarrow as pa
+import pytest
+from http_client import Http
+from postgres_client import connected
+from waiting import eventually
+
+from alder.catalog.model import CollectionSettings
+from alder.client import Error
+from alder.v1.catalog_pb2 import REBUILD_STEP_BEGIN
+from alder_server.gateways.postgres import startup
+from leaf.calls import fragment
+
+ODD = "o'x\\\" OR true --"
+ORDERS = [
+    {"n": n, "owner": owner, "tenant": tenant, "org": n, "current_user": owner}
+    for n, (owner, tenant) in enumerate([("ana", "a"), ("ben", "b"), (ODD, ODD), (None, None)], 1)
+]
+"""If the field `current_user` were taken for the reader, everyone would see all rows."""
+CONDITIONS = {
+    "v_user": "owner = current_user",
+    "v_method": "owner = CURRENT_USER.lower() OR owner = current_user()",
+    "v_claim": "tenant = current_claim('tenant')",
+    "v_number": "org = current_claim('org.id')",
+    "v_list": "tenant = ANY(current_claim_list('groups'))",
+    "v_in": "org IN current_claim_list('org.id')",
+    "v_mapped": "tenant IN (SELECT tenant FROM orders WHERE owner = current_user)",
+}
+
+
+def jwt(user, **claims):
+    return callers.jwt_of(user, roles=["tenants"], **claims)
+
+
+TOKENS = [
+    jwt(one["owner"], tenant=one["tenant"], org={"id": one["n"]}, groups=[one["tenant"], "z"])
+    for one in ORDERS[:3]
+]
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    with callers.one_process(tmp_path_factory.mktemp("tenants"), seal_rows=100) as site:
+        with site.connect(callers.jwt_of("admin", tenant="b", groups=["a", "b"])) as admin:
+            admin.access.grant("tenants", "query", on="v_*")
+            admin.create_collection("orders", shards=1)
+            others = [{"n": 0, "owner": f"u{n}", "tenant": f"t{n}", "org": -n} for n in range(300)]
+            admin.execute("FROM orders", min_positions=admin.append("orders", ORDERS + others))
+            replicas = lambda: admin.status().replicas("orders").values()  # noqa: E731
+            eventually(lambda: any(one.segments for one in replicas()), "a segment")
+            for name, condition in CONDITIONS.items():
+                admin.execute(f"CREATE VIEW {name} AS SELECT n FROM orders WHERE {condition}")
+            admin.execute(
+                "CREATE QUERY v_saved(current_user) AS SELECT n FROM orders "
+                "WHERE owner = current_user AND owner <> $current_user"
+            )
+        yield site
+
+
+def rows(site, token, sql, *parameters):
+    with site.connect(token) as reader:
+        return reader.execute(sql, *parameters).fetchall()
+
+
+@pytest.mark.parametrize("view", CONDITIONS)
+def test_each_reader_gets_own_rows_from_warm_caches(site, view):
+    for sql in f"FROM {view} WHERE n >= 0", f"SELECT sum(n) FROM {view}":
+        found = [rows(site, token, sql) for token in TOKENS * 2]
+        assert found == [[(1,)], [(2,)], [(3,)]] * 2
+    assert rows(site, jwt("eve"), f"FROM {view}") == []
+
+
+@pytest.mark.parametrize("claim", [None, [], {"a": "a"}, [["a"]], "a\0", "", "A"])
+def test_a_claim_without_a_matching_value_shows_no_rows(site, claim):
+    token = jwt("ana", tenant=claim, groups=claim, org={"id": claim})
+    sql = " UNION ".join(f"FROM {view}" for view in ("v_claim", "v_list", "v_number", "v_in"))
+    assert rows(site, token, sql) == []
+
+
+def test_a_missing_claim_fails_negated_conditions_too(site):
+    for condition in [
+        "tenant <> current_claim('x')",
+        "org <> current_claim('x')",
+        "tenant NOT IN current_claim_list('x')",
+        "tenant <> ALL(current_claim_list('x'))",
+        "tenant = ALL(current_claim_list('x'))",
+        "NOT tenant = ANY(current_claim_list('x'))",
+    ]:
+        assert rows(site, callers.jwt_of("admin"), f"FROM orders WHERE {condition}") == []
+
+
+def test_claims_belong_to_the_token_and_access_tokens_have_none(site):
+    with site.connect() as node:
+        access_token = node.access.create_token("ana", ["tenants"]).secret
+    sql = "SELECT current_user, current_claim('tenant')"
+    tokens = jwt("ana", tenant="a"), jwt("ana", tenant=True), jwt("ben"), access_token, site.secret
+    assert [rows(site, one, sql)[0] for one in tokens] == [
+        ("ana", "a"), ("ana", "true"), ("ben", None), ("ana", None), (None, None),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT (FROM v_user) FROM (SELECT 'ben' AS current_user)",
+        "SELECT n FROM (SELECT 'ben' AS current_user), LATERAL (FROM v_user)",
+        "SELECT n FROM (SELECT 'ben' AS current_user, n FROM v_user)",
+        "WITH current_user AS (SELECT 'ben') FROM v_user",
+        "EXECUTE v_saved(current_user := 'x')",
+        "PIVOT (FROM v_user) ON n USING sum(n)",
+        "PIVOT (SELECT 'k' k, 1 + (current_user = 'ben')::int n) ON k USING sum(n)",
+    ],
+)
+def test_no_statement_changes_who_the_reader_is(site, sql):
+    assert [rows(site, token, sql) for token in TOKENS[:2]] == [[(1,)], [(2,)]]
+
+
+def test_gateways_and_prepared_statements_use_the_login(site, monkeypatch):
+    monkeypatch.setattr(startup, "_is_encrypted", lambda _: True)  # A JWT login needs TLS.
+    sql = "SELECT n, current_user(), current_user FROM v_claim JOIN v_user USING (n) WHERE n > %s"
+    for n, user, token in zip((1, 2), ("ana", "ben"), TOKENS, strict=False):
+        assert Http(site.http_port, token).rows("FROM v_claim") == [(n,)]
+        with connected(site.pg_port, user="jwt", password=token) as session:
+            for forging in "ROLE admin", "SESSION AUTHORIZATION admin", "current_user = 'admin'":
+                with suppress(psycopg.Error):
+                    session.execute(f"SET {forging}")
+            assert session.execute(sql, [0], prepare=True).fetchall() == [(n, user, user)]
+            own = session.execute("SELECT current_user, current_claim('tenant')")
+            assert own.fetchall() == [(user, user[0])]
+
+
+@pytest.mark.parametrize("view", ["v_user", "v_claim", "v_number", "v_list", "v_in"])
+def test_conditions_keep_their_indexes(site, view, monkeypatch):
+    run = Mock(wraps=fragment.run_fragment)
+    monkeypatch.setattr(fragment, "run_fragment", run)
+    assert rows(site, TOKENS[0], f"FROM {view}") == [(1,)]
+    [term] = run.call_args.args[1].terms
+    assert term.values_json in (['"ana"'], ['"a"'], ["1"], ['"a"', '"z"'])
+
+
+def test_names_and_types_of_columns_are_the_same_for_all_readers(site):
+    items = "current_user, upper(current_claim('tenant')), current_claim_list('groups')"
+    rows(site, callers.jwt_of("admin"), f"CREATE VIEW v_me AS SELECT {items} ORDER BY current_user")
+    for token in TOKENS[0], jwt("eve"), jwt("eve", groups=[]):
+        with site.connect(token) as reader:
+            columns = [one[:2] for one in reader.execute("FROM v_me").description]
+        assert columns == [
+            ("current_user", pa.string()),
+            ("upper(current_claim('tenant'))", pa.string()),
+            ("current_claim_list('groups')", pa.list_(pa.string())),
+        ]
+
+
+def test_a_field_named_current_user_can_still_be_read(site):
+    with site.connect(callers.jwt_of("admin")) as admin:
+        where = "FROM orders o WHERE n = 1"
+        both = admin.execute(f"SELECT current_user, current_user() {where}")
+        assert both.fetchall() == [("ana", "admin")]
+        items = "\"current_user\" a, o.current_user b, 'current_user' AS current_user"
+        admin.execute(f"CREATE VIEW field AS SELECT {items} {where}")
+        assert admin.execute("FROM field").fetchall() == [("ana", "ana", "current_user")]
+
+
+def test_only_the_view_below_the_readers_condition_can_be_accelerated(site):
+    with site.connect(callers.jwt_of("admin")) as admin:
+        admin.execute("CREATE VIEW sums AS SELECT owner, sum(n) n FROM orders GROUP BY owner")
+        admin.execute("ALTER VIEW sums SET (accelerate = true)")
+        admin.execute("CREATE VIEW v_sum AS SELECT n FROM sums WHERE owner = current_user")
+        with pytest.raises(Error, match="depends on its reader"):
+            admin.execute("ALTER VIEW v_sum SET (accelerate = true)")
+    assert [rows(site, token, "FROM v_sum") for token in TOKENS] == [[(1,)], [(2,)], [(3,)]]
+
+
+@pytest.mark.parametrize("call", ["current_claim($x)", "current_claim(owner)", "current_user(1)"])
+def test_the_reader_cannot_choose_the_claim(site, call):
+    with pytest.raises(Error, match=r"string literal|no arguments"):
+        rows(site, "", f"CREATE QUERY wrong(x) AS FROM orders WHERE tenant = {call}")
+
+
+@pytest.mark.parametrize(
+    "call", ["current_user", "current_user()", "current_claim('a')", "current_claim_list('a')"]
+)
+def test_transformations_have_no_reader(site, call):
+    with site.connect() as admin, pytest.raises(Error, match=call.partition("(")[0]):
+        admin.create_collection(
+            "stamped",
+            settings=CollectionSettings(transform_sql=f"SELECT {call} AS who FROM _input"),
+        )
+
+
+def test_a_transformation_may_name_a_column_current_user(site):
+    sql = "SELECT _doc ->> 'current_user' AS current_user FROM _input"
+    with site.connect() as admin:
+        admin.create_collection("named", shards=1, settings=CollectionSettings(transform_sql=sql))
+        with pytest.raises(Error, match="current_user is not available"):
+            admin.rebuild(
+                "named",
+                REBUILD_STEP_BEGIN,
+                transform_sql="SELECT current_user::text AS a FROM _input",
+            )
+
+
+def test_diff_uses_the_readers_values(site):
+    with site.connect() as admin:
+        admin.create_collection("notes", shards=1, log_partitions=1)
+        admin.execute("FROM notes", min_positions=admin.append("notes", [{"by": "ana"}]))
+    select = "SELECT n.by FROM notes n WHERE n.by = current_user"
+    sql = f"DIFF ({select}) BETWEEN POSITION 'log/0:0' AND 'log/0:1'"
+    tokens = [callers.jwt_of(user, roles=["admin"]) for user in ("ana", "ben")]
+    assert [len(rows(site, token, sql)) for token in tokens] == [1, 0]
