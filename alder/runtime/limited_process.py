@@ -199,6 +199,10 @@ def _serve(module: str, kind: str, descriptor: str) -> None:
         # If the machine runs out of memory first, the kernel should choose this process.
         Path("/proc/self/oom_score_adj").write_text("1000")
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    if sys.platform == "linux":
+        # The parent's watchdog may have lowered this limit for a query of its own.
+        _, hard = resource.getrlimit(resource.RLIMIT_DATA)
+        resource.setrlimit(resource.RLIMIT_DATA, (hard, hard))
     leave_out_pandas()
     share_memory()
     target = getattr(quick_import(module), kind)()

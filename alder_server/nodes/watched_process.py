@@ -74,7 +74,7 @@ class _ThisProcess:
         self._offenders = Offenders(offences_file())
         self._statistics = os.open("/proc/self/statm", os.O_RDONLY)
         self._mapped_bytes = 0
-        self._given_limits = resource.getrlimit(resource.RLIMIT_DATA)
+        self._given_limit, _ = resource.getrlimit(resource.RLIMIT_DATA)
 
     def resident_bytes(self) -> int:
         _, resident, files, _, _, data, _ = map(int, os.pread(self._statistics, 200, 0).split())
@@ -82,11 +82,12 @@ class _ThisProcess:
         return (resident - files) * resource.getpagesize()
 
     def limit_growth(self, size_bytes: int | None) -> None:
-        soft, hard = self._given_limits
+        # An operator may lower the hard limit at any time, with prlimit.
+        _, hard = resource.getrlimit(resource.RLIMIT_DATA)
+        limits = {self._given_limit, hard} - {resource.RLIM_INFINITY}
         if size_bytes is not None and not self._has_tailer:
-            wanted = self._mapped_bytes + size_bytes
-            soft = wanted if soft == resource.RLIM_INFINITY else min(wanted, soft)
-        resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))
+            limits.add(self._mapped_bytes + size_bytes)
+        resource.setrlimit(resource.RLIMIT_DATA, (min(limits, default=hard), hard))
 
     def give_back_memory(self) -> None:
         # DuckDB has its own allocator, which releases all free memory when any database is closed.
