@@ -9,12 +9,12 @@ leaves it time to run. It is refused at once if the queue is expected to take lo
 turn if the queue did take longer. Running queries share the cores and slow each other down, so
 fewer run at the same time while they miss their deadlines.
 
-**New calls have priority over queued queries.** One event loop both accepts calls and works on
+**Calls must not expire before they are accepted.** One event loop both accepts calls and works on
 queries. gRPC needs several loop iterations to accept a call, and accepts calls one at a time. The
-more queries run, the longer an iteration takes. If every free execution slot were filled at once,
-calls would pile up and expire before they are accepted. So while other queries run, a query
-gets a free slot only after some iterations without a new call. Under heavy load, fewer queries run
-and the excess is refused immediately.
+more queries run, the longer an iteration takes, so calls pile up inside gRPC. That is harmless
+while they have time left: gRPC drops the excess, which is much cheaper than a refusal. Once calls
+arrive close to their deadline, they get priority: a query takes a free slot only after some
+iterations without a new call. Fewer queries run then, and the pile shrinks.
 
 **Long queries don't block short ones.** A query that has been queued for a while gets a brief trial
 run outside the regular slots, called the express lane (:mod:`alder.runtime.lanes`), in which a
@@ -44,6 +44,8 @@ QUIET_TURNS: Final = 6
 """After this many event loop iterations without a new call, no call is pending. gRPC needs five
 iterations from one call to the next.
 """
+URGENT_S: Final = 0.3
+"""If a call arrives with less time left, new calls get priority over queued queries."""
 CALLS_AHEAD_MAX: Final = 12
 """How many new calls can keep a queued query from taking a free slot.
 
@@ -96,6 +98,7 @@ class Admission:
         self._left_s: float | None = None
         self._quiet_turns = 0
         self._calls_ahead = 0
+        self._urgent = False
         self._requests: dict[int, _Request] = {}
         self._slots = float(settings.running_max)
         self._slots_min = min(SLOTS_MIN, settings.running_max)
@@ -117,7 +120,9 @@ class Admission:
         """
         self._quiet_turns = 0
         self._calls_ahead += self.awaits_quiet
-        if not self._clients and len(self._running) < self._slots_min:
+        self._urgent = left_s < URGENT_S
+        slots = self._slots_min if self._urgent else int(self._slots)
+        if not self._clients and len(self._running) < slots:
             self._requests[ticket] = _Request(now_s, left_s)
             self._running[ticket] = now_s
             return True
@@ -142,7 +147,7 @@ class Admission:
         Returns the ticket of a queued query that may run now, or None.
         """
         self._quiet_turns += 1
-        overdue = self._calls_ahead >= CALLS_AHEAD_MAX
+        overdue = self._calls_ahead >= (CALLS_AHEAD_MAX if self._urgent else 1)
         if not self.awaits_quiet or (self._quiet_turns < QUIET_TURNS and not overdue):
             return None
         self._quiet_turns = self._calls_ahead = 0

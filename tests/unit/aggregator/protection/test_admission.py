@@ -14,6 +14,7 @@ from waiting import WAIT_S_MAX, until
 from aggregator.protection.admission import (
     CALLS_AHEAD_MAX,
     QUIET_TURNS,
+    URGENT_S,
     Admission,
     AdmissionSettings,
     Gate,
@@ -22,6 +23,7 @@ from alder.errors import AlderError, Reason
 
 LATER_S = 1e6
 """A deadline so distant that no query reaches it."""
+SOON_S = URGENT_S / 2
 
 
 def quiet(admission: Admission, now_s: float) -> list[int]:
@@ -29,7 +31,7 @@ def quiet(admission: Admission, now_s: float) -> list[int]:
     admitted = []
     while admission.awaits_quiet:
         turns = [admission.turn(now_s) for _ in range(QUIET_TURNS)]
-        assert turns[:-1] == [None] * (QUIET_TURNS - 1)
+        assert turns.count(None) == QUIET_TURNS - 1
         admitted += [ticket for ticket in turns if ticket is not None]
     return admitted
 
@@ -49,7 +51,7 @@ def test_clients_take_turns_and_each_is_served_in_order() -> None:
     assert order == [1, 4, 2, 3]
 
 
-def test_new_calls_have_priority_over_queued_queries() -> None:
+def test_calls_close_to_their_deadline_have_priority_over_queued_queries() -> None:
     admission = Admission(AdmissionSettings(running_max=1, waiting_max=2))
     assert admission.ask(0, "a", LATER_S, 0.0)
     assert not admission.ask(1, "a", LATER_S, 0.0)
@@ -59,7 +61,7 @@ def test_new_calls_have_priority_over_queued_queries() -> None:
     for _ in range(3):
         assert [admission.turn(1.0) for _ in range(QUIET_TURNS - 1)] == [None] * (QUIET_TURNS - 1)
         with suppress(AlderError):
-            assert not admission.ask(2, "a", LATER_S, 1.0), "who comes now is behind them"
+            assert not admission.ask(2, "a", SOON_S, 1.0), "who comes now is behind them"
     assert quiet(admission, 1.0) == [1]
     assert admission.turn(1.0) is None
 
@@ -72,14 +74,14 @@ def test_constant_new_calls_delay_queued_queries_only_briefly() -> None:
     admitted = []
     for ticket in range(2, 2 + CALLS_AHEAD_MAX):
         with suppress(AlderError):
-            admission.ask(ticket, "b", LATER_S, 7.0)
+            admission.ask(ticket, "b", SOON_S, 7.0)
         admitted.append(admission.turn(7.0))
     assert admitted == [None] * (CALLS_AHEAD_MAX - 1) + [1]
 
 
-def test_beside_running_queries_a_new_one_lets_pending_calls_go_first() -> None:
+def test_beside_running_queries_an_urgent_one_lets_pending_calls_go_first() -> None:
     admission = Admission(AdmissionSettings(running_max=4, waiting_max=0))
-    asked = [admission.ask(ticket, "a", LATER_S, 0.0) for ticket in range(4)]
+    asked = [admission.ask(ticket, "a", SOON_S, 0.0) for ticket in range(4)]
     assert asked == [True, True, False, False]
     assert quiet(admission, 0.0) == [2, 3]
 
@@ -160,14 +162,13 @@ def test_a_refusal_says_when_to_retry() -> None:
 
 def test_the_retry_time_follows_how_fast_the_queue_advances() -> None:
     admission = Admission(AdmissionSettings(running_max=4, waiting_max=2))
-    for ticket in range(6):
-        admission.ask(ticket, "a", LATER_S, 0.0)
-    assert quiet(admission, 0.0) == [2, 3]
+    asked = [admission.ask(ticket, "a", LATER_S, 0.0) for ticket in range(6)]
+    assert asked == [True] * 4 + [False] * 2
     for ticket in range(4):
         admission.leave(ticket, 0.0)
     for ticket in range(4, 50):
         now_s = ticket - 4.0
-        assert [admission.turn(now_s) for _ in range(QUIET_TURNS)][-1] == ticket
+        assert ticket in [admission.turn(now_s) for _ in range(QUIET_TURNS)]
         assert not admission.ask(ticket + 2, "a", LATER_S, now_s)
         admission.leave(ticket, now_s + 1.0)
     assert admission.retry_s(46.0) == pytest.approx(3.0, rel=0.1), "one ran at a time"
