@@ -16,7 +16,7 @@ import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.client.conversion.json_type import marked, with_schema
-from alder.client.endpoint import ResponseStream
+from alder.client.endpoint import NoAnswer, ResponseStream
 from alder.client.errors import Error, InternalError
 from alder.client.token import Token
 from alder.client.values import Row, rows
@@ -305,7 +305,12 @@ class _ArrowSource(io.RawIOBase):
 
     def _fill(self) -> bool:
         while not self._piece:
-            response = next(self._responses, None)
+            try:
+                response = next(self._responses, None)
+            except NoAnswer:
+                if self._trailer is None:
+                    raise
+                return False  # The result is complete; only the status of the call was lost.
             if response is None:
                 return False
             if response.HasField("trailer"):

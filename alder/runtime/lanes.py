@@ -144,6 +144,8 @@ async def watched(threads: Executor, call: Callable[[], T], interrupt: Callable[
     If the caller is cancelled, the call is interrupted; see :func:`stopped`. Raises the errors of
     the call, and AlderError(LIMIT) if the watchdog stops it.
     """
+    if WATCHDOG.ending:
+        await asyncio.Future()  # The client retries once the connection has broken.
     with WATCHDOG.job() as job:
         try:
             running = threads.submit(job.run, call)

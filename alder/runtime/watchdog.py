@@ -149,6 +149,8 @@ class Watchdog:
     def __init__(self) -> None:
         self.restarting = False
         """Announces a restart, so that the leaves with the other replicas postpone theirs."""
+        self.ending = False
+        """A job has been abandoned. Its thread still uses what a new job might be given."""
         self._process: Process | None = None
         self._jobs: list[Job] = []
         """Oldest first."""
@@ -281,7 +283,8 @@ class Watchdog:
             if job not in self._jobs:
                 logger.info("the query has ended, so this process needs no restart", extra=fields)
                 return
-        owner.error, job.abandoned = AlderError(Reason.LIMIT, cause), True
+        owner.error = AlderError(Reason.LIMIT, cause)
+        self.ending = job.abandoned = True
         await asyncio.sleep(REPLY_S)
         process.restart()
 

@@ -37,8 +37,8 @@ EXPRESSIONS = [
     "len(string_split(replace(repeat('x', 990000 + {n}), 'x', repeat('y,', 100)), ','))",
     "len(flatten(list_transform(range(90000 + {n}), lambda x: range(90000))))",
     "len(list_reduce(list_transform(range(40 + {n}), lambda x: 'ab'), lambda a, b: a || a))",
-    "(repeat('a', 5000 + {n}) LIKE repeat('%a_', 20) || 'b')::INT",
-    "len(array_to_string(range(900000 + {n}), repeat('z', 9000)))",
+    "jaro_similarity(repeat('ab', 490000 + {n}), repeat('cd', 490000))",
+    "CASE " * 30 + "{n}" + " WHEN 1 THEN 1 WHEN 2 THEN 2 END" * 30,
 ]
 STATEMENTS = [
     ("SELECT {}", "1"),

@@ -17,6 +17,7 @@ from waiting import WAIT_S_MAX, eventually
 
 from alder.client import Connection, OperationalError, ProgrammingError, connect, producers
 from alder.client.channel import LOST_RESPONSES_MAX, resolve_target
+from alder.client.endpoint import NoAnswer, ResponseStream
 from alder.errors import AlderError, Reason
 
 
@@ -195,6 +196,17 @@ def test_a_read_is_retried_a_few_times_at_its_only_address(server, model, breaks
             with pytest.raises(OperationalError, match="broke before the response"):
                 connection.execute("SELECT 7")
     assert len(model.queries) == min(breaks + 1, LOST_RESPONSES_MAX)
+
+
+def test_a_complete_result_survives_the_loss_of_its_status(connection, monkeypatch) -> None:
+    def without_status(stream, receive=ResponseStream.__next__):
+        try:
+            return receive(stream)
+        except StopIteration:
+            raise NoAnswer(Reason.UNAVAILABLE, "the connection broke") from None
+
+    monkeypatch.setattr(ResponseStream, "__next__", without_status)
+    assert connection.execute("SELECT 7").fetchall() == [(7,)]
 
 
 def test_a_change_that_was_sent_is_not_repeated(breaking: Connection, model: Model) -> None:

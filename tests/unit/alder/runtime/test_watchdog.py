@@ -172,8 +172,11 @@ async def test_only_an_ignored_interrupt_causes_a_restart(process):
     await process.spend(1.1 * STOP_S_MAX)
     with pytest.raises(AlderError, match="still inside one function"):
         await stuck.task
+    ran = []
+    late = asyncio.create_task(lanes.watched(process.workers.threads, lambda: ran.append(1), list))
     await until(lambda: process.restarts)
-    assert process.blamed == ["stuck"]
+    late.cancel()
+    assert (process.blamed, ran) == (["stuck"], [])
 
 
 @with_process
