@@ -44,7 +44,7 @@ CONNECTIONS_MAX: Final = 8_192
 PENDING_CALLS_MAX: Final = 128
 """The number of calls that may be queued for the server.
 
-Above it, randomly chosen calls are rejected; above twice this number, all are. A longer queue would
+Above it, randomly chosen calls are rejected; above a quarter more, all are. A longer queue would
 be useless: calls would time out while queued, and the server would work only for clients that have
 given up.
 """
@@ -53,7 +53,7 @@ SERVER_OPTIONS: Final = (
     # By default gRPC rejects calls at random if their headers exceed 8 KiB, as a long JWT does.
     ("grpc.max_metadata_size", 2 * TOKEN_CHARACTERS_MAX),
     ("grpc.server.max_pending_requests", PENDING_CALLS_MAX),
-    ("grpc.server.max_pending_requests_hard_limit", 2 * PENDING_CALLS_MAX),
+    ("grpc.server.max_pending_requests_hard_limit", PENDING_CALLS_MAX * 5 // 4),
     ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
     ("grpc.keepalive_permit_without_calls", 1),
 )
