@@ -10,6 +10,7 @@ probably need it again.
 """
 
 import ctypes
+from contextlib import suppress
 from typing import Final
 
 import pyarrow as pa
@@ -37,4 +38,14 @@ def share_memory() -> None:
 def give_back_memory() -> None:
     """Gives free memory back to the system, if the platform supports it. Takes milliseconds."""
     if hasattr(_LIBC, "malloc_trim"):
-        _LIBC.malloc_trim(0)
+        _LIBC.malloc_trim(REUSED_BYTES)
+
+
+def keep_reserve() -> None:
+    """Leaves a free block in malloc's heap, for small allocations while the process can't grow.
+
+    Some libraries crash if a small allocation fails. DuckDB can't take the block for its vectors,
+    because it has its own allocator.
+    """
+    with suppress(MemoryError):
+        pa.allocate_buffer(REUSED_BYTES * 7 // 8, pa.system_memory_pool())

@@ -22,7 +22,7 @@ from typing import Final
 import duckdb
 
 from alder.runtime import duckdb_engine
-from alder.runtime.memory_allocator import give_back_memory
+from alder.runtime.memory_allocator import give_back_memory, keep_reserve
 from alder.runtime.watchdog import WATCHDOG, Owner
 from alder_server.nodes.offenders import Offenders
 from alder_server.nodes.process import IS_STOPPING, RUN_UNTIL_EXIT
@@ -88,6 +88,7 @@ class _ThisProcess:
         if size_bytes is not None and not self._has_tailer:
             limits.add(self._mapped_bytes + size_bytes)
         resource.setrlimit(resource.RLIMIT_DATA, (min(limits, default=hard), hard))
+        keep_reserve()
 
     def give_back_memory(self) -> None:
         # DuckDB has its own allocator, which releases all free memory when any database is closed.
