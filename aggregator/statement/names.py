@@ -46,6 +46,8 @@ class Field:
     If ``types`` is empty, the field has no stored column and is read from the whole document,
     ``_doc``. ``overflow``: some rows have the value only in the document, not in a column.
     ``others``: further stored types of the path, whose values this field leaves out.
+    ``members``: for lists that are read as lists of structs, the name and the member column of each
+    field of the structs (:mod:`alder.catalog.members`).
     """
 
     path: str
@@ -53,6 +55,7 @@ class Field:
     types: tuple[str, ...] = ()
     overflow: bool = False
     others: tuple[str, ...] = ()
+    members: tuple[tuple[str, "Field"], ...] = ()
 
 
 @dataclass(slots=True)

@@ -155,22 +155,31 @@ class LeaderEpoch(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., leader_epoch: _Optional[int] = ...) -> None: ...
 
 class PositionsResponse(_message.Message):
-    __slots__ = ("shards", "schema", "reached", "knows_spellings", "spellings")
+    __slots__ = ("shards", "schema", "reached", "knows_spellings", "spellings", "knows_members")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_FIELD_NUMBER: _ClassVar[int]
     REACHED_FIELD_NUMBER: _ClassVar[int]
     KNOWS_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
     SPELLINGS_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardPositions]
     schema: _common_pb2.Schema
     reached: bool
     knows_spellings: bool
     spellings: _containers.RepeatedCompositeFieldContainer[Spellings]
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ...) -> None: ...
+    knows_members: bool
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ..., knows_members: _Optional[bool] = ...) -> None: ...
 
 class Spellings(_message.Message):
-    __slots__ = ("flags", "members")
+    __slots__ = ("flags", "members", "keys")
     class MembersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: Spellings
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Spellings, _Mapping]] = ...) -> None: ...
+    class KeysEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
         VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -179,12 +188,14 @@ class Spellings(_message.Message):
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Spellings, _Mapping]] = ...) -> None: ...
     FLAGS_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
     flags: _containers.RepeatedScalarFieldContainer[str]
     members: _containers.MessageMap[str, Spellings]
-    def __init__(self, flags: _Optional[_Iterable[str]] = ..., members: _Optional[_Mapping[str, Spellings]] = ...) -> None: ...
+    keys: _containers.MessageMap[str, Spellings]
+    def __init__(self, flags: _Optional[_Iterable[str]] = ..., members: _Optional[_Mapping[str, Spellings]] = ..., keys: _Optional[_Mapping[str, Spellings]] = ...) -> None: ...
 
 class ColumnBinding(_message.Message):
-    __slots__ = ("name", "path", "sql_type", "types", "overflow", "other_types", "spellings")
+    __slots__ = ("name", "path", "sql_type", "types", "overflow", "other_types", "spellings", "members")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
@@ -192,6 +203,7 @@ class ColumnBinding(_message.Message):
     OVERFLOW_FIELD_NUMBER: _ClassVar[int]
     OTHER_TYPES_FIELD_NUMBER: _ClassVar[int]
     SPELLINGS_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
     name: str
     path: str
     sql_type: str
@@ -199,7 +211,8 @@ class ColumnBinding(_message.Message):
     overflow: bool
     other_types: _containers.RepeatedScalarFieldContainer[str]
     spellings: Spellings
-    def __init__(self, name: _Optional[str] = ..., path: _Optional[str] = ..., sql_type: _Optional[str] = ..., types: _Optional[_Iterable[str]] = ..., overflow: _Optional[bool] = ..., other_types: _Optional[_Iterable[str]] = ..., spellings: _Optional[_Union[Spellings, _Mapping]] = ...) -> None: ...
+    members: _containers.RepeatedCompositeFieldContainer[ColumnBinding]
+    def __init__(self, name: _Optional[str] = ..., path: _Optional[str] = ..., sql_type: _Optional[str] = ..., types: _Optional[_Iterable[str]] = ..., overflow: _Optional[bool] = ..., other_types: _Optional[_Iterable[str]] = ..., spellings: _Optional[_Union[Spellings, _Mapping]] = ..., members: _Optional[_Iterable[_Union[ColumnBinding, _Mapping]]] = ...) -> None: ...
 
 class Term(_message.Message):
     __slots__ = ("path", "operator", "values_json")
