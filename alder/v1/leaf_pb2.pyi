@@ -481,7 +481,7 @@ class ShardScan(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ...) -> None: ...
 
 class FragmentTrailer(_message.Message):
-    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "knows_spellings", "time_zone")
+    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "knows_spellings", "time_zone", "knows_members")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     ELAPSED_US_FIELD_NUMBER: _ClassVar[int]
     GROUPS_LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
@@ -492,6 +492,7 @@ class FragmentTrailer(_message.Message):
     SEALED_KNOWN_FIELD_NUMBER: _ClassVar[int]
     KNOWS_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardScan]
     elapsed_us: int
     groups_left_out: bool
@@ -502,7 +503,8 @@ class FragmentTrailer(_message.Message):
     sealed_known: bool
     knows_spellings: bool
     time_zone: str
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., time_zone: _Optional[str] = ...) -> None: ...
+    knows_members: bool
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., time_zone: _Optional[str] = ..., knows_members: _Optional[bool] = ...) -> None: ...
 
 class FragmentResponse(_message.Message):
     __slots__ = ("arrow", "trailer")
