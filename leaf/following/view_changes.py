@@ -126,4 +126,4 @@ def _chunk(first_block: int, parts: Sequence[MemtableChunk], new: pa.Table | Non
         return parts[0]
     tables = [part.table for part in parts] + ([] if new is None else [new])
     joined = pa.concat_tables(tables, promote_options="default")
-    return MemtableChunk(first_block, joined.combine_chunks())
+    return MemtableChunk(first_block, joined.combine_chunks(), parts)

@@ -30,6 +30,7 @@ from leaf.rows.row_ids import first_row_ids
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
 from leaf.segment.columns import ColumnPages
 from leaf.segment.documents import DOCUMENTS, DocumentReader
+from leaf.segment.members import Members, Piece, list_columns, list_texts
 from leaf.segment.page_cache import PageCache
 
 _ROW_IDS_KEY = b"row ids"
@@ -66,6 +67,7 @@ class Segment:
         self._indexes: dict[str, Sequence[ColumnIndex]] = {}
         self._bounds: dict[str, Zone] = {}
         self._spellings: dict[str, Spellings] = {}
+        self._members: dict[str, Members] = {}
 
     @cached_property
     def last_row_ids(self) -> Rows:
@@ -190,6 +192,23 @@ class Segment:
             else:
                 self._spellings[column] = spellings_of(self.column(column, None))
         return self._spellings[column]
+
+    def members(self, field: str) -> Members:
+        """The members of a field's lists. The segment need not have the field."""
+        if field not in self._members:
+            names, pages = list(filter(self.has, list_columns(field))), self._pages
+
+            def texts(rows: range) -> pa.Array:
+                own = [pa.concat_arrays(pages.column(name, rows)) for name in names]
+                return list_texts(own, len(rows))
+
+            step = 128 * self._meta.columns[names[0]].page_rows if names else self.rows
+            pieces = [
+                Piece(min(step, self.rows - at), self.blocks.cached, b"piece %d " % at)
+                for at in range(0, self.rows, step)
+            ]
+            self._members[field] = Members(field, texts, pieces, self.blocks.cached)
+        return self._members[field]
 
     def reopened(self, cache: PageCache) -> "Segment":
         """Opens the segment again with another cache, rereading its metadata. Raises CORRUPT."""

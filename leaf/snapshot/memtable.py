@@ -11,6 +11,7 @@ newer chunk is at least half as large, in rows. So each row is copied a logarith
 
 import itertools
 import struct
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
@@ -25,6 +26,8 @@ from alder.contract.arrow_ipc import exceeds, from_bytes, to_bytes
 from leaf.format.zonemap import Zone, joined_zone, zone_of
 from leaf.rows.row_ids import last_row_ids
 from leaf.rows.tombstones import is_member
+from leaf.segment.members import Members
+from leaf.snapshot.tail_members import TailMembers
 
 _HEADER: Final = struct.Struct(">BIqqI")
 TAIL_FORMAT: Final = 1
@@ -77,14 +80,20 @@ class MemtableChunk:
     block. ``number`` identifies the chunk uniquely within this process.
     """
 
-    def __init__(self, first_block: int, table: pa.Table) -> None:
-        """Wraps an Arrow table, which must include the row id column ``_birth``."""
+    def __init__(
+        self, first_block: int, table: pa.Table, parts: Sequence["MemtableChunk"] = ()
+    ) -> None:
+        """Wraps an Arrow table, which must include the row id column ``_birth``.
+
+        ``parts`` are the chunks whose rows the table begins with. Their parsed lists are reused.
+        """
         self.number: Final = next(_NUMBERS)
         self.first_block: Final = first_block
         self.table: Final = table
         self.rows: Final[int] = table.num_rows
         self._row_ids: Final = np.ascontiguousarray(table.column("_birth").to_numpy())
         self._bounds: dict[str, Zone] = {}
+        self._members: TailMembers = TailMembers(table, [part._members for part in parts])
 
     @cached_property
     def size_bytes(self) -> int:
@@ -94,6 +103,10 @@ class MemtableChunk:
     def has(self, column: str) -> bool:
         """True if the chunk's table has a column with the given name."""
         return bool(self.table.schema.get_field_index(column) >= 0)
+
+    def members(self, field: str) -> Members:
+        """The members of a field's lists. The chunk need not have the field."""
+        return self._members.of(field)
 
     def bounds(self, column: str) -> Zone:
         """The row count, null count, minimum and maximum of a column, which the chunk must have."""
@@ -161,5 +174,5 @@ def appended(
         if earlier.first_block < merge_from_block or too_large:
             break
         merged = pa.concat_tables([earlier.table, later.table], promote_options="default")
-        chunks[-2:] = [MemtableChunk(earlier.first_block, merged.combine_chunks())]
+        chunks[-2:] = [MemtableChunk(earlier.first_block, merged.combine_chunks(), chunks[-2:])]
     return tuple(chunks)
