@@ -242,7 +242,7 @@ def test_stopped_tailers_that_wake_up_are_refused(
             with pytest.raises(AlderError) as caught:
                 group.call(name, lambda tailer: tailer.redrive(request, timeout_s=WAIT_S_MAX))
             assert caught.value.reason is Reason.STALE_ASSIGNMENT
-        gateway.mend()
+        gateway.restore()
         eventually(shared, "sharing the partitions again", AlderError)
         eventually(
             lambda: not any(map(any, map(group.errors, zombies))),

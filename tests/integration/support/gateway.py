@@ -30,14 +30,14 @@ class Gateway:
         self._threads[0].start()
 
     def cut(self) -> None:
-        """Ends all connections; new ones end at once until :meth:`mend`."""
+        """Ends all connections; new ones end at once until :meth:`restore`."""
         with self._lock:
             self._is_cut = True
             for connection in self._connections:
                 with suppress(OSError):
                     connection.shutdown(socket.SHUT_RDWR)
 
-    def mend(self) -> None:
+    def restore(self) -> None:
         """Forwards again."""
         with self._lock:
             self._is_cut = False

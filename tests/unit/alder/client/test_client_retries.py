@@ -185,7 +185,7 @@ def test_a_read_is_retried_a_few_times_at_its_only_address(server, model, breaks
     def restart() -> None:
         if len(model.queries) <= breaks:
             gateway.cut()
-            gateway.mend()
+            gateway.restore()
 
     with closing(Gateway(server[0])) as gateway, connect(gateway.address) as connection:
         gateway.open()
