@@ -92,7 +92,7 @@ class Distribution:
 
         That holds if both collections are on the same single leaf. It also holds if they are
         sharded by these columns, give equal values the same hash, and have the same slots on the
-        same leaves. Equal strings get the same hash only if the attributes ``rules`` and ``keyed``
+        same leaves. Equal strings get the same hash only if the rules for hashing and ``keyed``
         are equal for both collections. The reason is that a document's key is hashed without
         quotes, while any other string is hashed with quotes.
         """
@@ -104,7 +104,9 @@ class Distribution:
         others = other._sharding(tree.column(other_column))
         if own is None or others is None or own.types != others.types:
             return False
-        alike = (self.keyed, self.rules) == (other.keyed, other.rules)
+        # Rules 4 changed only the limit on keys.
+        same_hash = self.rules == other.rules or {self.rules, other.rules} == {3, 4}
+        alike = same_hash and self.keyed == other.keyed
         return alike or own.types != ("string",)
 
     def _sharding(self, node: tree.Node) -> Field | None:

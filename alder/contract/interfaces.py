@@ -54,6 +54,11 @@ class DocumentColumns(Protocol):
         ...
 
     @property
+    def distinct_paths(self) -> bool:
+        """True if keys with the same path count once towards ``fields_max``."""
+        ...
+
+    @property
     def exact_changes(self) -> bool:
         """See :attr:`alder.catalog.model.Collection.exact_changes`."""
         ...

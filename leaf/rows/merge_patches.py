@@ -28,6 +28,7 @@ import pyarrow.compute as pc
 
 from alder.common_errors import corrupt
 from alder.contract.interfaces import DocumentColumns
+from alder.contract.key_count import key_count
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
 
@@ -226,19 +227,14 @@ def document_text(document: Json, limits: DocumentColumns) -> bytes:
             f"{limits.size_bytes_max} bytes; remove fields from it first"
         )
     # The count is an upper bound, because strings may contain the same characters.
-    if text.count(_FIELD) > limits.fields_max and (found := _fields(document)) > limits.fields_max:
+    if text.count(_FIELD) <= limits.fields_max:
+        return text
+    if (found := key_count(document, distinct_paths=limits.distinct_paths)) > limits.fields_max:
         raise _RefusedError(
             f"{_TOO_LARGE} {found} fields, which exceeds the limit of "
             f"{limits.fields_max}; remove some first"
         )
     return text
-
-
-def _fields(document: Json) -> int:
-    """Counts the object keys in a JSON document, including those of nested objects."""
-    if isinstance(document, dict):
-        return len(document) + sum(map(_fields, document.values()))
-    return sum(map(_fields, document)) if isinstance(document, list) else 0
 
 
 def _quarantined(rows: PushedRows, reasons: Mapping[int, str]) -> pa.Table:

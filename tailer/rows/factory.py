@@ -7,6 +7,7 @@ from alder.catalog.paths import RECORD_FIELDS
 from alder.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
+from tailer.rows.rules import rules_of
 from tailer.rows.transformed import TransformingBuilder
 from tailer.settings import TailerSettings
 
@@ -39,7 +40,9 @@ def builder_of(
         any(one.name == source and one.is_sole(partition) for one in collection.sources),
     )
     known = sorted(set(paths).difference(RECORD_FIELDS))
-    rows = RowBuilder(spec, settings, JsonDecoder(settings.decode, known))
+    distinct_paths = rules_of(collection.rules).distinct_paths
+    decoder = JsonDecoder(settings.decode, known, distinct_paths=distinct_paths)
+    rows = RowBuilder(spec, settings, decoder)
     if not kept.transform_sql:
         return rows
     transformation = Transformation(
@@ -50,4 +53,5 @@ def builder_of(
         settings.transform_replay_factor,
     )
     numbered = kept.ordinal_bits > 0
-    return TransformingBuilder(source, partition, transformation, settings, rows, numbered)
+    checker = JsonDecoder(settings.decode, distinct_paths=distinct_paths)
+    return TransformingBuilder(source, partition, transformation, settings, checker, rows, numbered)

@@ -40,7 +40,9 @@ class MergedDocuments:
         self._key_path = collection.key_path
         self._shard_by_path = collection.shard_by_path
         self._rules = rules_of(collection.rules, collection.settings.envelope)
-        self._decoder = JsonDecoder(limits, set(known_paths).difference(RECORD_FIELDS))
+        self.distinct_paths: Final = self._rules.distinct_paths
+        known = set(known_paths).difference(RECORD_FIELDS)
+        self._decoder = JsonDecoder(limits, known, distinct_paths=self.distinct_paths)
         self._engine = Engine()
 
     def columns(

@@ -41,7 +41,8 @@ class Rules:
     schema. If ``strict_record_keys`` is set, a Kafka tombstone that does not contain a document's
     key goes to quarantine. If ``exact_changes`` is set, Debezium's decimals stay exact, its
     infinite times become times, and truncate events, MongoDB's events and snapshots without a
-    version are read.
+    version are read. If ``distinct_paths`` is set, the limit on a document's keys counts each path
+    once, however often it repeats in a list.
     """
 
     text_at: Read
@@ -54,6 +55,7 @@ class Rules:
     meanings: bool = False
     strict_record_keys: bool = False
     exact_changes: bool = False
+    distinct_paths: bool = False
 
 
 def rules_of(version: int, envelope: str = "") -> Rules:
@@ -114,4 +116,5 @@ _RULES_1: Final = Rules(
 )
 _RULES_2: Final = replace(_RULES_1, strict_record_keys=True)
 _RULES_3: Final = replace(_RULES_2, text_versions=ordered_versions, exact_changes=True)
-_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3)
+_RULES_4: Final = replace(_RULES_3, distinct_paths=True)
+_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4)

@@ -35,19 +35,21 @@ class TransformingBuilder:
         partition: int,
         transformation: Transformation,
         settings: TailerSettings,
+        checker: JsonDecoder,
         then: Builder,
         numbered: bool = False,
     ) -> None:
         """Set the flag ``numbered`` if one record may produce several documents.
 
-        Each row then gets an ``_ordinal``, its index among the rows of the same record.
+        Each row then gets an ``_ordinal``, its index among the rows of the same record. Records
+        that ``checker`` rejects are not transformed.
         """
         self._origin = source, partition
         self._transformation = transformation
         self._settings = settings
         self._then = then
         self._numbered = numbered
-        self._checker = JsonDecoder(settings.decode, [])
+        self._checker = checker
         self._tables = TableDecoder()
 
     def build(self, raw: RawBatch) -> list[Rows]:

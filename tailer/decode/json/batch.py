@@ -97,11 +97,14 @@ class Round:
     faster.
     """
 
-    def __init__(self, limits: DecodeLimits, structure: Structure, fast_rows_min: int) -> None:
+    def __init__(
+        self, limits: DecodeLimits, structure: Structure, fast_rows_min: int, distinct_paths: bool
+    ) -> None:
+        self._distinct_paths = distinct_paths
         self._limits = limits
         self._fast_rows_min = max(1, fast_rows_min)
         self._structure = structure
-        self._parser = StrictParser(limits)
+        self._parser = StrictParser(limits, distinct_paths)
         self._engine = Engine()
         # Matching row by row stays competitive for larger batches than parsing row by row. For 400
         # events of many shapes it takes 8 ms, and batch matching takes 17 ms.
@@ -170,8 +173,11 @@ class Round:
             row = np.searchsorted(odd_offsets, found.nulls, side="right") - 1
             nulls.append(found.nulls + (offsets[odd] - odd_offsets[:-1])[row])
         marked = _marked(data, offsets, np.concatenate(nulls))
+        many_keys = keys > self._limits.document_fields_max
+        # Only the strict parser can tell how many of the keys have distinct paths.
+        fast &= ~many_keys
         return _Texts(values, marked, keys, quotes, fast, seen.plain), {
-            **_reasons(keys > self._limits.document_fields_max, fields_reason(self._limits)),
+            **_reasons(many_keys & (not self._distinct_paths), fields_reason(self._limits)),
             **_reasons(unclosed, UNCLOSED_REASON),
             **_reasons(deep, deep_reason(self._limits)),
         }

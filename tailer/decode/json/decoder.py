@@ -39,7 +39,8 @@ class JsonDecoder:
 
     The number of columns is limited. ``known_paths`` are the dotted paths that already have
     columns; passing them makes a new decoder choose the same fields as its predecessor. Batches of
-    fewer than ``fast_rows_min`` rows are parsed row by row.
+    fewer than ``fast_rows_min`` rows are parsed row by row. ``distinct_paths`` is the rule of that
+    name in :class:`tailer.rows.rules.Rules`.
     """
 
     def __init__(
@@ -47,10 +48,12 @@ class JsonDecoder:
         limits: DecodeLimits | None = None,
         known_paths: Iterable[str] = (),
         fast_rows_min: int = _FAST_ROWS_MIN,
+        *,
+        distinct_paths: bool = True,
     ) -> None:
         limits = limits or DecodeLimits()
         self._structure = Structure(limits.collection_fields_max, known_paths)
-        self._round = Round(limits, self._structure, fast_rows_min)
+        self._round = Round(limits, self._structure, fast_rows_min, distinct_paths)
         self._round_rows = _ROUND_ROWS_MIN
 
     def decode(self, values: pa.Array | pa.ChunkedArray) -> Decoded:

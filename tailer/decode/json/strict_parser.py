@@ -10,6 +10,7 @@ import re
 from json.encoder import encode_basestring
 from typing import Final, TypeAlias
 
+from alder.contract.key_count import key_count
 from tailer.decode.model import DecodeLimits
 
 
@@ -23,6 +24,10 @@ class Members(list[tuple[str, "Json"]]):
     """The members of an object in order, duplicate keys included."""
 
     __slots__ = ()
+
+    def items(self) -> "Members":
+        """The pairs of key and value, as for a dict."""
+        return self
 
 
 Json: TypeAlias = "bool | Number | str | list[Json] | Members | None"
@@ -41,8 +46,9 @@ class RefusedError(Exception):
 class StrictParser:
     """Parses JSON documents and enforces the decode limits. Keeps no state between documents."""
 
-    def __init__(self, limits: DecodeLimits) -> None:
+    def __init__(self, limits: DecodeLimits, distinct_paths: bool) -> None:
         self._limits = limits
+        self._distinct_paths = distinct_paths
         self._keys = 0
         self._decoder = json.JSONDecoder(
             object_pairs_hook=self._members,
@@ -66,12 +72,15 @@ class StrictParser:
             _refuse_lone_surrogates(value)
         if not isinstance(value, Members):
             raise RefusedError(f"not a JSON object but {_KINDS.get(type(value), 'null')}")
+        keys_max = self._limits.document_fields_max
+        if self._keys > keys_max and key_count(value, distinct_paths=True) > keys_max:
+            raise RefusedError(fields_reason(self._limits))
         _refuse_duplicates(value)
         return value
 
     def _members(self, pairs: list[tuple[str, Json]]) -> Members:
         self._keys += len(pairs)
-        if self._keys > self._limits.document_fields_max:
+        if self._keys > self._limits.document_fields_max and not self._distinct_paths:
             raise RefusedError(fields_reason(self._limits))
         return Members(pairs)
 

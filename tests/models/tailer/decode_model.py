@@ -41,7 +41,7 @@ def decode_model(document: bytes | None, limits: DecodeLimits | None = None) -> 
         raise Refused from None
     if not isinstance(value, Pairs) or _depth(value) > limits.depth_max:
         raise Refused
-    if _keys(value) > limits.document_fields_max:
+    if len(key_paths(value)) > limits.document_fields_max:
         raise Refused
     cells: Cells = {}
     _flatten("", value, cells)
@@ -100,9 +100,11 @@ def _depth(value: object) -> int:
     return inner + 1 if isinstance(value, list) else 0
 
 
-def _keys(value: object) -> int:
-    own = len(value) if isinstance(value, Pairs) else 0
-    return own + sum(map(_keys, _members(value)))
+def key_paths(value: object) -> set[tuple]:
+    """The paths that end with a key. None is the step into a list."""
+    if isinstance(value, Pairs):
+        return {(key, *rest) for key, member in value for rest in {(), *key_paths(member)}}
+    return {(None, *rest) for element in _members(value) for rest in key_paths(element)}
 
 
 def _flatten(parent: str, pairs: Pairs, cells: Cells) -> None:

@@ -51,6 +51,7 @@ def test_key_strings_are_hashed_without_quotes() -> None:
     assert not own.together("s", keyed, "s")
     assert keyed.together("s", keyed, "s")
     assert own.together("n", keyed, "n")
+    assert distribution("a", "b", rules=3).together("s", distribution("a", "b", rules=4), "s")
     later = distribution("a", "b", keyed=True, rules=1)
     assert not keyed.together("s", later, "s")
     assert keyed.together("n", later, "n")

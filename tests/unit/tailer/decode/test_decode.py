@@ -1,12 +1,13 @@
 """The decoder's results for hand-picked invalid and unusual input, before and after warm-up."""
 
 import json
+import random
 from decimal import Decimal
 
 import numpy as np
 import pyarrow as pa
 import pytest
-from decode_model import decode_model, decoded_rows
+from decode_model import Pairs, decode_model, decoded_rows, key_paths
 from github_events import github_events
 
 from tailer.decode import Decoded, DecodeLimits, JsonDecoder
@@ -144,6 +145,35 @@ def test_a_document_with_too_many_fields_is_rejected(inner: str) -> None:
         assert decode(most, decoder=decoder).kept.tolist() == [0]
         assert reason(excess, decoder) == "more than 50 fields in one document"
         assert reason(spaced, decoder) == "more than 50 fields in one document"
+
+
+@pytest.mark.parametrize("distinct_paths", [False, True])
+def test_the_limit_on_keys_does_not_depend_on_batches(distinct_paths: bool) -> None:
+    chance = random.Random(1)
+
+    def value(depth: int) -> object:
+        if not depth or chance.random() < 0.2:
+            return chance.choice([1, None, "x"])
+        if chance.random() < 0.4:
+            return [value(depth - 1) for _ in range(chance.randrange(5))]
+        return {key: value(depth - 1) for key in chance.sample(["a", "b", "a.b"], 2)}
+
+    documents = [
+        json.dumps(
+            {"k": [value(2) for _ in range(4)]}, separators=(",", chance.choice([":", " :"]))
+        )
+        for _ in range(100)
+    ]
+    paths = [len(key_paths(json.loads(one, object_pairs_hook=Pairs))) for one in documents]
+    keys = [one.count(":") for one in documents]
+    assert any(few <= 10 < many for few, many in zip(paths, keys, strict=True))
+    expected = [count <= 10 for count in (paths if distinct_paths else keys)]
+    limits = DecodeLimits(document_fields_max=10)
+    decoder = JsonDecoder(limits, fast_rows_min=1, distinct_paths=distinct_paths)
+    for size in (100, 100, 30):
+        decoded = decode(*documents[:size], decoder=decoder)
+        assert decoded.kept.tolist() == np.flatnonzero(expected[:size]).tolist()
+        assert set(decoded.rejected.reasons) == {"more than 10 fields in one document"}
 
 
 def test_no_value_is_coerced_into_the_type_of_its_neighbours() -> None:

@@ -10,6 +10,7 @@ import pytest
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
 from alder.catalog.slots import slot_of_key
 from alder.errors import AlderError, Reason
+from leaf.rows.merge_patches import document_text
 from tailer.rows.factory import builder_of
 from tailer.rows.patched_documents import merged_documents
 from tailer.rows.row_builder import Rows
@@ -147,3 +148,29 @@ def test_rules_of_a_newer_program_are_refused() -> None:
     with pytest.raises(AlderError, match="newer version of Alder") as caught:
         built(replace(Collection("c", 1), rules=RULES_NEWEST + 1), {})
     assert caught.value.reason is Reason.UNSUPPORTED
+
+
+POINTS = {"points": [{"x": n, "y": n} for n in range(2_001)]}
+DISTINCT_KEYS = {"points": [{f"x{n}": n} for n in range(4_000)]}
+
+
+@pytest.mark.parametrize("transform_sql", ["", "SELECT _doc -> 'points' AS points FROM _input"])
+@pytest.mark.parametrize(("rules", "kept"), [(3, 1), (4, 2)])
+def test_repeated_keys_count_once_since_rules_4(rules: int, kept: int, transform_sql: str) -> None:
+    settings = CollectionSettings(transform_sql=transform_sql)
+    collection = Collection("c", 1, settings=settings, rules=rules)
+    rows = built(collection, {"points": [{"x": 0}]}, POINTS, DISTINCT_KEYS)
+    assert [len(json.loads(one)) for one in column(rows, "json:points")] == [1, 2_001][:kept]
+
+
+def test_patched_documents_have_the_same_limit_on_keys() -> None:
+    old, new = (
+        merged_documents(TailerSettings().decode)(Collection("c", 1, rules=rules), ())
+        for rules in (3, 4)
+    )
+    texts = pa.array([document_text(POINTS, new)], pa.string())
+    assert "json:points" in new.columns(texts, np.zeros(1, np.int64))[0].column_names
+    with pytest.raises(ValueError, match="4003 fields"):
+        document_text(POINTS, old)
+    with pytest.raises(ValueError, match="4001 fields"):
+        document_text(DISTINCT_KEYS, new)
