@@ -15,7 +15,7 @@ ROWS: Final = (
     *(f"A{number}" for number in range(1, 8)),
     *(f"T{number}" for number in range(1, 6)),
     *(f"L{number}" for number in (*range(1, 7), 9, 10)),
-    *(f"S{number}" for number in range(1, 6)),
+    *(f"S{number}" for number in range(1, 8)),
 )
 
 
@@ -68,11 +68,16 @@ class Options:
     order_events: int = _size(5_000_000, "events in S2 and S5")
     log_lines: int = _size(5_000_000, "log lines in S3")
     scan_tpch_scale: float = _size(1.0, "scale factor of S4: 6 million line items at 1")
-    data_seed: int = _size(1, "seed of the tables of S1, S2, S3 and S5")
-    literal_seed: int = _size(1, "seed of the literals in the statements of S1, S2, S3 and S5")
-    statements: str = _size("", "statements to run in S1 to S4, such as top_pages,rereads")
-    each_statement: bool = _size(False, "print the times of each statement of S1 to S4, by ratio")
-    restart_each: bool = _size(False, "restart before each statement of S1 to S4, not only once")
+    list_documents: int = _size(1_000_000, "carts, and traces, in S6 and S7")
+    data_seed: int = _size(1, "seed of the tables of the S rows except S4")
+    literal_seed: int = _size(1, "seed of the literals in the statements of the S rows except S4")
+    statements: str = _size("", "statements to run in S1 to S4 and S6, such as top_pages,rereads")
+    each_statement: bool = _size(
+        False, "print the times of each statement of S1 to S4 and S6, by ratio"
+    )
+    restart_each: bool = _size(
+        False, "restart before each statement of S1 to S4 and S6, not only once"
+    )
     serve_arguments: str = _size("", "more arguments for `alder serve` in the S rows")
 
 
@@ -102,6 +107,7 @@ SHORT: Final = Options(
     web_rows=20_000,
     order_events=50_000,
     log_lines=50_000,
+    list_documents=10_000,
     scan_tpch_scale=0.01,
 )
 """Sizes for a smoke test that takes a few minutes. Its figures are meaningless."""
@@ -141,7 +147,7 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
         "--beside",
         type=Path,
         metavar="CHECKOUT",
-        help="another checkout, with its own .venv, to compare with in the L rows except L5, L9",
+        help="another checkout, with its own .venv, to compare with in S7 and L rows but L5, L9",
     )
     parser.add_argument(
         "--scratch",

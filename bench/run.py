@@ -27,6 +27,7 @@ from bench.rows import (
     groups,
     ingest,
     kafka,
+    lists,
     lookup,
     mixed,
     parquet,
@@ -77,6 +78,8 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "S3": scans.logs,
     "S4": scans.tpch,
     "S5": scans.equalities,
+    "S7": lists.load,
+    "S6": lists.statements,
 }
 """The rows in run order. Rows that modify the shared collections follow those that only read."""
 

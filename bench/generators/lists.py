@@ -37,8 +37,8 @@ def as_json(parquet: Mapping[str, Path]) -> dict[str, Path]:
             continue
         unfinished = path.with_suffix(".unfinished")
         with duckdb.connect() as engine, unfinished.open("wb") as output:
-            engine.execute("SELECT to_json(t) FROM read_parquet(?) t", [str(parquet[table])])
-            for batch in engine.to_arrow_reader(files.CHUNK_ROWS):
+            rows = engine.read_parquet(str(parquet[table])).set_alias("t").select("to_json(t)")
+            for batch in rows.to_arrow_reader(files.CHUNK_ROWS):
                 texts = pc.replace_substring_regex(batch[0], r',"\w+":null|"\w+":null,', "")
                 output.write(files.lines(strings.joined(texts, "\n")))
         unfinished.rename(path)

@@ -8,7 +8,7 @@ import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +23,8 @@ from bench.peers.chdb import ChDb
 
 Run = Callable[[str], Rows]
 """Runs a statement, which is written in Alder's SQL, and returns all its rows."""
-_LOADED: Final = "loaded"
+LOADED: Final = "loaded"
+"""The file that marks a finished load in a system's folder."""
 _MATCH: Final = re.compile(r"match\((\w+), '(\w+)'\)")
 _CLICKHOUSE_NAMES: Final = {
     "arg_max": "argMax",
@@ -40,13 +41,14 @@ class Tables:
     """Parquet files by table name, and the folder for the systems that load them.
 
     ``indexes`` has Alder's index settings by table, and ``sort_keys`` has ClickHouse's sort keys,
-    which are the order of the files.
+    which are the order of the files. Alder loads a table from ``json_files`` if it is there.
     """
 
     folder: Path
     files: Mapping[str, Path]
     indexes: Mapping[str, Sequence[str]]
     sort_keys: Mapping[str, str]
+    json_files: Mapping[str, Path] = field(default_factory=dict)
 
 
 @contextmanager
@@ -60,7 +62,7 @@ def alder(tables: Tables, start: Callable[[Path], Alder]) -> Iterator[Alder]:
                 indexes = tuple(map(IndexSetting.parse, tables.indexes.get(table, ())))
                 server.plain.create_collection(
                     table,
-                    source_urls=[f"file://{file}"],
+                    source_urls=[f"file://{tables.json_files.get(table, file)}"],
                     settings=CollectionSettings(indexes=indexes),
                 )
                 await_rows(server.plain, table, pq.read_metadata(file).num_rows, step_s=1.0)
@@ -160,11 +162,11 @@ def _loaded(folder: Path, load: Callable[[Path], None]) -> Path:
 
     Then reads the files, so that no system's first run measures the disk while another's does not.
     """
-    if not (folder / _LOADED).exists():
+    if not (folder / LOADED).exists():
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
         load(folder)
-        (folder / _LOADED).touch()
+        (folder / LOADED).touch()
     for path in filter(Path.is_file, folder.rglob("*")):
         with path.open("rb") as file:
             while file.read(1 << 20):

@@ -71,7 +71,7 @@ def web(world: World) -> Row:
     row = Row("S1", f"web analytics, {rows:,} rows of 105 columns")
     statements = web_queries.statements(rows, world.options.literal_seed)
     limits = {(HOT, "duckdb"): 1.0, (HOT, "chdb"): 1.6, (FIRST, "duckdb"): 2.5}
-    _compare(world, row, Tables(folder, files, {}, {"views": "seen"}), statements, limits)
+    compare(world, row, Tables(folder, files, {}, {"views": "seen"}), statements, limits)
     return row
 
 
@@ -80,7 +80,7 @@ def orders(world: World) -> Row:
     events = world.options.order_events
     row = Row("S2", f"orders, five tables, {events:,} events")
     statements = orders_queries.statements(events, world.options.literal_seed)
-    _compare(world, row, _orders(world), statements, {(HOT, "duckdb"): 1.8, (FIRST, "duckdb"): 3.0})
+    compare(world, row, _orders(world), statements, {(HOT, "duckdb"): 1.8, (FIRST, "duckdb"): 3.0})
     return row
 
 
@@ -92,7 +92,7 @@ def logs(world: World) -> Row:
     row = Row("S3", f"logs, {lines:,} lines")
     statements = logs_queries.statements(lines, world.options.literal_seed, seed)
     loaded = Tables(folder, files, {"logs": LOG_INDEXES}, {"logs": "logged"})
-    measured = _compare(world, row, loaded, statements, {})
+    measured = compare(world, row, loaded, statements, {})
     for name in logs_queries.RARE:
         for phase in (FIRST, HOT):
             peers = measured.of(phase, name)
@@ -110,7 +110,7 @@ def tpch(world: World) -> Row:
     folder.mkdir(exist_ok=True)
     loaded = Tables(folder, tpch_data.write(folder / "parquet", scale), {}, {})
     row = Row("S4", f"TPC-H, scale factor {scale:g}, one shard")
-    _compare(world, row, loaded, tpch_queries.queries(scale), {(HOT, "duckdb"): 2.0}, chdb=False)
+    compare(world, row, loaded, tpch_queries.queries(scale), {(HOT, "duckdb"): 2.0}, chdb=False)
     return row
 
 
@@ -120,7 +120,7 @@ def equalities(world: World) -> Row:
     row = Row("S5", f"the first {EQUALITIES} selective equalities over {events:,} events")
     measured = Measured()
     statements = orders_queries.equalities(events, world.options.literal_seed, EQUALITIES)
-    with _started(world, _orders(world), measured, chdb=True) as systems:
+    with started(world, _orders(world), measured, chdb=True) as systems:
         for name, sql in statements.items():
             measure(row, measured, systems, name, sql, hot_runs=0)
     for what, share in (("median", 0.5), ("slowest", 1.0)):
@@ -221,7 +221,7 @@ def _orders(world: World) -> Tables:
     return Tables(folder, orders_data.write(folder / "parquet", events, seed), {}, sort_keys)
 
 
-def _compare(
+def compare(
     world: World,
     row: Row,
     loaded: Tables,
@@ -229,13 +229,14 @@ def _compare(
     limits: Mapping[tuple[str, str], float],
     chdb: bool = True,
 ) -> Measured:
+    """Measures the statements that the options select, and adds their summary to the row."""
     options, measured = world.options, Measured()
     wanted = options.statements.split(",") if options.statements else list(statements)
     names = [name for name in statements if name in wanted]
     if not names:
         raise ValueError(f"--statements names none of these: {', '.join(statements)}")
     for group in [[name] for name in names] if options.restart_each else [names]:
-        with _started(world, loaded, measured, chdb) as systems:
+        with started(world, loaded, measured, chdb) as systems:
             for name in group:
                 measure(row, measured, systems, name, statements[name], HOT_RUNS)
     summarize(row, measured, len(names), limits)
@@ -251,7 +252,7 @@ def _compare(
 
 
 @contextmanager
-def _started(
+def started(
     world: World, loaded: Tables, measured: Measured, chdb: bool
 ) -> Iterator[dict[str, Run]]:
     """Starts the systems, DuckDB first, and records the peak memory of Alder's server."""

@@ -8,8 +8,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from bench import options
-from bench.generators import logs, orders, web
+from bench.generators import lists, logs, orders, web
 from bench.harness import tables
+from bench.queries import lists as list_queries
 from bench.queries import logs as log_queries
 from bench.queries import orders as order_queries
 from bench.queries import web as web_queries
@@ -52,6 +53,18 @@ def test_logs_follow_their_seed_and_have_the_searched_request(tmp_path):
     assert not first.equals(other)
     found = results(tmp_path, made[0], log_queries.statements(800, 1, 2))
     assert len(found["one_request"]) == logs.LINES_PER_REQUEST
+
+
+def test_lists_are_the_same_as_json_and_have_the_rare_values(tmp_path):
+    files = lists.write(tmp_path / "parquet", 200, 1)
+    for table, file in lists.as_json(files).items():
+        assert "null" not in file.read_text()
+        typed = duckdb.read_parquet(str(files[table]))
+        columns = dict(zip(typed.columns, map(str, typed.types), strict=True))
+        assert duckdb.read_json(str(file), columns=columns).fetchall() == typed.fetchall()
+    [(literals,)] = results(tmp_path, files, {"": list_queries.rare_values(1, 1)})[""]
+    lookups = {name: sql.format(**literals) for name, sql in list_queries.LOOKUPS.items()}
+    assert all(results(tmp_path, files, list_queries.statements(200, 1) | lookups).values())
 
 
 def test_literals_follow_their_seed():
