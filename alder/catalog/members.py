@@ -11,9 +11,11 @@ The *structure* of a field is a set of flags ``tag:member path``: one for each m
 has a value, and those below that say more about a path. So structures are merged by their union.
 """
 
+from functools import lru_cache
 from typing import Final
 
 from alder.catalog import paths
+from alder.catalog.field_types import column_name, split_column_name
 
 ELEMENTS: Final = ".\\[]"
 """The step into a list. No key is escaped in this way."""
@@ -49,6 +51,32 @@ def elements(path: str) -> str:
 def child(path: str, key: str) -> str:
     """The member path of a key in the objects at a member path."""
     return f"{path}.{paths.escape(key)}"
+
+
+def split_key(path: str) -> tuple[str, str]:
+    """The inverse of :func:`child`."""
+    key = paths.split(path.rpartition(ELEMENTS)[2])[-1]
+    return path.removesuffix(child("", key)), key
+
+
+def any_key(path: str) -> str:
+    """Stands for all keys of the objects at a member path, in :func:`narrowed`."""
+    return path + ".\\*"
+
+
+@lru_cache(1024)
+def narrowed(structure: Structure, path: str) -> Structure:
+    """The flags of a path and of those that differ from it by case, without their positions.
+
+    A plan depends only on these, so it stays valid while other members are added.
+    """
+    found = set()
+    for tag, own in map(split_column_name, structure):
+        is_key = tag.startswith(POSITION)
+        is_below = is_key and path.endswith("*") and any_key(split_key(own)[0]) == path
+        if is_below or own.lower() == path.lower():
+            found.add(column_name(POSITION if is_key else tag, own))
+    return frozenset(found)
 
 
 def is_member(path: str) -> bool:

@@ -7,7 +7,7 @@ field gets a leading backslash (``\\_id`` is the user's own ``_id``). ``split`` 
 inverses for every list of keys; a property test checks that.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 SYSTEM_FIELDS: Final = ("_id", "_time", "_log_time", "_source", "_partition", "_offset", "_doc")
@@ -63,6 +63,12 @@ def split(path: str) -> list[str]:
             key.append(character)
     keys.append("".join(key))
     return keys
+
+
+def matching(name: str, names: Iterable[str]) -> str | None:
+    """The name that is equal to ``name``, or else the only one that differs from it by case."""
+    alike = [one for one in names if one.lower() == name.lower()]
+    return name if name in alike else alike[0] if len(alike) == 1 else None
 
 
 def json_pointer(keys: Sequence[str]) -> str:
