@@ -13,11 +13,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from alder.catalog import members
 from alder.catalog.field_types import NULL_TYPE, column_name, quote, value_expression
 from alder.catalog.paths import CAUSES, SYSTEM_FIELDS, json_pointer, split
 from alder.common_errors import invalid
+from alder.contract.flat_rows import ORDINALITY, UNNEST
 from alder.v1 import leaf_pb2
-from leaf.snapshot.selection import ORDINAL, ColumnNeeds
+from leaf.snapshot.selection import ORDINAL, ColumnNeeds, MemberColumn, list_paths
 
 TABLE = "physical"
 """The name under which the stored columns are registered with DuckDB."""
@@ -52,6 +54,24 @@ def is_stored(binding: leaf_pb2.ColumnBinding) -> bool:
     return bool(binding.types) or binding.sql_type == NULL_TYPE
 
 
+def reads_lists(binding: leaf_pb2.ColumnBinding) -> bool:
+    """True for an input column that is made from member columns."""
+    return members.is_member(binding.path) or binding.types in ([members.LIST], [UNNEST])
+
+
+def unnested_path(columns: Iterable[leaf_pb2.ColumnBinding]) -> str:
+    """The path of the lists whose elements are a fragment's rows; "" if these are documents."""
+    return next((one.path for one in columns if UNNEST in one.types), "")
+
+
+def with_members(columns: Iterable[leaf_pb2.ColumnBinding]) -> list[leaf_pb2.ColumnBinding]:
+    """The input columns, and the fields of their structs at any depth."""
+    found = list(columns)
+    for binding in found:
+        found += binding.members
+    return found
+
+
 def watched_columns(
     columns: Sequence[leaf_pb2.ColumnBinding], fields: Mapping[str, Iterable[str]]
 ) -> tuple[str, ...]:
@@ -62,12 +82,11 @@ def watched_columns(
     outdated.
     """
     return tuple(
-        column_name(tag, binding.path)
+        column_name(tag, path)
         for binding in columns
         if is_stored(binding)
-        for tag in sorted(
-            set(fields.get(binding.path, ())) - {*binding.types, *binding.other_types}
-        )
+        for path in [members.field_path(binding.path) if binding.other_types else binding.path]
+        for tag in sorted(set(fields.get(path, ())) - {*binding.types, *binding.other_types})
     )
 
 
@@ -89,6 +108,8 @@ def projection(
         name for binding, tags in reads for name in _needed(binding, tags, keyed)
     )
     stored = [name for name in needed if name not in _FROM_ROW_IDS]
+    unnested = unnested_path(columns)
+    listed = [one for one in columns if reads_lists(one) and UNNEST not in one.types]
     needs = ColumnNeeds(
         tuple(dict.fromkeys([*stored, *watched])),
         source="_source" in needed,
@@ -96,8 +117,11 @@ def projection(
         offset="_offset" in needed,
         ordinal=ORDINAL in needed,
         causes=CAUSES in needed,
+        members=tuple(_member_column(one, ["", *list_paths(unnested)]) for one in listed),
+        unnested=unnested,
     )
     names = needs.schema().names
+    names[len(names) - len(listed) :] = [one.name for one in listed]
     known_as = dict(zip(names, engine_names(len(names)), strict=True))
     terms = [
         f"{_expression(binding, tags, keyed, known_as)} AS {quote(binding.name)}"
@@ -105,6 +129,15 @@ def projection(
     ]
     select_list = ", ".join(terms) or "1 AS one"
     return Projection(f"SELECT {select_list} FROM {TABLE}", needs, watched, select_list)
+
+
+def _member_column(binding: leaf_pb2.ColumnBinding, lists: Sequence[str]) -> MemberColumn:
+    """``lists`` are the paths of the lists in whose elements the column may lie."""
+    known = len(binding.types) == 1 and binding.types[0] in _MEMBER_TAGS
+    if not known or members.list_path(binding.path) not in lists:
+        raise invalid(f"the fragment can't read {members.shown(binding.path)!r} in this place")
+    fields = tuple((one.name, _member_column(one, [binding.path])) for one in binding.members)
+    return MemberColumn(binding.types[0], binding.path, fields)
 
 
 def _needed(binding: leaf_pb2.ColumnBinding, present: Sequence[str], keyed: bool) -> list[str]:
@@ -130,6 +163,9 @@ def _expression(
     keyed: bool,
     known_as: Mapping[str, str],
 ) -> str:
+    if reads_lists(binding):
+        value = known_as.get(binding.name, "true")
+        return f"{value}::{binding.sql_type}" if "JSON" in binding.sql_type else value
     if is_stored(binding):
         columns = {tag: known_as[column_name(tag, binding.path)] for tag in present}
         value = value_expression(columns, binding.sql_type)
@@ -191,6 +227,9 @@ def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
     )
 
 
+_MEMBER_TAGS: Final = frozenset(
+    {*members.SCALARS, members.LIST, members.OBJECT, members.TEXT, ORDINALITY}
+)
 _ID: Final = ("_source", "_partition", "_offset", ORDINAL)
 _FROM_ROW_IDS: Final = frozenset({*_ID, CAUSES})
 _OVERFLOWED: Final[Mapping[str, tuple[str | None, str]]] = {

@@ -151,7 +151,7 @@ class KernelJob:
     def _plan(self) -> KernelPlan:
         plans, fragment, projected = self.kernels.plans, self.fragment, self.projected
         known = plans.get((self.name, self.memoise))
-        if isinstance(known, Unsupported):
+        if isinstance(known, Unsupported) or projected.needs.reads_lists:
             raise Unsupported
         if known is None:
             nothing = projected.needs.schema().empty_table()

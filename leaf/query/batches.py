@@ -6,21 +6,34 @@ scan reads the columns of its conditions first, narrows the batch, and then read
 
 import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
+from functools import partial
 from typing import Final, TypeVar, cast
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.catalog import members
+from alder.catalog.field_types import split_column_name
 from leaf.format.buffers import converted, numbers_of, short_decimal, single_array, taken
 from leaf.format.pages import PAGE_ROWS
+from leaf.format.shredding import member_type
+from leaf.indexes.row_sets import RowSet
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.segment.columns import SPAN_ROWS_MAX
 from leaf.segment.documents import DOCUMENTS
+from leaf.segment.members import Members
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.selection import ColumnNeeds, Rows, SelectedRows, row_id_columns, stored_column
+from leaf.snapshot.selection import (
+    ColumnNeeds,
+    MemberColumn,
+    Rows,
+    SelectedRows,
+    row_id_columns,
+    stored_column,
+)
 
 T = TypeVar("T")
 BATCH_BYTES_MAX: Final = 16 << 20
@@ -56,9 +69,28 @@ class Part:
     def dictionary(self, name: str) -> pa.Array | None:
         """The terms of a column, or None if it is not stored as codes."""
         data = self.data
+        if own := self.members(name):
+            return self.once(name, lambda: own.dictionary(name))
         if not isinstance(data, Segment) or not data.is_coded(name):
             return None
         return self.once(name, lambda: data.dictionary(name))
+
+    def members(self, name: str) -> Members | None:
+        """The reader of a member column; None for any other column."""
+        tag, path = split_column_name(name)
+        return self._lists(path) if tag == members.LIST or members.is_member(path) else None
+
+    def member_bytes(self, name: str) -> int:
+        """Estimates the memory of one value of a member column."""
+        return self._lists(split_column_name(name)[1]).row_bytes(name)
+
+    def offsets(self, path: str) -> Rows:
+        """Where each list at a path begins among all their elements, and where the last ends."""
+        return self.once(("offsets", path), lambda: self._lists(path).offsets(path))
+
+    def _lists(self, path: str) -> Members:
+        field = members.field_path(path)
+        return self.once(("members", field), lambda: self.data.members(field))
 
     def batches(self, rows: Rows | None, row_bytes: int) -> Iterator["Batch"]:
         """Divides ascending rows (None: all) into batches that each lie within one span."""
@@ -102,12 +134,23 @@ class Batch:
         batch._wider = self, places
         return batch
 
+    def elements(self, path: str) -> tuple["Batch", Rows]:
+        """The elements of the rows' lists at a path, perhaps none, and how many each row has."""
+        offsets, rows = self.part.offsets(path), self.rows
+        if isinstance(rows, range):
+            own = offsets[rows.start : rows.stop + 1]
+            return Batch(self.part, range(int(own[0]), int(own[-1]))), np.diff(own)
+        begins, ends = offsets[rows], offsets[rows + 1]
+        return Batch(self.part, RowSet(None, begins, ends).rows()), ends - begins
+
     def compact(self, name: str) -> pa.Array:
         """A column as it is cached: codes if the part has a dictionary, and narrow integers."""
         found = self._known(name)
         if found is None:
             data = self.part.data
-            if isinstance(data, Segment) and name != DOCUMENTS and data.has(name):
+            if own := self.part.members(name):
+                found = own.compact(name, self.rows)
+            elif isinstance(data, Segment) and name != DOCUMENTS and data.has(name):
                 found = data.compact(name, self.rows)
             else:
                 found = single_array(stored_column(self._selected(), name))
@@ -118,7 +161,7 @@ class Batch:
         """A column in its own type or, for strings, in a type from :func:`engine_schema`."""
         values, terms = self.compact(name), self.part.dictionary(name)
         if terms is not None:
-            if kind == CODED:
+            if kind == CODED and len(terms) <= max(len(values), _CODED_TERMS_MAX):
                 return pa.DictionaryArray.from_arrays(
                     converted(values, pa.int32()), terms, safe=False
                 )
@@ -129,19 +172,18 @@ class Batch:
             return values.dictionary_encode()
         return converted(values, kind)
 
-    def record_batch(
+    def columns(
         self,
         needs: ColumnNeeds,
-        schema: pa.Schema,
+        types: Sequence[pa.DataType],
         causes: Callable[[Rows], pa.Array] | None = None,
-    ) -> pa.RecordBatch:
-        """The needed columns, with the names and types of ``schema``."""
-        columns = list(map(self.column, needs.stored, schema.types))
+    ) -> list[pa.Array]:
+        """The needed columns other than members, in the given types."""
+        columns = list(map(self.column, needs.stored, types))
         if needs.row_ids:
             row_ids = numbers_of(self.column("_birth", pa.int64()))
             columns += row_id_columns(row_ids, self.part.streams, needs, causes)
-        columns = columns or [pa.nulls(len(self), pa.bool_())]
-        return pa.RecordBatch.from_arrays(columns, schema=schema)
+        return columns
 
     def _known(self, name: str) -> pa.Array | None:
         found = self._columns.get(name)
@@ -188,7 +230,28 @@ def engine_schema(
             types[place] = CODED if few else pa.string_view()
         elif having:
             types[place] = short_decimal(types[place])
+        if needs.unnested and column_type(name) == pa.string():
+            types[place] = CODED  # Flat rows repeat only the code of a string.
+    for place, member in enumerate(needs.members, len(types) - len(needs.members)):
+        is_repeated = members.list_path(member.path) != needs.unnested
+        types[place] = member.arrow_type(partial(_member_type, segments, member, is_repeated))
     return pa.schema(zip(names, types, strict=True))
+
+
+def _member_type(
+    segments: Sequence[Segment], column: MemberColumn, is_repeated: bool, name: str
+) -> pa.DataType:
+    """The fastest type for a scalar member column, which is ``column`` or lies in its structs."""
+    kind, is_flat = member_type(name), name == column.name
+    if kind != pa.string() or not (segments or is_repeated):
+        return kind
+    if is_repeated:
+        return CODED if is_flat else kind
+    largest = max(segments, key=lambda one: one.rows)
+    terms = largest.members(members.field_path(column.path)).dictionary(name)
+    if terms is None:
+        return kind
+    return CODED if is_flat and len(terms) <= _CODED_TERMS_MAX else pa.string_view()
 
 
 def row_bytes(columns: Sequence[str], part: Segment | MemtableChunk) -> int:

@@ -139,7 +139,8 @@ def _candidates(
     For a LIMIT without ORDER BY, no more rows are taken once enough of them surely match.
     """
     fragment, parts = context.fragment, []
-    left = fragment.selection.limit if accepts_any_rows(fragment) else None
+    stops = accepts_any_rows(fragment) and not context.plan.needs.unnested  # A list may be empty.
+    left = fragment.selection.limit if stops else None
     for shard, task in tasks:
         context.cancellation.check()
         if left is not None and left <= 0:

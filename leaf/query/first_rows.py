@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
-from leaf.engine.projection import Projection, watched_columns
+from leaf.engine.projection import Projection, unnested_path, watched_columns
 from leaf.format.buffers import numbers_of, validity
 from leaf.format.zonemap import Zone
 from leaf.kernels.row_values import ReadContext, RowValue
@@ -270,7 +270,7 @@ def _ordering_column(fragment: leaf_pb2.Fragment) -> str | None:
         return None
     name = selection.orders[0].column
     binding = next((one for one in fragment.columns if one.name == name), None)
-    if binding is None:
+    if binding is None or unnested_path(fragment.columns):
         return None
     if binding.path == _TIME:
         return _TIME

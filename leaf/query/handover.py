@@ -53,7 +53,7 @@ class _Rows:
 def is_small(shards: Sequence[ShardAtCut], needs: ColumnNeeds, fragment: leaf_pb2.Fragment) -> bool:
     """True if the rows should be handed over as a table."""
     rows_total = sum(shard.rows_total for shard in shards)
-    if rows_total > TABLE_ROWS_MAX or accepts_any_rows(fragment):
+    if rows_total > TABLE_ROWS_MAX or accepts_any_rows(fragment) or needs.reads_lists:
         return False
     if rows_total > WHOLE_ROWS_MAX and (DOCUMENTS in needs.stored or fragment.key_filters):
         return False

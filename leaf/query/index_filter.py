@@ -20,15 +20,18 @@ import orjson
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.catalog import members
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder.common_errors import invalid
+from alder.contract.flat_rows import ORDINALITY
 from alder.sql import geo_points, text_search
 from alder.v1 import leaf_pb2
+from leaf.engine.projection import with_members
 from leaf.format.pages import PAGE_ROWS
 from leaf.indexes import ngrams, zones
-from leaf.indexes.base import Candidates
-from leaf.indexes.row_sets import RowSet, all_rows, no_rows, union
+from leaf.indexes.base import Candidates, ColumnIndex
+from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, union
 from leaf.indexes.search_values import SearchValues
 from leaf.rows.row_ids import Streams, is_id, parse_ids
 from leaf.segment.reader import Segment
@@ -44,6 +47,12 @@ _ELEMENTS: Final = frozenset({"has", "has any"})
 _EQUALITY: Final = frozenset({"=", "in", "<>"})
 """Operators that need no order of values."""
 _OPERATORS: Final = _EQUALITY | {"<", "<=", ">", ">=", "prefix"} | _ELEMENTS | _SEVERAL
+_COMPARED_WITH: Final[Mapping[type, tuple[str, ...]]] = {
+    str: ("string",),
+    bool: ("bool", members.OBJECT),
+    int: ("int", "float", ORDINALITY),
+    float: ("int", "float"),
+}
 _DAY_US: Final = 86_400_000_000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\d([ T]\d\d:\d\d:\d\d(\.\d{1,6})?)?\Z")
@@ -65,11 +74,15 @@ _STORED_INDEXES: Final = frozenset(ACCESS_KINDS) - {zones.KIND}
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """One of the conditions that all rows of the answer meet; values hold no null."""
+    """One of the conditions that all rows of the answer meet; values hold no null.
+
+    On a member path, some element must meet it, in a column of one of the types ``tags``.
+    """
 
     path: str
     operator: str
     values: tuple[Scalar, ...]
+    tags: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -113,7 +126,9 @@ def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
         if binding.path in {"_id", "_time"} or binding.types
     }
     comparable -= {
-        binding.path for binding in fragment.columns if binding.sql_type in {"VARIANT", "JSON"}
+        binding.path
+        for binding in fragment.columns
+        if binding.sql_type in {"VARIANT", "JSON"} or members.LIST in binding.types
     }
     found = []
     for term in fragment.terms:
@@ -128,9 +143,23 @@ def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
             fits = values and (term.operator in _SEVERAL or len(values) == 1)
         else:
             fits = term.operator in _WITHOUT_VALUE and not values
-        if term.path in comparable and fits and scalars:
-            found.append(Condition(term.path, term.operator, values))
+        is_member = members.is_member(term.path)
+        tags = _member_tags(fragment, term, values) if is_member else ()
+        if (tags if is_member else term.path in comparable) and fits and scalars:
+            found.append(Condition(term.path, term.operator, values, tags))
     return tuple(found)
+
+
+def _member_tags(
+    fragment: leaf_pb2.Fragment, term: leaf_pb2.Term, values: Sequence[Scalar]
+) -> tuple[str, ...]:
+    """The types of the member columns that a term may be about; none if some have no index."""
+    columns = (one for one in with_members(fragment.columns) if one.path == term.path)
+    read = {tag for one in columns for tag in one.types}
+    if values:
+        kinds = set(map(type, values))
+        read &= {tag for kind, tags in _COMPARED_WITH.items() if kind in kinds for tag in tags}
+    return tuple(sorted(read)) if read <= members.SCALARS.keys() and term.operator != "null" else ()
 
 
 @dataclass(frozen=True)
@@ -251,6 +280,8 @@ def _match_condition(
     segment: Segment, condition: Condition, scope: IndexScope
 ) -> _ConditionMatch | None:
     path, given = condition.path, SearchValues.of(condition.values)
+    if condition.tags:
+        return _match_member(segment, condition, scope)
     if path == "_time":
         if condition.operator in _WITHOUT_VALUE:
             return None
@@ -258,7 +289,9 @@ def _match_condition(
         if micros is None:
             return None
         return _match_any_column(
-            path, [_match_column(segment, "_time", condition.operator, micros, scope)], scope
+            path,
+            [_match_column(segment.indexes("_time"), condition.operator, micros, scope)],
+            scope,
         )
     if path == "_id" and not scope.keyed:
         row_ids = scope.row_ids_of(condition)
@@ -277,11 +310,42 @@ def _match_condition(
         if values is None:
             return None
         if values and segment.has(name):
-            one = _match_column(segment, name, condition.operator, values, scope)
+            one = _match_column(segment.indexes(name), condition.operator, values, scope)
             if one is None:
                 return None
             found.append(one)
     return _match_any_column(path, found, scope)
+
+
+def _match_member(
+    segment: Segment, condition: Condition, scope: IndexScope
+) -> _ConditionMatch | None:
+    """The rows with an element that may match. Indexes count elements, so this is never exact."""
+    path, given = condition.path, SearchValues.of(condition.values)
+    lists, mixed = segment.members(members.field_path(path)), len(condition.tags) > 1
+    found = []
+    for tag in condition.tags:
+        if not lists.may_have(name := column_name(tag, path)):
+            continue
+        values = given.converted((tag, mixed), partial(stored_values, condition, tag, mixed))
+        indexes = lists.indexes(name)
+        if values is None or not indexes:
+            return None
+        if values or not given:
+            usable = indexes if given else indexes[-1:]
+            found.append(_match_column(usable, condition.operator, values, scope))
+    elements = _match_any_column(members.shown(path), found, scope)
+    if elements is None:
+        return None
+    if elements.count >= segment.rows:
+        return replace(
+            elements, count=segment.rows, exact=False, rows=lambda: all_rows(segment.rows)
+        )
+
+    def rows() -> RowSet:
+        return of_numbers(lists.rows_of(path, elements.rows().rows()).astype(np.uint32))
+
+    return replace(elements, exact=not elements.count, rows=rows if elements.count else no_rows)
 
 
 def _match_null(
@@ -329,14 +393,13 @@ def _match_any_column(
 
 
 def _match_column(
-    segment: Segment,
-    name: str,
+    available: Sequence[ColumnIndex],
     operator: str,
     values: Sequence[str | int | float],
     scope: IndexScope,
 ) -> Candidates | None:
     """The rows of one column that can meet a comparison; None where nothing can tell."""
-    *indexes, zone_map = segment.indexes(name)
+    *indexes, zone_map = available
     in_zones = None if zones.KIND in scope.excluded_indexes else zone_map.find(operator, values)
     if in_zones is not None:
         # An index finds the few rows of an equality faster than a scan of even one page.

@@ -6,6 +6,7 @@ fragment.
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final
 
 import pyarrow as pa
@@ -18,10 +19,14 @@ from alder.catalog.field_types import (
     column_name,
     single_sql_type,
 )
+from alder.catalog.members import SCALARS
 from alder.v1 import leaf_pb2
-from leaf.engine.projection import is_stored
+from leaf.engine.projection import is_stored, reads_lists
 from leaf.kernels.grouping import Unsupported
+from leaf.query import list_reads
+from leaf.query.batches import engine_schema
 from leaf.rows.row_ids import Streams
+from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, stored_column
 
 _SYSTEM: Final = {
@@ -40,6 +45,7 @@ _FROM_ROW_IDS: Final = {
     "_offset": ColumnNeeds((), offset=True),
 }
 _NUMBERS: Final = frozenset({"int", "float"})
+_ELEMENTS_MAX: Final = 1 << 13
 _ELEMENT: Final = "l"
 """What the engine calls the elements of a list in Arrow."""
 
@@ -82,9 +88,19 @@ class BoundColumn:
         return made[0] if len(made) == 1 else pc.coalesce(*made)
 
 
+def flat_rows(selected: SelectedRows, streams: Streams, needs: ColumnNeeds) -> SelectedRows:
+    """The flat rows of some documents, as a temporary chunk. Raises Unsupported for too many."""
+    batch = list_reads.whole_batch(selected, streams)
+    if list_reads.elements_count(batch, needs) > _ELEMENTS_MAX:
+        raise Unsupported
+    needs = replace(needs, stored=("_birth", *needs.stored))
+    rows = list_reads.record_batch(batch, needs, engine_schema(needs, needs.schema().names, []))
+    return SelectedRows(MemtableChunk(0, pa.Table.from_batches([rows])), None)
+
+
 def _kind(binding: leaf_pb2.ColumnBinding, present: Sequence[str]) -> pa.DataType:
     """The Arrow type in which the engine would give the values."""
-    if binding.overflow:
+    if binding.overflow or (reads_lists(binding) and binding.types[0] not in SCALARS):
         raise Unsupported
     if binding.sql_type == NULL_TYPE:
         return pa.null()

@@ -19,24 +19,34 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.catalog.field_types import ROW_COLUMN
+from alder.catalog import members
+from alder.catalog.field_types import ROW_COLUMN, column_name
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
-from leaf.engine.projection import is_stored
+from leaf.engine.projection import (
+    is_stored,
+    projection,
+    reads_lists,
+    unnested_path,
+    watched_columns,
+    with_members,
+)
 from leaf.kernels.grouping import Unsupported
 from leaf.kernels.row_values import ReadContext
 from leaf.kernels.tail_partials import ScanTask
+from leaf.query import list_reads
 from leaf.query.document_objects import is_object, objects_at
 from leaf.query.index_filter import CandidateRows, Condition, IndexScope, stored_values
-from leaf.query.lookup_values import BoundColumn
+from leaf.query.lookup_values import BoundColumn, flat_rows
 from leaf.query.shard_filter import ShardFilter
 from leaf.rows.row_ids import Streams, is_id, parse_ids
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
-from leaf.snapshot.selection import SelectedRows, row_ids_of
+from leaf.snapshot.selection import SelectedRows, list_paths, row_ids_of
 
 ROWS_MAX: Final = 1 << 15
 """Rows of sealed segments that are read; for more, an engine costs little beside reading them."""
+_COMPARED_ELEMENTS_MAX: Final = 1 << 18
 _COMPARE: Final = {
     "=": pc.equal,
     "<>": pc.not_equal,
@@ -139,8 +149,11 @@ class _ValueCheck:
 
     def mask(self, selected: SelectedRows, streams: Streams) -> NDArray[np.bool_]:
         """True where the condition holds. Raises Unsupported for NaN, and AlderError(CORRUPT)."""
+        return self._met(self._values.of(selected, streams))
+
+    def _met(self, values: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
         kind = self._constants.type
-        column = _one_zero(self._values.of(selected, streams).cast(kind))
+        column = _one_zero(values.cast(kind))
         if kind == pa.float64() and pc.any(pc.is_nan(column)).as_py():
             raise Unsupported
         if self._operator == "in":
@@ -148,6 +161,28 @@ class _ValueCheck:
         else:
             met = _COMPARE[self._operator](column, self._constants[0])
         return np.asarray(pc.fill_null(met, False))
+
+
+class _AnyElementCheck(_ValueCheck):
+    """Compares a member of all elements of a document with constants."""
+
+    def __init__(self, condition: Condition, values: BoundColumn) -> None:
+        super().__init__(condition, values)
+        self._name = column_name(condition.tags[0], condition.path)
+        self._lists = list_paths(members.list_path(condition.path))
+
+    def mask(self, selected: SelectedRows, streams: Streams) -> NDArray[np.bool_]:
+        """True where the condition holds for some element."""
+        batch = list_reads.whole_batch(selected, streams)
+        found, owners = np.zeros(len(batch), dtype=bool), np.arange(len(batch))
+        for path in self._lists:
+            batch, counts = batch.elements(path)
+            if len(batch) > _COMPARED_ELEMENTS_MAX:
+                raise Unsupported
+            owners = owners.repeat(counts)
+        if len(batch):
+            found[owners[self._met(batch.column(self._name, self._values.kind))]] = True
+        return found
 
 
 def _one_zero(values: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
@@ -186,16 +221,22 @@ class _Lookup:
     ) -> None:
         """Raises Unsupported for a fragment that is left to an engine."""
         self._fragment = fragment
+        self._flat = None
+        if unnested_path(fragment.columns):
+            self._flat = projection(fragment.columns, fields, keyed).needs
         self._accepts_any_rows = accepts_any_rows(fragment)
         by_name = {one.name: one for one in fragment.columns}
         by_path = {one.path: one for one in fragment.columns}
-        if len(wanted) < len(fragment.terms):
+        lists = [one for one in fragment.columns if reads_lists(one)]
+        if len(wanted) < len(fragment.terms) or watched_columns(lists, fields):
             raise Unsupported
 
         def values(binding: leaf_pb2.ColumnBinding | None) -> BoundColumn:
             if binding is None:
                 raise Unsupported
-            tags = fields.get(binding.path, ())
+            tags = (
+                binding.types if members.is_member(binding.path) else fields.get(binding.path, ())
+            )
             if is_stored(binding) and not set(tags) <= set(binding.types):
                 raise Unsupported
             return BoundColumn(binding, tags, keyed)
@@ -205,7 +246,14 @@ class _Lookup:
             if one.path == "_id" and not keyed
             else _ValueCheck(one, values(by_path.get(one.path)))
             for one in wanted
+            if not one.tags
         ]
+        by_member = {(one.path, tuple(one.types)): one for one in with_members(lists)}
+        on_members = [
+            (one, values(by_member.get((one.path, one.tags)))) for one in wanted if one.tags
+        ]
+        self._checks += [_AnyElementCheck(*one) for one in on_members]
+        self._flat_checks = [_ValueCheck(*one) for one in on_members if self._flat]
         selection = fragment.selection
         self._objects = {
             one.name: one.path
@@ -240,7 +288,11 @@ class _Lookup:
                 candidates = self._filter_by_indexes(task, shard)
                 if candidates is not None and not candidates.count:
                     continue
-                selected = self._matching_rows(task, shard, candidates, left)
+                selected = self._matching_rows(
+                    task, shard, candidates, None if self._flat else left
+                )
+                if self._flat and left is not None:
+                    selected = selected.between(0, left)
                 found.append(_MatchedRows(selected, shard.filter.scope.streams))
                 left = None if left is None else left - selected.rows_count
         return self._selected([one for one in found if one.selected.rows_count])
@@ -261,7 +313,8 @@ class _Lookup:
             for task in shard.tasks:
                 cancellation.check()
                 candidates = self._filter_by_indexes(task, shard)
-                if candidates is not None and candidates.exact and task.selected.rows is None:
+                is_whole = task.selected.rows is None and not self._flat
+                if candidates is not None and candidates.exact and is_whole:
                     count += candidates.count
                 else:
                     count += self._matching_rows(task, shard, candidates, None).rows_count
@@ -315,11 +368,10 @@ class _Lookup:
         shard.rows_read += selected.rows_count
         if isinstance(selected.part, Segment) and shard.rows_read > shard.rows_max:
             raise Unsupported
-        for check in checks:
-            if selected.rows_count:
-                selected = selected.taken(
-                    np.flatnonzero(check.mask(selected, shard.filter.scope.streams))
-                )
+        streams = shard.filter.scope.streams
+        selected = _passing(selected, streams, checks)
+        if self._flat and selected.rows_count:
+            return _passing(flat_rows(selected, streams, self._flat), streams, self._flat_checks)
         return selected
 
     def _selected(self, found: Sequence[_MatchedRows]) -> pa.Table:
@@ -375,6 +427,13 @@ class _Lookup:
         )
         places = np.asarray(order).astype(np.int64)
         return places[: selection.limit] if selection.HasField("limit") else places
+
+
+def _passing(selected: SelectedRows, streams: Streams, checks: Sequence[_Check]) -> SelectedRows:
+    for check in checks:
+        if selected.rows_count:
+            selected = selected.taken(np.flatnonzero(check.mask(selected, streams)))
+    return selected
 
 
 def _is_decided(check: _Check, scope: IndexScope) -> bool:

@@ -21,6 +21,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.catalog import members
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
@@ -32,6 +33,7 @@ from leaf.kernels.grouping import Unsupported
 from leaf.kernels.row_values import ReadContext, RowValue, ValueReader
 from leaf.query.batches import Batch, Part, row_bytes
 from leaf.query.index_filter import conditions, stored_values
+from leaf.query.list_reads import record_batch
 from leaf.rows.pushed_rows import column_type
 from leaf.segment.builder import tag_of
 from leaf.segment.columns import SPAN_ROWS_MAX
@@ -225,11 +227,18 @@ class RowFilter:
         self._bindings = {binding.name: binding for binding in fragment.columns}
         aggregates = fragment.HasField("aggregation")
         described = fragment.aggregation.conditions if aggregates else fragment.conditions
-        self.complete: Final = (aggregates or fragment.conditions_complete) and not keys
-        found = sorted(map(self._condition, described), key=_cost)
+        # The filter drops whole documents, so the columns of elements are left to DuckDB.
+        flat = {one.name for one in fragment.columns if members.is_member(one.path)}
+        self.complete: Final = (aggregates or fragment.conditions_complete) and not (keys or flat)
+        own = (one for one in described if flat.isdisjoint(one.value.columns))
+        found = sorted(map(self._condition, own), key=_cost)
         self._conditions: Final = found
         filters = zip(fragment.key_filters, keys, strict=True)
-        made = (self._key_check(one.column, single_array(values)) for one, values in filters)
+        made = (
+            self._key_check(one.column, single_array(values))
+            for one, values in filters
+            if one.column not in flat
+        )
         self._key_checks: Final = [check for check in made if check is not None]
         self._rows_evaluated = self._rows_passed = 0
         self._engine_failed = False
@@ -275,7 +284,7 @@ class RowFilter:
         plan = self._plan(unchecked)
         schema = plan.needs.schema()
         named = pa.schema(zip(engine_names(len(schema)), schema.types, strict=True))
-        table = pa.Table.from_batches([batch.record_batch(plan.needs, named)])
+        table = pa.Table.from_batches([record_batch(batch, plan.needs, named)])
         # Only in a WHEN does DuckDB skip the later conditions for a row that fails an earlier one.
         test = " AND ".join(f"({one.value.expression})" for one in unchecked)
         sql = f"SELECT CASE WHEN {test} THEN true ELSE false END FROM rows"

@@ -16,6 +16,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.row_streams import bounded_table
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import Projection, engine_names
+from leaf.query import list_reads
 from leaf.query.batches import Batch, Part, engine_schema, row_bytes
 from leaf.query.model import FragmentTools
 from leaf.query.row_filter import RowFilter
@@ -27,6 +28,8 @@ from leaf.snapshot.selection import SelectedRows
 T = TypeVar("T")
 INLINE_ROWS_MAX: Final = 1 << 16
 """Up to this many rows are read by the caller, because other threads would take longer to wake."""
+_MEMBER_BYTES: Final = 4
+"""The usual size of a member's value in the cache."""
 _CACHE_SHARE_MAX: Final = 2
 """A scan of more than 1/N of the cache's size uses only room that is free."""
 
@@ -61,8 +64,8 @@ class Scan:
         self._filter = None if plan.watched else row_filter
         self._tools = tools
         self._cancellation = cancellation
-        self.rows_max: Final = sum(one.selected.rows_count for one in self._parts)
-        """The number of rows before the row filter."""
+        self.rows_max: Final = sum(map(self._rows_of, self._parts))
+        """The number of rows before the row filter, or that of their elements if it is larger."""
 
     @cached_property
     def schema(self) -> pa.Schema:
@@ -113,10 +116,21 @@ class Scan:
         with closing(self.batches()) as batches:
             return bounded_table(self.schema, batches, bytes_max)
 
+    def _rows_of(self, one: ScanPart) -> int:
+        """Counts elements too, because few documents may have too many to be read at once."""
+        rows, needs = one.selected.rows_count, self._plan.needs
+        if not needs.reads_lists:
+            return rows
+        batch = list_reads.whole_batch(one.selected, one.shard.view.streams)
+        return max(rows, list_reads.elements_count(batch, needs))
+
     def _batches_of(self, one: ScanPart) -> Iterator[Batch]:
         selected = one.selected
         width = row_bytes(self._plan.needs.stored, selected.part)
-        return Part(selected.part, one.shard.view.streams).batches(selected.rows, width)
+        part = Part(selected.part, one.shard.view.streams)
+        sizes = list_reads.element_bytes(self._plan.needs, part.member_bytes)
+        for batch in part.batches(selected.rows, width):
+            yield from list_reads.bounded(batch, sizes)
 
     def _fits_into_cache(self) -> bool:
         stored, size_bytes, cache_bytes = self._plan.needs.stored, 0, 0
@@ -124,6 +138,7 @@ class Scan:
             if isinstance(part := one.selected.part, Segment):
                 size_bytes += one.selected.rows_count * sum(map(part.cached_row_bytes, stored))
                 cache_bytes = part.blocks.cache_bytes
+        size_bytes += self.rows_max * len(self._plan.needs.members) * _MEMBER_BYTES
         return size_bytes * _CACHE_SHARE_MAX <= cache_bytes
 
     def _columns(self, shard: ShardAtCut, batch: Batch) -> pa.RecordBatch:
@@ -131,7 +146,7 @@ class Scan:
             if batch.compact(name).null_count < len(batch):
                 raise unknown_values(name)
         causes = None if shard.changes is None else shard.changes.causes
-        return batch.record_batch(self._plan.needs, self.schema, causes)
+        return list_reads.record_batch(batch, self._plan.needs, self.schema, causes)
 
 
 def unknown_values(column: str) -> AlderError:

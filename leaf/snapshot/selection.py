@@ -14,7 +14,11 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.catalog import members
+from alder.catalog.field_types import ROW_COLUMN, column_name
 from alder.catalog.paths import CAUSES
+from alder.contract.flat_rows import ORDINALITY
+from leaf.format.shredding import member_type
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import RowIds, Streams, streams_of
 from leaf.rows.tombstones import Horizon, Mask, alive, is_member
@@ -30,11 +34,38 @@ COUNTING_COLUMN: Final = "counting"
 
 
 @dataclass(frozen=True, slots=True)
+class MemberColumn:
+    """A member column. With the tag ``list`` it is read as lists of structs with these fields."""
+
+    tag: str
+    path: str
+    fields: tuple[tuple[str, "MemberColumn"], ...] = ()
+
+    @property
+    def name(self) -> str:
+        """The name of the stored column."""
+        return column_name(self.tag, self.path)
+
+    def arrow_type(self, scalar: Callable[[str], pa.DataType] = member_type) -> pa.DataType:
+        """Its Arrow type, given that of each scalar column."""
+        if self.tag != members.LIST:
+            return pa.int64() if self.tag == ORDINALITY else scalar(self.name)
+        fields = [(name, one.arrow_type(scalar)) for name, one in self.fields]
+        return pa.list_(pa.struct(fields or [(ROW_COLUMN, pa.bool_())]))
+
+
+def list_paths(path: str) -> list[str]:
+    """The paths of the lists that lead from a document to the elements of the lists at a path."""
+    return [*list_paths(members.list_path(path)), path] if path else []
+
+
+@dataclass(frozen=True, slots=True)
 class ColumnNeeds:
     """The columns that a fragment needs from a shard.
 
     The attribute ``stored`` has the names of the columns to read from storage. Each flag requests a
-    column that is computed from the row id.
+    column that is computed from the row id. If ``unnested`` is the path of a list, there is one row
+    for each element. That and ``members`` are read by :mod:`leaf.query.list_reads`.
     """
 
     stored: tuple[str, ...]
@@ -43,6 +74,13 @@ class ColumnNeeds:
     offset: bool = False
     ordinal: bool = False
     causes: bool = False
+    members: tuple[MemberColumn, ...] = ()
+    unnested: str = ""
+
+    @property
+    def reads_lists(self) -> bool:
+        """True if the elements of any list are needed."""
+        return bool(self.members or self.unnested)
 
     @property
     def row_ids(self) -> bool:
@@ -62,6 +100,7 @@ class ColumnNeeds:
             fields.append((ORDINAL, pa.int64()))
         if self.causes:
             fields.append((CAUSES, pa.list_(pa.string())))
+        fields += [(one.name, one.arrow_type()) for one in self.members]
         return pa.schema(fields or [(COUNTING_COLUMN, pa.bool_())])
 
 
