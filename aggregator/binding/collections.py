@@ -2,11 +2,13 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import Final
 
+from aggregator.binding.lists import StoredLists
 from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement import tree
+from aggregator.statement.member_schema import MemberSchema
 from aggregator.statement.names import Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.values import time_zones, types
@@ -17,7 +19,7 @@ from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.sql.inner_strings import JSON_SCALARS, inner_key
 
 _FROM_JSON: Final = frozenset(
-    {"json", EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
+    {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
 )
 """Stored types in which every string inside a value has known spellings."""
 
@@ -71,12 +73,17 @@ class CollectionTable(Table):
         found = Value(
             node, known, parts, (lambda key: self._member(entry, key)) if has_members else None
         )
+        tags = self._names.members(entry)[1] if known.schema else frozenset()
+        # Lists of one type of scalar have their own columns, and are not among the members.
+        if known.schema and not any(tag.startswith("list") for tag in tags - {EMPTY_LIST}):
+            lists = StoredLists(self._reference, self._bindings)
+            found = replace(found, elements=partial(lists.of_field, entry.path, tags, known.schema))
         return time_zones.from_utc(found) if self._zoned else found
 
     def _member(self, entry: Field, key: str) -> Value:
         member = self._names.member(entry, key)
         known = self._names.members(entry)[0]
-        if known and types.matching(key, known) is None and not self._names.overflow:
+        if known and paths.matching(key, known) is None and not self._names.overflow:
             similar = [f"{entry.path}.{one}" for one in nearest_of(key, known)]
             self._bindings.warn(
                 f"{self._reference.name.name} has no field {member.path}, so it is NULL"
@@ -105,6 +112,13 @@ class CollectionTable(Table):
         return tree.column(self._reference.alias, self._bindings.column(self._reference, entry))
 
     def _type(self, entry: Field) -> Type:
+        known = self._stored_type(entry)
+        if known.kind is not Kind.MIXED or "json" not in self._names.members(entry)[1]:
+            return known
+        source = self._reference.collection, entry.path
+        return replace(known, schema=MemberSchema(self._bindings.assumptions, frozenset({source})))
+
+    def _stored_type(self, entry: Field) -> Type:
         known = named_type(entry.sql_type)
         if known.sql == "JSON":
             return self._json_type(entry)
@@ -130,9 +144,8 @@ class CollectionTable(Table):
     def _json_type(self, entry: Field) -> Type:
         members, tags = self._names.members(entry)
         if entry.types and not members:
-            origins = self._inner_origins(entry) | {JSON_SCALARS}
-            inner = replace(types.JSON, origins=origins, inner_origins=origins)
-            return replace(inner, element=inner)
+            origins = types.UNKNOWN_ORIGIN if entry.overflow else frozenset({JSON_SCALARS})
+            return replace(types.JSON, origins=origins, element=types.JSON)
         if not members:
             return types.JSON
 

@@ -120,19 +120,18 @@ class Expressions:
                 among = comparisons.among(context, operands[0], operands[1:])
                 return Value(tree.operation("OPERATOR_NOT", among), types.BOOLEAN)
             case "OPERATOR_IS_NULL" | "OPERATOR_IS_NOT_NULL":
-                return Value(plain, types.BOOLEAN)
-            case "OPERATOR_COALESCE" | "ARRAY_CONSTRUCTOR":
+                return Value({**node, "children": [coercions.presence(operands[0])]}, types.BOOLEAN)
+            case "OPERATOR_COALESCE":
+                return nested.one_of(context, operands, lambda nodes: {**node, "children": nodes})
+            case "ARRAY_CONSTRUCTOR":
                 nodes, common = nested.unified(context, operands)
-                is_list = node["type"] == "ARRAY_CONSTRUCTOR"
-                return Value(
-                    {**node, "children": nodes}, types.list_of(common) if is_list else common
-                )
+                return Value({**node, "children": nodes}, types.list_of(common))
             case "ARRAY_SLICE":
-                return nested.sliced(operands[0], operands[1:])
+                return nested.sliced(context, operands[0], operands[1:])
             case "OPERATOR_TRY":
                 return Value(plain, operands[0].type)
             case "GROUPING_FUNCTION":
-                keys = [instants.unconverted(one.node) for one in operands]
+                keys = [one.typed or instants.unconverted(one.node) for one in operands]
                 return Value({**node, "children": keys}, types.NUMBER)
         if any(one.type.has_dynamic for one in operands):
             raise unsupported(
@@ -162,10 +161,13 @@ class Expressions:
         checks = node["case_checks"]
         conditions = [self.condition(one["when_expr"], scope) for one in checks]
         results = [*(one["then_expr"] for one in checks), node["else_expr"]]
-        nodes, common = nested.unified(self.context, [self.value(one, scope) for one in results])
-        pairs = zip(conditions, nodes, strict=False)
-        made = [{"when_expr": condition, "then_expr": result} for condition, result in pairs]
-        return Value({**node, "case_checks": made, "else_expr": nodes[-1]}, common)
+
+        def build(nodes: list[tree.Node]) -> tree.Node:
+            pairs = zip(conditions, nodes, strict=False)
+            made = [{"when_expr": condition, "then_expr": result} for condition, result in pairs]
+            return {**node, "case_checks": made, "else_expr": nodes[-1]}
+
+        return nested.one_of(self.context, [self.value(one, scope) for one in results], build)
 
     def _arrow(self, node: tree.Node, scope: Scope) -> Value:
         """``json -> path``, which the parser takes for a lambda."""
@@ -255,6 +257,11 @@ class Expressions:
                 if key is not None:
                     found = Column("", key), parts[end:]
                     break
+        field, step, inside = parts[-1].partition("[]")
+        if found is None and step and (outer := self._resolved([*parts[:-1], field], scope)):
+            return Column(
+                parts[-1], nested.listed_members(self.context, self._members(outer).value, inside)
+            )
         if found is None:
             tables = [table for level in scope.chain() for table in level.tables]
             raise unknown_column(tables, parts)

@@ -16,7 +16,7 @@ from aggregator.statement.table_name import TableName
 from aggregator.values import coercions, comparisons, nested, types
 from aggregator.values.context import element_example
 from aggregator.values.types import Type
-from aggregator.values.value import Value
+from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import quote
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
@@ -34,6 +34,9 @@ class FromClause:
 
     def bound(self, node: tree.Node, scope: Scope) -> tree.Node:
         """The bound table; its columns are added to the scope. Raises AlderError."""
+        if published.MARK in node:
+            assumptions = self.expressions.outputs.bindings.assumptions
+            assumptions.published.update(published.member_paths(published.binding_of(node)))
         match node["type"]:
             case "BASE_TABLE":
                 return self._named_table(node, scope)
@@ -129,7 +132,7 @@ class FromClause:
         outputs = self.expressions.outputs
         name = str(node["function"]["function_name"]).lower()
         label, aliases = node["alias"] or name, node["column_name_alias"]
-        alias = self._alias(label)
+        alias, elements = self._alias(label), None
         if name in {"json_each", "json_tree"}:
             if not node["function"]["arguments"]:
                 raise AlderError(Reason.WRONG_TYPE, f"{name} needs a JSON value as its argument")
@@ -142,6 +145,10 @@ class FromClause:
                 key: Value(call, types.EXPLICIT_JSON if one.is_dynamic else one)
                 for key, one in self._columns_of(f"{name}('1')").items()
             }
+        elif name == "unnest" and len(arguments := tree.arguments(node["function"])) == 1:
+            elements = Elements.of(coercions.as_list(self.expressions.value(arguments[0], scope)))
+            call = tree.function(name, elements.source.node)
+            examples = {label: element_example(elements.source)}
         else:
             value = self.expressions.value(node["function"], scope)
             call = value.node
@@ -153,6 +160,8 @@ class FromClause:
             Column(key, Value(tree.column(alias, generated), example.type))
             for generated, (key, example) in zip(names, examples.items(), strict=True)
         ]
+        if elements is not None:
+            columns[0] = Column(label, elements.read(columns[0].value.node))
         unlisted = [] if aliases else [replace(columns[0], name=name)]
         if name.startswith("json"):
             unlisted = self._fixed_columns(alias, _JSON_UNLISTED)
@@ -167,8 +176,9 @@ class FromClause:
             )
         references = self.expressions.outputs.bindings.references
         begin = len(references)
-        inner = self.expressions.query(node["query"], scope, scope.ctes, closed=True).converted()
+        query = self.expressions.query(node["query"], scope, scope.ctes, closed=True)
         describes = node["show_type"] == "DESCRIBE"
+        inner = query.converted(typed=not describes)
         if describes:
             empty = [self._empty(reference) for reference in references[begin:]]
             inner = {**inner, "cte_map": {"map": [*empty, *inner["cte_map"]["map"]]}}
@@ -180,6 +190,7 @@ class FromClause:
 
     def _empty(self, reference: Reference) -> tree.Node:
         """A CTE without rows that takes the place of a collection."""
+        self.expressions.outputs.bindings.complete_lists(reference)
         columns = [
             f"NULL::{one.sql_type} AS {quote(name)}" for one, name in reference.columns.items()
         ]
@@ -286,7 +297,8 @@ def _with_stable_members(value: Value) -> Value:
         found = inner and inner(alike[0] if alike else key)
         return found and _with_stable_members(found)
 
-    return value if inner is None else replace(value, member=member)
+    is_in_list = value.type.schema is not None and value.type.schema.is_member
+    return value if inner is None or is_in_list else replace(value, member=member)
 
 
 def _unnamed(scope: Scope) -> str:

@@ -16,8 +16,9 @@ from aggregator.values.calls import Call
 from aggregator.values.context import element_example
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind
-from aggregator.values.value import Value
+from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import NULL_TYPE
+from alder.catalog.paths import matching
 
 if TYPE_CHECKING:
     from aggregator.binding.expressions import Expressions
@@ -116,7 +117,9 @@ def _window(expressions: "Expressions", node: tree.Node, scope: Scope) -> tree.N
     """The bound PARTITION BY, ORDER BY and frame of a window."""
     context = expressions.context
     partitions = [expressions.value(one, scope) for one in node["partitions"]]
-    made: tree.Node = {"partitions": [ordering.group_key(context, one).node for one in partitions]}
+    made: tree.Node = {
+        "partitions": [one.typed or ordering.group_key(context, one).node for one in partitions]
+    }
     distance = None
     for end in ("start", "end"):
         if node[f"{end}_expr"] is not None:
@@ -143,9 +146,7 @@ def _own(expressions: "Expressions", name: str, node: tree.Node, scope: Scope) -
         value = expressions.value(argument, scope)
         if name in GEO and argument["type"] == "STRUCT_EXTRACT":
             whole = expressions.value(argument["children"][0], scope).type
-            if whole.kind is Kind.OBJECT and not types.matching(
-                str(key_of(argument)), whole.fields()
-            ):
+            if whole.kind is Kind.OBJECT and not matching(str(key_of(argument)), whole.fields()):
                 return value.node, NULL_TYPE
         return value.node, "" if name == MATCH and value.kind is Kind.NULL else value.type.sql
 
@@ -175,7 +176,7 @@ def _macro(
         return None
     by_name = dict(zip(known[0].parameter_names, values, strict=True))
     found = expressions.value(body, Scope(variables=by_name))
-    if found.node != _substituted(body, by_name):
+    if found.typed or found.elements or found.node != _substituted(body, by_name):
         context.measure(found.node)
         return found
     arguments = [{"name": "", "expression": value.node} for value in values]
@@ -200,9 +201,14 @@ def _with_lambda(expressions: "Expressions", name: str, node: tree.Node, scope: 
     written = tree.arguments(lhs) if lhs["type"] == "FUNCTION" else [lhs]
     names = [str(one.get("column_names", [""])[0]).lower() for one in written]
 
+    is_stored = bool(listed.elements) and name != "list_reduce" and coercions.can_repeat(function)
+    elements = Elements.of(listed, is_stored)
+
     def applied(examples: list[Value]) -> tuple[Value, tree.Node]:
         with context.variables([*examples, *[_INDEX] * len(names)][: len(names)]) as variables:
             inner = {**scope.variables, **dict(zip(names, variables, strict=True))}
+            if is_stored and names:
+                inner[names[0]] = elements.read(variables[0].node)
             body = expressions.value(function["expr"], replace(scope, variables=inner))
         nodes = [one.node for one in variables]
         return body, nodes[0] if len(nodes) == 1 else tree.function("row", *nodes)
@@ -216,18 +222,34 @@ def _with_lambda(expressions: "Expressions", name: str, node: tree.Node, scope: 
         if result.has_dynamic:
             # DuckDB gives the start, the elements and the result of each step one type.
             def as_json(one: Value) -> Value:
-                return Value(coercions.json(one), types.JSON)
+                return Value(coercions.json(one), replace(types.JSON, schema=element.type.schema))
 
             listed, initial = context.mapped(listed, as_json), [*map(as_json, initial)]
             body, parameters = applied([as_json(element)] * 2)
-            body, result = as_json(body), types.JSON
+            body, result = as_json(body), as_json(body).type
     else:
+        listed = elements.source
         body, parameters = applied([element_example(listed)])
         result = listed.type if name == "list_filter" else types.list_of(body.type)
     step = coercions.boolean(body) if name == "list_filter" else body.node
     nodes = [listed.node, {**function, "lhs": parameters, "expr": step}]
     nodes += [one.node for one in initial]
-    return Value({**node, "arguments": [{"name": "", "expression": one} for one in nodes]}, result)
+    made = {**node, "arguments": [{"name": "", "expression": one} for one in nodes]}
+    if name == "list_filter":
+        return context.listed(elements.over(made))
+    if not (is_stored and _reads_only(body, parameters)):
+        return Value(made, result)
+
+    def read(element: tree.Node) -> Value:
+        return body.moved(lambda part: tree.replaced(part, "COLUMN_REF", lambda _: element))
+
+    return Value(made, result, elements=lambda: Elements(listed, read))
+
+
+def _reads_only(body: Value, parameter: tree.Node) -> bool:
+    """True if a lambda's result is read from the member columns of its only parameter."""
+    names = tree.column_names(body.node)
+    return bool(body.elements) and all(one == parameter.get("column_names") for one in names)
 
 
 def _without_receiver(node: tree.Node) -> tree.Node:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from aggregator.binding.scope import Column
 from aggregator.statement import instants, tree
 from aggregator.statement.scope import Bindings
-from aggregator.values import types
+from aggregator.values import coercions, types
 from aggregator.values.context import Context
 from aggregator.values.value import Value
 from alder.common_errors import unsupported
@@ -57,6 +57,8 @@ class Outputs:
             if name and name not in used:
                 used.add(name)
                 waiting += deferred.pop(name, ())
+            if "typed_as" in node:
+                used.add(node["typed_as"])
             if "select_list" in node:
                 lists.append(node["select_list"])
                 for item in node["select_list"]:
@@ -101,7 +103,7 @@ class Query:
 
         def outside(column: Column) -> Column:
             value = column.value
-            if value.node["type"] != "COLUMN_REF":
+            if value.node["type"] != "COLUMN_REF" and value.elements is None:
                 # Evaluating one member again could give another value, as with random().
                 value = replace(value, member=None)
 
@@ -114,14 +116,23 @@ class Query:
 
         return [outside(column) for column in self.columns]
 
-    def converted(self) -> tree.Node:
-        """A closed query as a SELECT in which stored timestamps are converted, too."""
-        if not any(instants.is_conversion(one.value.node) for one in self.columns):
+    def converted(self, typed: bool = False) -> tree.Node:
+        """A closed query as a SELECT in which stored timestamps are converted, too.
+
+        ``typed``: values from stored lists have their own types instead of JSON.
+        """
+
+        def outside(value: Value, column: tree.Node) -> tree.Node:
+            node = instants.converted_like(value.node, column)
+            return coercions.typed(Value(node, value.type)).node if typed else node
+
+        values = (one.value for one in self.columns)
+        if not any(instants.is_conversion(one.node) or one.type.scalar for one in values):
             return self.node
         alias = self.outputs.bindings.generated_name("t", "subquery")
         names = [self.outputs.bindings.generated_name("v", one.name) for one in self.columns]
         items = [
-            tree.named(instants.converted_like(one.value.node, tree.column(alias, name)), one.name)
+            tree.named(outside(one.value, tree.column(alias, name)), one.name)
             for one, name in zip(self.columns, names, strict=True)
         ]
         table = {**tree.subquery_table(self.node, alias), "column_name_alias": names}

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 from aggregator.statement import tree
 from aggregator.statement.names import did_you_mean, nearest_of
-from aggregator.values.types import matching
 from aggregator.values.value import Value
+from alder.catalog.paths import matching
 from alder.errors import AlderError, Reason
 
 if TYPE_CHECKING:

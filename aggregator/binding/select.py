@@ -139,12 +139,17 @@ class Select:
         if len(self._node["group_sets"]) > 1:
             groups = self._separated(groups, positions)
         self._query.node["group_expressions"] = [
-            instants.unconverted(value.node) if position is None else self._reference(position)
+            self._group_term(value, position)
             for value, position in zip(groups, positions, strict=True)
         ]
         if len(terms) != len(self._node["group_expressions"]):
             self._query.node["group_sets"] = [list(range(len(terms)))]
         return groups
+
+    def _group_term(self, key: Value, position: int | None) -> tree.Node:
+        if key.typed:
+            return key.typed
+        return instants.unconverted(key.node) if position is None else self._reference(position)
 
     def _separated(self, groups: list[Value], positions: list[int | None]) -> list[Value]:
         """Makes equal items different keys. The alias of such an item then means its own key."""
@@ -191,7 +196,7 @@ class Select:
         # With GROUP BY ALL, DuckDB would not let a sort key be computed from a group key.
         made["aggregate_handling"] = "STANDARD_HANDLING"
         if keys:
-            made["group_expressions"] = [self._reference(at) for at in keys]
+            made["group_expressions"] = [self._group_term(self._bound[at].value, at) for at in keys]
             made["group_sets"] = [list(range(len(keys)))]
         return [*groups, *(self._bound[at].value for at in keys)]
 
@@ -259,7 +264,14 @@ class Select:
         )
         for column in query.columns:
             if is_grouped or _decides_rows(column.value.node):
-                query.export(column.value.node, column.name, optional=False)
+                for part in [column.value.node] if is_grouped else _row_sources(column.value):
+                    query.export(part, column.name, optional=False)
+
+
+def _row_sources(value: Value) -> list[tree.Node]:
+    """What an item must compute even if it is unused. For a stored element, that is no member."""
+    calls = [one for one in tree.walk(value.node) if tree.function_name(one) in CHANGING_ROWS]
+    return calls if value.elements and calls else [value.node]
 
 
 def _aggregates(node: tree.Node) -> bool:

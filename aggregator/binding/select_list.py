@@ -4,6 +4,7 @@
 first seen. `object.*` gives the members of an object.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from itertools import compress
 from typing import Final
@@ -13,8 +14,9 @@ from aggregator.binding.scope import Joined, Scope, bound_node, first_occurrence
 from aggregator.statement import published, tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.syntax import EXPRESSION_DEPTH_MAX, Parser
-from aggregator.values.types import Kind, Type, position_of
+from aggregator.values.types import NULL, Kind, Type, member_type, position_of
 from alder.catalog import paths
+from alder.catalog.members import LIST
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 
@@ -52,7 +54,7 @@ def expand(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Item
         raise AlderError(Reason.WRONG_TYPE, "* needs a FROM clause; name a table or the columns")
     tables = scope.named(relation) if relation else scope.tables
     if not tables:
-        return _edited(_inside(relation, scope, expressions), star, False)
+        return _edited(_inside(star, scope, expressions), star, False)
     own = ((table, column, None) for table in tables for column in table.columns())
     items = [
         Item(column.name, bound_node(column), table.alias, is_field=column.is_field, joined=joined)
@@ -61,8 +63,9 @@ def expand(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Item
     return _edited(items, star, any(table.is_open for table in tables))
 
 
-def _inside(name: str, scope: Scope, expressions: Expressions) -> list[Item]:
+def _inside(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Item]:
     """The columns of ``object.*``."""
+    name = star["relation_name"]
     found = scope.find([name])
     if found is None:
         if empty := next((table for table in scope.tables if table.is_open), None):
@@ -70,30 +73,39 @@ def _inside(name: str, scope: Scope, expressions: Expressions) -> list[Item]:
         hint = did_you_mean(nearest_of(name, (table.alias for table in scope.tables))[:1])
         raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no {name} after FROM{hint}")
     known = found[0].value.type
-    if not _has_members(known):
+    if not _fields(known, star):
         raise unsupported(
-            f"{name}.* needs a struct or an object whose members are known, which those inside "
-            f"lists are not; name the members, as in {name}.member"
+            f"{name}.* needs a struct or an object whose members are known; "
+            f"name the members, as in {name}.member"
         )
-    return _members(tree.column(name), known, 1, "", False)
+    return _members(star, tree.column(name), known, 1, "", False)
 
 
-def _has_members(known: Type) -> bool:
-    return (known.kind is Kind.STRUCT or known.is_dynamic) and bool(known.fields())
+def _fields(known: Type, item: tree.Node) -> Mapping[str, Type]:
+    """The members of a struct or object that a `*` or an UNNEST expands."""
+    schema = known.schema
+    if schema and schema.sources and schema.is_member and LIST not in known.tags:
+        keys = schema.expanded(item.get(published.MEMBERS))
+        return {key: member_type(schema.member(key)[1]) for key in keys}
+    return known.fields() if known.kind is Kind.STRUCT or known.is_dynamic else {}
 
 
-def _members(node: tree.Node, known: Type, depth: int, prefix: str, qualify: bool) -> list[Item]:
+def _members(
+    item: tree.Node, node: tree.Node, known: Type, depth: int, prefix: str, qualify: bool
+) -> list[Item]:
     """The members of a struct or object, and those of nested ones down to ``depth``."""
     found = []
-    for key, inner in known.fields().items():
+    for key, inner in _fields(known, item).items():
         position = position_of(key)
         index = (
             tree.constant("INTEGER", str(position)) if position else tree.constant("STRING", key)
         )
         member = tree.operation("ARRAY_EXTRACT", node, index)
         name = prefix + (f"element{position}" if position else key or paths.escape(key))
-        if depth > 1 and _has_members(inner) and inner.element is None:
-            found += _members(member, inner, depth - 1, f"{name}." if qualify else "", qualify)
+        if depth > 1 and _fields(inner, item) and inner.element is None:
+            found += _members(
+                item, member, inner, depth - 1, f"{name}." if qualify else "", qualify
+            )
         else:
             found.append(Item(name, member, is_field=known.is_dynamic))
     return found
@@ -112,14 +124,25 @@ def unnested(item: tree.Node, scope: Scope, expressions: Expressions) -> list[It
     if options.get("max_depth", "").isdecimal():
         depth = int(options["max_depth"])
     known, lists = expressions.value(node, scope).type, 0
-    while known.kind is Kind.LIST and known.element is not None and lists < depth:
-        known, lists = known.element, lists + 1
-    if lists == depth or known.element is not None or not _has_members(known):
+    while lists < depth and (known.kind is Kind.LIST or (depth > 1 and LIST in known.tags)):
+        known, lists = known.extracted if known.is_dynamic else known.element or NULL, lists + 1
+        if known.is_dynamic and known.tags != {LIST}:
+            break
+    is_last = lists == depth or known.element is not None or not _fields(known, item)
+    if lists and known.schema and depth > 1:
+        # DuckDB does not unnest the lists inside JSON, so it gets one flat list.
+        for _ in range(1, lists):
+            node = tree.function("flatten", node)
+        node = tree.function("unnest", node)
+        if is_last:
+            name = item["alias"] or default_name(item, expressions.context.parser)
+            return [Item(name, node, is_alias=bool(item["alias"]))]
+    elif is_last:
         return []
-    if lists:
+    elif lists:
         levels = {"name": "max_depth", "expression": tree.constant("INTEGER", str(lists))}
         node = {**item, "alias": "", "arguments": [first, levels] if lists > 1 else [first]}
-    return _members(node, known, depth - lists, "", options.get("keep_parent_names") in _TRUE)
+    return _members(item, node, known, depth - lists, "", options.get("keep_parent_names") in _TRUE)
 
 
 def _option(node: tree.Node) -> str:

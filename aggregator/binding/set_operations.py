@@ -15,6 +15,7 @@ from aggregator.statement import barriers, instants, tree
 from aggregator.values import casts, coercions, nested, ordering, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog.paths import matching
 from alder.errors import AlderError, Reason
 
 _NULL = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
@@ -79,7 +80,12 @@ class _Union:
                 for sql in dict.fromkeys(sql for one in known for sql in one.parts)
             }
             whole = self._add(label, [one.node for one in values])
-            return Value(whole, replace(known[0].type, origins=origins), parts)
+            common = types.common_type(one.type for one in known)
+            common = replace(common, sql=known[0].type.sql, origins=origins)
+            typed = None
+            if common.scalar:
+                typed = self._add(label, [coercions.typed(one).node for one in values])
+            return Value(whole, common, parts, typed=typed)
         if any(one.kind is Kind.TEXT for one in known) and not any(
             one.type.is_dynamic for one in known
         ):
@@ -132,7 +138,7 @@ def _aligned_by_name(inputs: list[list[Column]]) -> list[list[Column]]:
         exact = {column.name for column in columns}
         by_name.append({})
         for column in columns:
-            name = types.matching(column.name, every) or column.name
+            name = matching(column.name, every) or column.name
             name = column.name if name in exact else name
             if name in by_name[-1]:
                 raise AlderError(
@@ -164,7 +170,7 @@ def _by_position(
         names = term.get("column_names", ())
         for columns in inputs if len(names) == 1 else ():
             own = [column.name for column in columns]
-            if (name := types.matching(names[0], own)) is not None:
+            if (name := matching(names[0], own)) is not None:
                 return tree.constant("INTEGER", str(own.index(name) + 1))
         for query, columns in zip(written, inputs, strict=False):
             items = [tree.identity(item) for item in query.get("select_list", ())]

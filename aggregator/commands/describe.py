@@ -4,13 +4,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from aggregator import status
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import only_table, reader_after
 from aggregator.execution.model import Run
-from aggregator.statement.names import SYSTEM_TYPES
+from aggregator.gather.routing import Route
+from aggregator.reads.plan import State
+from aggregator.statement import member_schema
+from aggregator.statement.names import SYSTEM_TYPES, Names
 from alder.catalog.field_types import quote
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
+from alder.sql.inner_strings import structure_key
 from alder.sql.tokens import Token
 
 
@@ -52,15 +55,31 @@ class Describe:
     name: str
 
     async def run(self, run: Run, server: Server) -> Answer:
-        """Returns one row per column. For a collection, the system columns come last."""
+        """Returns one row per column or member of a list. The system columns come last."""
         if await server.queries.views([self.name]):
             run.sql = f"SELECT * FROM {quote(self.name)}"
             schema = await server.queries.columns(run)
             return Answer.of_rows(
                 self.result, ((one.name, one.metadata[SQL_TYPE_KEY].decode(), []) for one in schema)
             )
-        answer = await status.described(server.queries, self.name, server.queries.left_s(run))
-        rows = [(column.path, column.sql_type, list(column.types)) for column in answer.columns]
+        queries = server.queries
+
+        async def columns(route: Route, state: State) -> list[tuple[str, str, list[str]]]:
+            fields = state.schema.fields
+            keys = {path: structure_key(path) for path, tags in fields.items() if "json" in tags}
+            known = None
+            if keys and not state.schema.overflow:
+                known = await queries.scatter.spellings_of(
+                    route, [*keys.values()], queries.left_s(run)
+                )
+            found = []
+            for path, entry in Names(state.schema).by_path():
+                found.append((path, entry.sql_type.strip('"'), sorted(fields[path])))
+                if known is not None and path in keys:
+                    found += member_schema.described(known.paths[keys[path]], path)
+            return found
+
+        rows = await queries.on_replicas(self.name, queries.left_s(run), columns)
         rows += [(name, sql_type, []) for name, sql_type in SYSTEM_TYPES.items()]
         return Answer.of_rows(self.result, rows)
 

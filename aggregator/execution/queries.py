@@ -24,7 +24,6 @@ from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import (
     AggregatorSettings,
     Answered,
-    Cut,
     Prepared,
     Run,
     left_s,
@@ -157,7 +156,8 @@ class Queries:
         has no number yet, the method also fills in the table list ``reads``. A stored version keeps
         its existing bindings.
         """
-        at, columns = await self._dry_run(replace(run, sql=version.sql, version=version))
+        prepared, columns = await self._dry_run(replace(run, sql=version.sql, version=version))
+        at = prepared.at
         statement = await self._statements.statement(version.sql)
         if not version.number:
             reads = views.reads(statement.tables, self._metadata.snapshot)
@@ -178,7 +178,9 @@ class Queries:
                 statement.statement.node, version, columns.names, fields
             )
         )
-        return replace(version, tables=tables), columns
+        return replace(
+            version, tables=published.with_members(tables, prepared.plan.members)
+        ), columns
 
     async def _view_columns(self, run: Run, name: str, earlier: BoundTable | None) -> list[Keys]:
         """Returns the column names of a view.
@@ -188,12 +190,15 @@ class Queries:
         sql = f"SELECT * FROM {quote(name)}"
         version = Version(0, sql, tables=(earlier,) if earlier else ())
         request = query_pb2.ExecuteRequest()
-        at, columns = await self._dry_run(replace(run, sql=sql, request=request, version=version))
-        if "_doc" in columns.names and not all(one.schema.fields for one in at.states.values()):
+        prepared, columns = await self._dry_run(
+            replace(run, sql=sql, request=request, version=version)
+        )
+        states = prepared.at.states.values()
+        if "_doc" in columns.names and not all(one.schema.fields for one in states):
             return []
         return [(column,) for column in columns.names]
 
-    async def _dry_run(self, run: Run) -> tuple[Cut, pa.Schema]:
+    async def _dry_run(self, run: Run) -> tuple[Prepared, pa.Schema]:
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
         request.plan_class = PlanClass.GATHER
@@ -206,7 +211,7 @@ class Queries:
         result = await combine(
             self._engine, self._finishing, plan.sql, inputs, plan.user_names, run.zone, True
         )
-        return prepared.at, in_zone(result, plan.instants, run.zone).schema
+        return prepared, in_zone(result, plan.instants, run.zone).schema
 
     async def with_parser(self, call: Callable[[Parser], T]) -> T:
         """Calls a function with a parser on a planning thread. It must have no side effects."""

@@ -35,7 +35,8 @@ from alder.common_errors import over_memory, unavailable
 from alder.contract.fragment_answer import Take
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
-from alder.sql.spellings import NONE, merged
+from alder.sql.inner_strings import merged_for, structure_path
+from alder.sql.spellings import NONE
 from alder.v1 import leaf_pb2
 
 LATE_SHARE: Final = 1 / 3
@@ -189,11 +190,12 @@ class Scatter:
         kind = collection.collection_id, "spellings"
         call = Call(ask, kind, delay_s_max=timeout_s * LATE_SHARE)
         found = dict.fromkeys(paths, NONE)
+        of_members = any(map(structure_path, paths))
         for answer in await self._hedger.ask_all(route, call):
-            if not answer.knows_spellings:
+            if not (answer.knows_members if of_members else answer.knows_spellings):
                 return None
             for path, own in zip(paths, answer.spellings, strict=True):
-                found[path] = merged(found[path], frozenset(own.flags))
+                found[path] = merged_for(path, found[path], frozenset(own.flags))
         return self.spellings.learn(collection.collection_id, found)
 
     async def _positions(
@@ -266,7 +268,7 @@ class Scatter:
                 answer = await client.answer(own, take, timeout_s, unfinished)
             if answer.release is not None:
                 budget.streams.callback(answer.release)
-            if not answer.trailer.knows_spellings and _assumes_spellings(request):
+            if _is_unchecked(request, answer.trailer):
                 raise AlderError(
                     Reason.UNAVAILABLE if hedge else Reason.SCHEMA_CHANGED,
                     f"{leaf_of(leaf)} runs an older release than the plan needs; try again",
@@ -354,8 +356,13 @@ def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
     return request.collection_id, shape, tuple(one.path for one in fragment.columns)
 
 
-def _assumes_spellings(request: leaf_pb2.FragmentRequest) -> bool:
+def _is_unchecked(request: leaf_pb2.FragmentRequest, trailer: leaf_pb2.FragmentTrailer) -> bool:
+    """True if a leaf of an older release has ignored what the plan assumes."""
+    if trailer.knows_members:
+        return False
     columns = (*request.fragment.columns, *request.joined.columns)
+    if trailer.knows_spellings:
+        return any(one.spellings.keys for one in columns)
     return any(one.HasField("spellings") for one in columns)
 
 

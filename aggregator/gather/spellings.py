@@ -5,7 +5,8 @@ from collections.abc import Iterable, Mapping, Set
 from typing import Final
 
 from aggregator.statement.assumptions import KnownSpellings
-from alder.sql.spellings import NONE, Spellings, merged
+from alder.sql.inner_strings import merged_for
+from alder.sql.spellings import NONE, Spellings
 
 PATHS_MAX: Final = 4_096
 """If more paths of one collection would be remembered, the earlier ones are forgotten."""
@@ -35,7 +36,9 @@ class SpellingsMemory:
         if len(widest.keys() | reported.keys()) > PATHS_MAX:
             widest.clear()
             self.expire([collection_id])
-        found = {path: merged(widest.get(path, NONE), own) for path, own in reported.items()}
+        found = {
+            path: merged_for(path, widest.get(path, NONE), own) for path, own in reported.items()
+        }
         widest.update(found)
         known = self.of(collection_id)
         grown = any(known.paths.get(path, own) != own for path, own in found.items())

@@ -294,6 +294,7 @@ class PlanCache:
             assumed=frozenset(bound.bindings.assumptions.used),
             instants=bound.instants,
             warnings=bound.bindings.warnings(),
+            members=tuple(bound.bindings.assumptions.resolved),
         )
 
 

@@ -21,7 +21,7 @@ from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
 from alder.catalog.field_types import ROW_COLUMN
 from alder.contract.plan_classes import PlanClass
-from alder.sql.inner_strings import key_for, split_key
+from alder.sql.inner_strings import key_for
 from alder.sql.spellings import ANY, Spellings
 from alder.v1 import leaf_pb2
 
@@ -101,19 +101,7 @@ def fragment(
 
     return leaf_pb2.Fragment(
         sql=sql,
-        columns=[
-            leaf_pb2.ColumnBinding(
-                name=name,
-                path=entry.path,
-                sql_type=entry.sql_type,
-                types=entry.types,
-                overflow=entry.overflow,
-                other_types=entry.others,
-                spellings=_assumed(bindings, reference, entry),
-            )
-            for entry, name in reference.columns.items()
-            if read is None or name in read
-        ],
+        columns=_columns(bindings, reference, read),
         terms=[
             *terms(plain, bindings.field_of),
             *string_time_terms.terms(plain, bindings.field_of, spellings),
@@ -138,16 +126,34 @@ def describe_conditions(
     made.conditions_complete = len(made.conditions) == len(conditions)
 
 
-def _assumed(bindings: Bindings, reference: Reference, entry: Field) -> leaf_pb2.Spellings | None:
-    """The spellings that the plan assumes for a column's strings, if it assumes any."""
-    used = bindings.assumptions.used
-    assumed = used.get((reference.collection, key_for(entry.path, entry.types)))
-    members = {
-        member: leaf_pb2.Spellings(flags=sorted(spellings))
-        for (collection, key), spellings in used.items()
-        for path, member in [split_key(key)]
-        if member and (collection, path) == (reference.collection, entry.path)
-    }
-    if (assumed is None and not members) or not entry.types:
-        return None
-    return leaf_pb2.Spellings(flags=sorted(ANY if assumed is None else assumed), members=members)
+def _columns(
+    bindings: Bindings, reference: Reference, read: Container[str] | None
+) -> list[leaf_pb2.ColumnBinding]:
+    """Describes the input columns of a fragment, with what the plan assumes about their values."""
+    found = []
+    for entry, name in reference.columns.items():
+        if read is None or name in read:
+            found.append(_binding(name, entry))
+            key = reference.collection, key_for(entry.path, entry.types)
+            if entry.types and (assumed := bindings.assumptions.used.get(key)) is not None:
+                found[-1].spellings.CopyFrom(leaf_pb2.Spellings(flags=sorted(assumed)))
+    if about_members := bindings.assumptions.about_members(reference.collection):
+        # An assumption can make an expression constant, so that no column is left to carry it.
+        found = found or [_binding(f"{bindings.prefix}p", Field("_partition", "INTEGER"))]
+        if not found[0].HasField("spellings"):
+            found[0].spellings.flags.extend(sorted(ANY))
+        for path, flags in about_members.items():
+            found[0].spellings.keys[path].CopyFrom(leaf_pb2.Spellings(flags=sorted(flags)))
+    return found
+
+
+def _binding(name: str, entry: Field) -> leaf_pb2.ColumnBinding:
+    return leaf_pb2.ColumnBinding(
+        name=name,
+        path=entry.path,
+        sql_type=entry.sql_type,
+        types=entry.types,
+        overflow=entry.overflow,
+        other_types=entry.others,
+        members=[_binding(*member) for member in entry.members],
+    )

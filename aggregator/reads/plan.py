@@ -79,7 +79,8 @@ class Plan:
     ``instants``: the positions of result columns in UTC that stand for a TIMESTAMPTZ.
     ``whole_sql``: the statement with its aggregates in one step, for use if their tables have rows
     instead of partials. In a plan of the class `partials`, that table is named `rows`.
-    ``warnings``: what the statement probably gets wrong, although it can run.
+    ``warnings``: what the statement probably gets wrong, although it can run. ``members``: the
+    members of lists to which a view with this statement is bound.
     """
 
     plan_class: PlanClass
@@ -95,6 +96,7 @@ class Plan:
     instants: tuple[int, ...] = ()
     whole_sql: str = ""
     warnings: tuple[str, ...] = ()
+    members: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

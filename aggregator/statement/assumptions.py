@@ -1,8 +1,10 @@
-"""What a plan assumes about the spellings of stored strings (:mod:`alder.sql.spellings`)."""
+"""What a plan assumes about the spellings of stored strings, and about the structure of lists."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from alder.catalog import members
+from alder.sql.inner_strings import structure_key
 from alder.sql.spellings import ANY, Spellings
 
 StringPath = tuple[str, str]
@@ -24,12 +26,19 @@ class KnownSpellings:
 class Assumptions:
     """Gives spellings to the planner, and records which it used and which were missing.
 
-    ``known`` omits the collections whose leaves can't report or check spellings.
+    ``known`` omits the collections whose leaves can't report or check spellings. ``consulted``:
+    the paths whose flags in a structure the plan depends on.
+
+    ``resolved``: the member paths that the statement reads by another spelling, and after a ``*``
+    those that it expands. A view stores these, and they are ``published`` when it is read.
     """
 
     known: Mapping[str, KnownSpellings] = field(default_factory=dict)
     used: dict[StringPath, Spellings] = field(default_factory=dict)
     missing: set[StringPath] = field(default_factory=set)
+    consulted: set[StringPath] = field(default_factory=set)
+    resolved: dict[str, None] = field(default_factory=dict)
+    published: set[str] = field(default_factory=set)
 
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings that the plan may assume for the strings at a path."""
@@ -40,4 +49,22 @@ class Assumptions:
             self.missing.add((collection, path))
             return ANY
         self.used[collection, path] = found
+        return found
+
+    def structure(self, collection: str, path: str) -> members.Structure | None:
+        """The structure of the field that a path lies in; None if it is not known."""
+        found = self.spellings(collection, structure_key(members.field_path(path)))
+        if found >= ANY:
+            return None
+        self.consulted.add((collection, path))
+        return found
+
+    def about_members(self, collection: str) -> dict[str, frozenset[str]]:
+        """What leaves must check about the members of a collection's lists, by key."""
+        used = {key: flags for (one, key), flags in self.used.items() if one == collection}
+        found = {key: flags for key, flags in used.items() if members.is_member(key)}
+        for one, path in self.consulted:
+            if one == collection:
+                structure = used[structure_key(members.field_path(path))]
+                found[structure_key(path)] = members.narrowed(structure, path)
         return found

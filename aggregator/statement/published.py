@@ -14,7 +14,7 @@ the binding of an outer view never changes which rows the inner view returns.
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import astuple, dataclass
+from dataclasses import astuple, dataclass, replace
 from typing import Final
 
 from aggregator.statement import tables_read, tree
@@ -22,11 +22,13 @@ from aggregator.statement.access import key_of, steps
 from aggregator.statement.names import ANY_KEY, Keys, folded, is_reserved, needs_publishing, path_of
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.table_name import TableName
-from alder.catalog import paths
+from alder.catalog import members, paths
 from alder.catalog.definitions import BoundTable, Version
 
 MARK: Final = "published"
 """The key under which a node carries its binding as JSON text. The engine ignores unknown keys."""
+MEMBERS: Final = "published_members"
+"""The key under which a ``*`` or an UNNEST carries the members of lists that it may expand."""
 _TABLES: Final = ("BASE_TABLE", "SUBQUERY", "JOIN")
 
 
@@ -47,6 +49,8 @@ def marked(query: tree.Node, version: Version) -> tree.Node:
 
     def mark_joins(node: tree.Node) -> tree.Node:
         node = tree.mapped(node, mark_joins)
+        if node.get("relation_name") or tree.function_name(node) == "unnest":
+            return {**node, MEMBERS: member_paths(version.tables[0])}
         if _is_natural(node) and all(MARK in one for one in _joined(node)):
             known = [path for one in _joined(node) for path in binding_of(one).paths]
             return {**node, MARK: json.dumps(astuple(BoundTable("", tuple(known))))}
@@ -64,6 +68,16 @@ def binding_of(node: tree.Node) -> BoundTable:
     """Returns the stored name binding that :func:`marked` attached to a table or join node."""
     name, known, reserved, by_position = json.loads(node[MARK])
     return BoundTable(name, tuple(known), tuple(reserved), by_position)
+
+
+def member_paths(bound: BoundTable) -> list[str]:
+    """The members of lists that a version is bound to; see ``Assumptions.resolved``."""
+    return [one for one in bound.reserved if members.is_member(one)]
+
+
+def with_members(tables: Iterable[BoundTable], resolved: Sequence[str]) -> tuple[BoundTable, ...]:
+    """Adds members of lists to the reserved names, where earlier releases ignore them."""
+    return tuple(replace(one, reserved=(*one.reserved, *resolved)) for one in tables)
 
 
 def known_columns(node: tree.Node, columns: Iterable[str]) -> list[str]:

@@ -7,7 +7,7 @@ handle case, dots or keywords.
 
 import itertools
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from aggregator.functions.text_statistics import Statistic, Statistics
@@ -15,10 +15,13 @@ from aggregator.statement import tree
 from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.names import Field, Names
 from aggregator.statement.table_name import TableName
-from alder.catalog import paths
+from alder.catalog import members, paths
+from alder.catalog.field_types import ROW_COLUMN
 from alder.sql.spellings import Spellings
 
 WARNINGS_MAX: Final = 10
+EMPTY_STRUCT: Final = f"STRUCT({ROW_COLUMN} BOOLEAN)"
+"""The type of a list's elements while none of their members is read."""
 CLOCK_COLUMNS: Final = frozenset(
     {"current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"}
 )
@@ -32,6 +35,8 @@ class Reference:
     table: str
     alias: str
     columns: dict[Field, str] = field(default_factory=dict)
+    members: dict[Field, str] = field(default_factory=dict)
+    """The member columns, which are fields of the structs in some of ``columns``."""
 
     @property
     def name(self) -> TableName:
@@ -64,7 +69,7 @@ class Bindings:
         self._fields: dict[str, Field] = {}
         self._tables: set[str] = set()
         self._labels: dict[str, str] = {}
-        self._warnings: dict[str, str] = {}
+        self._warnings: dict[str, set[str]] = {}
         # DESCRIBE removes its references, but their names stay in the tree.
         self._numbers = itertools.count()
 
@@ -100,23 +105,50 @@ class Bindings:
         self.references[:] = [one for one in self.references if one.table in used]
         for one in self.references:
             one.columns = {entry: name for entry, name in one.columns.items() if name in used}
+            one.members = {entry: name for entry, name in one.members.items() if name in used}
+            self.complete_lists(one)
+
+    def complete_lists(self, reference: Reference) -> None:
+        """Gives the lists of a reference their final types, once all their members are known."""
+        by_list: dict[str, list[str]] = {}
+        for entry, name in reference.members.items():
+            by_list.setdefault(members.list_path(entry.path), []).append(name)
+
+        def completed(name: str) -> Field:
+            entry = self._fields[name]
+            if entry.types == (members.LIST,) and entry.path in by_list:
+                inner = tuple((one, completed(one)) for one in by_list[entry.path])
+                fields = ", ".join(f"{one} {own.sql_type}" for one, own in inner)
+                self._fields[name] = replace(entry, sql_type=f"STRUCT({fields})[]", members=inner)
+            return self._fields[name]
+
+        if by_list:
+            reference.columns = {completed(name): name for name in reference.columns.values()}
 
     def column(self, reference: Reference, wanted: Field) -> str:
         """The generated column name for a field of a reference. The first call adds the column."""
-        if wanted not in reference.columns:
-            name = f"{self.prefix}{len(self._fields)}"
+        return self._named(reference.columns, wanted)
+
+    def member(self, reference: Reference, wanted: Field) -> str:
+        """The generated name of the struct field that holds a member column."""
+        return self._named(reference.members, wanted)
+
+    def _named(self, names: dict[Field, str], wanted: Field) -> str:
+        if wanted not in names:
+            name = names[wanted] = f"{self.prefix}{len(self._fields)}"
             self._fields[name] = wanted
-            reference.columns[wanted] = name
-        return reference.columns[wanted]
+        return names[wanted]
 
     def warn(self, message: str, column: str = "") -> None:
         """Adds a warning. One about a generated ``column`` applies only if that is read."""
-        self._warnings[message] = column
+        self._warnings.setdefault(message, set()).add(column)
 
     def warnings(self) -> tuple[str, ...]:
         """The first warnings about the bound statement."""
-        read = {"", *(name for one in self.references for name in one.columns.values())}
-        return tuple(text for text, name in self._warnings.items() if name in read)[:WARNINGS_MAX]
+        read = {""}
+        for one in self.references:
+            read.update(one.columns.values(), one.members.values())
+        return tuple(text for text, names in self._warnings.items() if names & read)[:WARNINGS_MAX]
 
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings of the strings at a path, which leaves then check for the plan.
@@ -142,4 +174,6 @@ class Bindings:
 
     def user_names(self) -> dict[str, str]:
         """Maps generated names to the user's names and field paths, for messages."""
-        return self._labels | {name: entry.path for name, entry in self._fields.items()}
+        return self._labels | {
+            name: members.shown(entry.path) for name, entry in self._fields.items()
+        }

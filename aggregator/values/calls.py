@@ -152,8 +152,7 @@ def _number_or_time(
     unclear = [call.arguments[at] for at in positions if coercions.is_flexible(call.arguments[at])]
     contents = []
     for value in unclear:
-        is_known = value.type.is_member or (value.type.origins and not value.type.has_no_schema)
-        origins = value.type.origins if is_known else types.UNKNOWN_ORIGIN
+        origins = value.type.origins or types.UNKNOWN_ORIGIN
         has_strings = not value.parts or "VARCHAR" in value.parts
         spellings = context.spellings(origins) if has_strings else frozenset()
         times = text_times.has_times(spellings) or coercions.parts_of(value, Kind.TIME)

@@ -11,11 +11,13 @@ from math import isfinite
 from typing import Final
 
 from aggregator.statement import instants, tree
+from aggregator.statement.security import is_volatile
 from aggregator.statement.templates import filled
 from aggregator.values import time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, named_type, position_of
 from aggregator.values.value import Value
+from alder.catalog.paths import matching
 from alder.sql import text_times
 
 _NUMBER: Final = re.compile(r"\s*([+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?)\s*\Z", re.ASCII)
@@ -57,6 +59,34 @@ def is_flexible(value: Value) -> bool:
     return value.type.is_dynamic or (value.kind is Kind.TEXT and value.literal is None)
 
 
+def typed(value: Value) -> Value:
+    """A value from stored lists in the one type that it always has; any other value as it is."""
+    scalar = value.type.scalar
+    if not scalar:
+        return value
+    node = value.typed or tree.cast(filled(_UNQUOTED, json(value)), scalar)
+    return Value(node, value.type.typed, value.parts if len(value.parts) > 1 else {})
+
+
+def from_typed(node: tree.Node, known: Type) -> Value:
+    """The inverse of :func:`typed`, for a value of the type ``known``."""
+    whole = _to_json(node) if known.sql == "JSON" else tree.cast(node, known.sql)
+    return Value(whole, known, typed=node if can_repeat(node) else None)
+
+
+def can_repeat(*nodes: tree.Node) -> bool:
+    """True if expressions may be evaluated once for each member or type of a value."""
+    parts = (part for node in nodes for part in tree.walk(node))
+    return not any(part.get("type") == "SUBQUERY" for part in parts) and not any(
+        map(is_volatile, nodes)
+    )
+
+
+def presence(value: Value) -> tree.Node:
+    """The cheapest expression that is NULL where the value is NULL."""
+    return value.typed or value.present or value.node
+
+
 def sent_numbers(value: Value) -> list[tree.Node]:
     """The expressions for a dynamic value where it was sent as a number."""
     if value.parts:
@@ -77,7 +107,7 @@ def sent_string(value: Value) -> Value | None:
 
 def sent_rest(value: Value) -> tree.Node | None:
     """The JSON of a mixed value where it is no number, string or time; None if it never is."""
-    if value.parts:
+    if value.parts or value.type.scalar not in {"", "BOOLEAN"}:
         return value.parts.get("JSON")
     return filled(_JSON_REST, json(value))
 
@@ -105,6 +135,8 @@ def text(value: Value) -> tree.Node:
     """The value as a string. A JSON string loses its quotes."""
     if value.kind is Kind.TEXT:
         return value.node
+    if value.typed and value.type.scalar != "DOUBLE":
+        return text(typed(value))
     if value.parts:
         parts = (Value(one, named_type(sql)) for sql, one in value.parts.items())
         return tree.first_of([text(one) for one in parts])
@@ -125,6 +157,11 @@ def _parsed(
     if not is_flexible(value):
         return value.node
     origins = value.type.origins or types.UNKNOWN_ORIGIN
+    if value.type.scalar == "VARCHAR":
+        value = typed(value)
+    elif value.type.typed.kind is kind:
+        node = typed(value).node
+        return node if value.type.scalar == sql_type else tree.cast(node, sql_type)
     if not value.parts:
         is_text = value.kind is Kind.TEXT
         string = value.node if is_text else filled(_UNQUOTED, json(value))
@@ -148,6 +185,8 @@ def integer(value: Value, sql_type: str = "BIGINT") -> tree.Node:
     """The value as an integer of this type, if it is a whole number."""
     if not (is_flexible(value) or value.type.coerced):
         return value.node
+    if value.type.scalar == "BIGINT":
+        return tree.cast(typed(value).node, sql_type, attempt=True)
     whole = filled(_WHOLE.format(sql_type), number(value))
     if value.type.coerced:
         return whole
@@ -161,6 +200,7 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
     """
     if not is_flexible(value):
         return value
+    value = typed(value) if value.type.scalar == "VARCHAR" else value
     is_zoned = bool(context.zone) and time_zones.has_instants(context, value)
     sql_type = "TIMESTAMP_NS" if exact else "TIMESTAMP"
     local = time_zones.local_condition(context, value.type.origins) if is_zoned else ""
@@ -190,8 +230,8 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
 
 def boolean(value: Value) -> tree.Node:
     """A dynamic value as a BOOLEAN, if it is one or parses as one."""
-    if not value.type.is_dynamic:
-        return value.node
+    if not value.type.is_dynamic or value.type.scalar == "BOOLEAN":
+        return typed(value).node
     return tree.cast(filled(_UNQUOTED, json(value)), "BOOLEAN", attempt=True)
 
 
@@ -200,7 +240,7 @@ def as_list(value: Value) -> Value:
     if not value.type.is_dynamic:
         return value
     listed = types.list_of(value.type.extracted)
-    return Value(tree.cast(json(value), "JSON[]", attempt=True), listed)
+    return Value(tree.cast(json(value), "JSON[]", attempt=True), listed, elements=value.elements)
 
 
 def packed(members: Mapping[str, Value], whole: Value | None = None) -> Value:
@@ -212,8 +252,8 @@ def packed(members: Mapping[str, Value], whole: Value | None = None) -> Value:
     ]
     fields = types.struct_of({name: one.type for name, one in members.items()})
     if whole is not None and tree.function_name(whole.node) not in {"row", "struct_pack"}:
-        node = tree.when(tree.operation("OPERATOR_IS_NOT_NULL", whole.node), node)
-    return Value(node, fields, member=lambda key: members.get(types.matching(key, members) or key))
+        node = tree.when(tree.operation("OPERATOR_IS_NOT_NULL", presence(whole)), node)
+    return Value(node, fields, member=lambda key: members.get(matching(key, members) or key))
 
 
 def to(context: Context, value: Value, target: Type) -> Value:
@@ -233,9 +273,11 @@ def to(context: Context, value: Value, target: Type) -> Value:
     if not is_flexible(value):
         return value
     match target.kind:
+        case Kind.NUMBER if value.type.wide and value.type.scalar:
+            return typed(value)
         case Kind.NUMBER:
-            coerced = Type(Kind.NUMBER, "DOUBLE", coerced="DOUBLE" not in value.parts)
-            return Value(number(value), coerced)
+            coerced = "DOUBLE" not in value.parts or value.type.schema is not None
+            return Value(number(value), Type(Kind.NUMBER, "DOUBLE", coerced=coerced))
         case Kind.TIME:
             return time(context, value, exact=target.sql.endswith("_NS"))
         case Kind.BOOLEAN if value.type.is_dynamic:

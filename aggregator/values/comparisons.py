@@ -47,6 +47,7 @@ def compared(context: Context, operator: str, left: Value, right: Value) -> tree
         return tree.comparison(operator, left.node, right.node)
     if left.literal is not None:
         return compared(context, _MIRRORED.get(operator, operator), right, left)
+    left, right = _typed([left, right])
     if operator in _NULL_SAFE and right.literal is not None:
         equal = _with_literal(context, EQUAL, left, right.literal)
         if equal == tree.comparison(EQUAL, left.node, right.node):
@@ -59,6 +60,16 @@ def compared(context: Context, operator: str, left: Value, right: Value) -> tree
     if left.kind is right.kind is Kind.MIXED and not is_equality(operator):
         return _both_mixed(context, operator, left, right)
     return by_keys(context, operator, left, right)
+
+
+def _typed(values: Sequence[Value]) -> Sequence[Value]:
+    """Values from stored lists in their own types, if all values are then of one kind."""
+    if not any(one.type.scalar for one in values):
+        return values
+    kinds = {one.type.typed.kind for one in values if one.literal is None} - {Kind.NULL}
+    if Kind.BOOLEAN in kinds and any(one.literal is not None for one in values):
+        return values
+    return [coercions.typed(one) for one in values] if len(kinds) == 1 else values
 
 
 def by_keys(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
@@ -74,6 +85,7 @@ def by_keys(context: Context, operator: str, left: Value, right: Value) -> tree.
 
 def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Value]) -> tree.Node:
     """``value BETWEEN lower AND upper``. It stays a BETWEEN if nothing is coerced."""
+    value, *bounds = _typed([value, *bounds])
     pairs = list(zip((AT_LEAST, _AT_MOST), bounds, strict=True))
     made = [compared(context, operator, value, bound) for operator, bound in pairs]
     if made == [tree.comparison(operator, value.node, bound.node) for operator, bound in pairs]:
@@ -83,6 +95,7 @@ def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Va
 
 def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
     """``value IN (others)``."""
+    value, *others = _typed([value, *others])
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
@@ -98,6 +111,8 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
 
 def comparison_type(context: Context, left: Type, right: Type, equality: bool) -> Type:
     """The type in which values of two types are compared."""
+    if left.typed.kind is right.typed.kind:
+        left, right = left.typed, right.typed
     both = [one for one in (left, right) if one.kind is not Kind.NULL]
     kinds = {one.kind for one in both}
     if len(both) < 2 or (equality and all(one.explicit for one in both)):
@@ -107,13 +122,18 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
         return comparison_type(context, pair[0], pair[-1], equality)
 
     if Kind.LIST in kinds and kinds <= {Kind.LIST, Kind.MIXED}:
-        return types.list_of(combine([one.element or types.JSON for one in both]))
+        return types.list_of(
+            combine(
+                [one.extracted if one.is_dynamic else one.element or types.JSON for one in both]
+            )
+        )
     if kinds <= _CONTAINERS:
         paired = types.struct_of(types.paired_fields(both, combine, Kind.STRUCT not in kinds))
         # An object's members may be read from the document, whose spellings no leaf checks.
         return paired.with_origins(types.UNKNOWN_ORIGIN) if Kind.OBJECT in kinds else paired
     if kinds == {Kind.STRUCT, Kind.MIXED}:
-        fields = {name: one for side in both for name, one in side.fields().items()}
+        sides = [one for one in both if not (one.schema and one.schema.is_member)]
+        fields = {name: one for side in sides for name, one in side.fields().items()}
         return types.struct_of({name: combine([one, types.JSON]) for name, one in fields.items()})
     definite = [one for one in both if not one.is_dynamic and one.kind is not Kind.TEXT]
     if definite:
@@ -131,6 +151,8 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
     """The expression by which a value is compared, given the :func:`comparison_type`."""
     if Kind.NULL in (target.kind, value.kind):
         return value
+    if value.type.typed.kind is target.kind:
+        value = coercions.typed(value)
     if target.kind is Kind.LIST and (inner := target.element) is not None:
         listed = coercions.as_list(value)
         if listed.kind is not Kind.LIST:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import reduce
 from typing import Final
 
@@ -10,7 +11,7 @@ from aggregator.statement.bounded_functions import with_bounds
 from aggregator.statement.scope import Bindings
 from aggregator.statement.syntax import NODES_MAX, Parser
 from aggregator.values.types import NULL, OTHER, Origin, Type, engine_type, list_of
-from aggregator.values.value import Value
+from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import quote
 from alder.sql.text_times import Spellings, merged
 
@@ -81,12 +82,21 @@ class Context:
 
     def mapped(self, listed: Value, change: Callable[[Value], Value]) -> Value:
         """The list in which each element is changed; the same list if nothing changes."""
-        with self.variables([element_example(listed)]) as (element,):
+        elements = Elements.of(listed)
+        with self.variables([element_example(elements.source)]) as (variable,):
+            element = elements.read(variable.node)
             body = change(element)
         if body.node is element.node:
             return listed
-        function = tree.lambda_of(element.node["column_names"][0], body.node)
-        return Value(tree.function("list_transform", listed.node, function), list_of(body.type))
+        return transformed(elements.source, variable, body)
+
+    def listed(self, elements: Elements) -> Value:
+        """The list of these elements."""
+        with self.variables([element_example(elements.source)]) as (variable,):
+            body = elements.read(variable.node)
+        if body.node is variable.node:
+            return elements.source
+        return replace(transformed(elements.source, variable, body), elements=lambda: elements)
 
     def engine_type(self, node: tree.Node) -> Type:
         """Asks DuckDB for the type of an expression. OTHER if DuckDB rejects the expression."""
@@ -129,6 +139,12 @@ class Context:
             del self._definitions[name]  # A lambda's parameter may be defined by its namesake.
             value = self._definitions[name] = Value(value.node, self.engine_type(value.node))
         return value.type.sql
+
+
+def transformed(listed: Value, variable: Value, body: Value) -> Value:
+    """``list_transform(listed, lambda variable: body)``."""
+    function = tree.lambda_of(variable.node["column_names"][0], body.node)
+    return Value(tree.function("list_transform", listed.node, function), list_of(body.type))
 
 
 def element_example(listed: Value) -> Value:

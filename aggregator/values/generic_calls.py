@@ -21,10 +21,12 @@ from aggregator.values import (
     types,
 )
 from aggregator.values.calls import Call, by_signature, refusal, unless_null
-from aggregator.values.context import Context, element_example
+from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind, Type
-from aggregator.values.value import Value
+from aggregator.values.value import Elements, Value
+from alder.catalog import members
+from alder.catalog.paths import matching
 from alder.sql import text_times
 
 Rule = Callable[[Context, Call], Value]
@@ -100,7 +102,8 @@ def _shifts(context: Context, call: Call) -> Value:
 def _groups(context: Context, call: Call) -> Value:
     value = call.arguments[0]
     if call.name == "count" and not call.distinct:
-        return Value(call.build(call.arguments), types.BIGINT)
+        present = Value(coercions.presence(value), types.OTHER)
+        return Value(call.build(call.having(present).arguments), types.BIGINT)
     if call.name == "histogram" and len(call.arguments) > 1:
         return by_signature(context, call.having(_number_if_mixed(context, value)))
     if call.name == "count":
@@ -108,6 +111,7 @@ def _groups(context: Context, call: Call) -> Value:
     if call.name in _KEY_COUNTS:
         keys = [ordering.group_key(context, one) for one in call.arguments]
         return _finished(context, call.having(*keys), None)
+    value = coercions.typed(value) if call.name == "histogram" else value
     key = ordering.group_key(context, value, True)
     results = {"mode": key.type, "approx_top_k": types.list_of(key.type)}
     return _finished(context, call.having(key), results.get(call.name))
@@ -143,7 +147,7 @@ def _by_extreme(context: Context, call: Call) -> Value:
 
 @_rule("median quantile_disc")
 def _quantile(context: Context, call: Call) -> Value:
-    call = call.having(*_strings_if_no_numbers(context, call.arguments[:1]))
+    call = call.having(*_unless_numbers(call.arguments[:1]))
     value = _number_if_mixed(context, call.arguments[0])
     key, unpack = ordering.packed(context, value)
     node = call.build([key, *call.arguments[1:]])
@@ -172,20 +176,19 @@ def _median_time(context: Context, call: Call, lower: Value) -> Value:
     return Value(node, lower.type.with_origins(types.UNKNOWN_ORIGIN))
 
 
-def _strings_if_no_numbers(context: Context, values: Sequence[Value]) -> Sequence[Value]:
-    """Members of JSON objects whose values are all strings, and no numbers, order as strings."""
-    mixed = [one for one in values if one.kind is Kind.MIXED]
-    if all(one.type.is_member for one in mixed) and not any(
-        text_times.has_numbers(context.spellings(one.type.origins)) for one in mixed
-    ):
-        return [
-            _keeping_origins(context, one, types.TEXT) if one in mixed else one for one in values
-        ]
-    return values
+def _unless_numbers(values: Sequence[Value]) -> Sequence[Value]:
+    """Values from stored lists in their own type, if they are all strings or all booleans."""
+    kinds = {one.type.typed.kind for one in values} - {Kind.NULL}
+    is_typed = kinds in ({Kind.TEXT}, {Kind.BOOLEAN})
+    return [coercions.typed(one) for one in values] if is_typed else values
 
 
 def _has_no_schema(value: Value) -> bool:
-    return value.type.has_no_schema and not value.parts
+    """True for JSON of which no schema says that it has numbers or strings."""
+    known = value.type
+    if known.kind is not Kind.MIXED or value.parts or known.scalar:
+        return False
+    return text_times.ANY in known.origins or known.schema is not None
 
 
 def _unless_only_strings(call: Call, result: tree.Node, any_value: tree.Node) -> tree.Node:
@@ -232,10 +235,7 @@ def _interpolates(context: Context, call: Call) -> Value:
 
 @_rule("greatest least")
 def _one_of(context: Context, call: Call) -> Value:
-    values = call.arguments
-    if all(one.kind in {Kind.MIXED, Kind.NULL} for one in values):
-        values = _strings_if_no_numbers(context, values)
-        call = call.having(*values)
+    values = _unless_numbers(call.arguments)
     kinds = {one.kind for one in values} - {Kind.NULL, Kind.MIXED}
     if kinds & {Kind.NUMBER, Kind.TIME} or any(one.kind is Kind.MIXED for one in values):
         kinds = kinds - {Kind.TEXT} or kinds
@@ -346,7 +346,7 @@ def _edits_struct(context: Context, call: Call) -> Value:
         return by_signature(context, call)
     fields = {name: one for struct in structs for name, one in struct.type.fields().items()}
     for name, value in list(zip(call.labels, call.arguments, strict=True))[count:]:
-        fields[types.matching(name, fields) or name] = value.type
+        fields[matching(name, fields) or name] = value.type
     return Value(call.build(call.arguments), types.struct_of(fields))
 
 
@@ -360,28 +360,56 @@ def _extracts(context: Context, call: Call) -> Value:
 
 @_rule("list_slice", 3)
 def _slices(context: Context, call: Call) -> Value:
-    return nested.sliced(call.arguments[0], call.arguments[1:])
+    return nested.sliced(context, call.arguments[0], call.arguments[1:])
 
 
 @_rule("unnest")
 def _unnests(context: Context, call: Call) -> Value:
     listed = coercions.as_list(call.arguments[0])
-    node = call.build(call.having(listed).arguments)
     if len(call.arguments) > 1:
+        node = call.build(call.having(listed).arguments)
         return Value(node, context.engine_type(node).made_from([listed.type]))
-    return Value(node, listed.type.element or types.NULL)
+    elements = Elements.of(listed)
+    return elements.read(call.build([elements.source]))
+
+
+@_rule("flatten")
+def _flattens(context: Context, call: Call) -> Value:
+    outer = Elements.of(coercions.as_list(call.arguments[0]))
+    with context.variables([element_example(outer.source)]) as (variable,):
+        listed = coercions.as_list(outer.read(variable.node))
+    if listed.kind is not Kind.LIST or not listed.type.has_dynamic or len(call.arguments) > 1:
+        return by_signature(context, call)
+    inner = Elements.of(listed)
+    return context.listed(
+        inner.over(call.build([transformed(outer.source, variable, inner.source)]))
+    )
+
+
+@_rule("list_select list_where", 2)
+def _picks(context: Context, call: Call) -> Value:
+    listed = coercions.as_list(call.arguments[0])
+    return by_signature(
+        context, call.having(listed), listed.type if listed.type.has_dynamic else None
+    )
+
+
+@_rule("array_length")
+def _counts_elements(context: Context, call: Call) -> Value:
+    elements = Elements.of(coercions.as_list(call.arguments[0]))
+    return by_signature(context, call.having(elements.source))
 
 
 @_rule("length contains")
 def _string_or_list(context: Context, call: Call) -> Value:
     """A mixed value is a list in the rows where it is one, and a string in the others."""
     value = call.arguments[0]
-    if value.kind is Kind.LIST and call.name == "contains":
-        return _searches(context, call)
+    if value.kind is Kind.LIST or value.type.tags == {members.LIST}:
+        return (_searches if call.name == "contains" else _counts_elements)(context, call)
     if value.kind is not Kind.MIXED:
         return by_signature(context, call)
     as_text = by_signature(context, call.having(coercions.to(context, value, types.TEXT)))
-    if value.type.made or (value.parts and "JSON" not in value.parts):
+    if value.type.made or value.type.scalar or (value.parts and "JSON" not in value.parts):
         return as_text
     listed = _string_or_list(context, call.having(coercions.as_list(value)))
     either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 ELSE a2 END"
@@ -441,7 +469,13 @@ def _resizes(context: Context, call: Call) -> Value:
 
 @_rule("list_zip")
 def _zips(context: Context, call: Call) -> Value:
-    return by_signature(context, call.having(*(coercions.as_list(one) for one in call.arguments)))
+    lists = [coercions.as_list(one) for one in call.arguments]
+    row = types.tuple_of(
+        one.type.element or types.NULL for one in lists if one.kind is not Kind.BOOLEAN
+    )
+    return by_signature(
+        context, call.having(*lists), types.list_of(row) if row.has_dynamic else None
+    )
 
 
 @_rule("list_aggregate", 2)
@@ -452,15 +486,15 @@ def _aggregates_list(context: Context, call: Call) -> Value:
     known = overloads().get((name.literal or "").lower())
     if listed.kind is not Kind.LIST or not known or known[0].kind != "aggregate":
         return by_signature(context, call.having(listed))
-    with context.variables([element_example(listed)]) as (element,):
+    elements = Elements.of(listed)
+    with context.variables([element_example(elements.source)]) as (variable,):
+        element = elements.read(variable.node)
 
         def build(values: Sequence[Value]) -> tree.Node:
             first, *rest = values
             if first.node is element.node:
                 return call.build([listed, name, *rest])
-            function = tree.lambda_of(element.node["column_names"][0], first.node)
-            changed = tree.function("list_transform", listed.node, function)
-            return call.build([Value(changed, types.list_of(first.type)), name, *rest])
+            return call.build([transformed(elements.source, variable, first), name, *rest])
 
         inner = Call(canonical_name(known[0].name), [element, *others], build, call.describe)
         return called(context, inner)

@@ -1,21 +1,25 @@
 """Members of objects and structs, elements of lists, and values that share one type.
 
-A stored object gives its members from their own columns. Any other object is JSON text, from which
-a member is extracted. Indexes count from 1, so a list of objects reads like a list of structs.
+Stored objects and lists give their members from their own columns. Any other object is JSON text,
+from which a member is extracted. Indexes count from 1, as in a list of structs.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial, reduce
 from typing import Final
 
 from aggregator.statement import templates, tree
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, time_zones, types
 from aggregator.values.context import Context
-from aggregator.values.types import Kind, Type, matching, position_of
-from aggregator.values.value import Value
+from aggregator.values.types import Kind, Type, position_of
+from aggregator.values.value import Elements, Value
 from alder.catalog import paths
 from alder.catalog.field_types import NULL_TYPE
+from alder.catalog.members import OTHER
+from alder.catalog.paths import matching
+from alder.common_errors import invalid
 
 _MEMBER: Final = "nullif(json_extract(a0, a1), 'null'::JSON)"
 _ELEMENT: Final = (
@@ -26,6 +30,7 @@ _NO_STRING: Final = (
     "CASE json_type(a0) WHEN 'VARCHAR' THEN error('a slice of a JSON value must be a list; "
     "to slice a string, write CAST(value AS VARCHAR)[1:2]') ELSE a0 END"
 )
+_PATH_STEPS_MAX: Final = 64
 _NULL: Final = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
 
 
@@ -34,6 +39,11 @@ def member(context: Context, value: Value, key: str) -> Value:
     found = value.member and value.member(key)
     if found is not None:
         return found
+    if (schema := value.type.schema) and (schema.is_member or not value.type.fields()):
+        if warning := schema.warning(key):
+            context.warn(warning)
+        key, inner = schema.member(key)
+        return replace(_extracted(value, key, None), type=types.member_type(inner))
     fields = value.type.fields()
     name = matching(key, fields)
     if value.type.made:
@@ -57,9 +67,9 @@ def _extracted(value: Value, key: str, known: Type | None) -> Value:
     pointer = tree.constant("STRING", paths.json_pointer([key]))
     document = coercions.json(value)
     if known is None or known.kind is Kind.OBJECT:
-        return Value(filled(_MEMBER, document, pointer), known or value.type.member_type(key))
+        return Value(filled(_MEMBER, document, pointer), known or types.JSON)
     if known.has_dynamic or "BLOB" in known.sql or known.kind is Kind.NULL:
-        extracted = replace(types.JSON, element=known.element and types.JSON)
+        extracted = replace(types.JSON, element=known.element and types.JSON, schema=known.schema)
         return Value(filled(_MEMBER, document, pointer), extracted)
     # Leaves check the spellings of a path only if they read its column.
     known = known.with_origins(types.UNKNOWN_ORIGIN)
@@ -91,33 +101,64 @@ def element(context: Context, value: Value, index: Value) -> Value:
             return member(context, value, names[int(found[1])])
     if value.type.is_dynamic and index.kind is Kind.TEXT:
         pointer = filled("'/' || replace(replace(a0, '~', '~0'), '/', '~1')", index.node)
-        return Value(filled(_MEMBER, coercions.json(value), pointer), value.type.extracted)
+        return Value(filled(_MEMBER, coercions.json(value), pointer), types.JSON)
     if value.kind is Kind.OBJECT:
         return Value(coercions.null("JSON"), types.named_type(NULL_TYPE))
     if value.kind is Kind.OTHER and "key" in value.type.fields():
         index = coercions.to(context, index, value.type.fields()["key"])
     else:
         index = coercions.to(context, index, types.BIGINT)
-    if value.kind is Kind.MIXED and value.type.element is None:
+    if _may_be_string(value):
         document = coercions.json(value)
         context.measure(document)
-        return Value(filled(_ELEMENT, document, index.node), value.type.extracted)
+        return Value(
+            filled(_ELEMENT, document, index.node), value.type.extracted.made_from([value.type])
+        )
     listed = coercions.as_list(value)
-    node = tree.operation("ARRAY_EXTRACT", listed.node, index.node)
+    elements = Elements.of(listed, coercions.can_repeat(index.node))
+    node = tree.operation("ARRAY_EXTRACT", elements.source.node, index.node)
     if value.kind is Kind.TEXT:
         return Value(node, types.TEXT)
-    known = listed.type.element or context.engine_type(node).made_from([value.type])
-    return Value(node, known)
+    if listed.type.element is None:
+        return Value(node, context.engine_type(node).made_from([value.type]))
+    return elements.read(node)
 
 
-def sliced(value: Value, bounds: Sequence[Value]) -> Value:
+def _may_be_string(value: Value) -> bool:
+    if value.kind is not Kind.MIXED or value.type.element is not None:
+        return False
+    return not value.type.tags or not value.type.tags.isdisjoint({"string", OTHER})
+
+
+def sliced(context: Context, value: Value, bounds: Sequence[Value]) -> Value:
     """``value[begin:end:step]``."""
-    if value.kind is Kind.MIXED and value.type.element is None:
-        value = Value(filled(_NO_STRING, coercions.json(value)), replace(value.type, sql="JSON"))
-    listed = coercions.as_list(value)
     nodes = [coercions.integer(one) for one in bounds]
-    result = types.TEXT if value.kind is Kind.TEXT else listed.type
-    return Value(tree.operation("ARRAY_SLICE", listed.node, *nodes), result)
+    if value.type.typed.kind is Kind.TEXT and not value.type.is_absent:
+        return Value(tree.operation("ARRAY_SLICE", coercions.text(value), *nodes), types.TEXT)
+    if _may_be_string(value):
+        value = Value(filled(_NO_STRING, coercions.json(value)), replace(value.type, sql="JSON"))
+    elements = Elements.of(coercions.as_list(value), coercions.can_repeat(*nodes))
+    return context.listed(
+        elements.over(tree.operation("ARRAY_SLICE", elements.source.node, *nodes))
+    )
+
+
+def listed_members(context: Context, value: Value, path: str) -> Value:
+    """The list that a name such as ``"items[].sku"`` stands for. ``path`` follows the ``[]``."""
+    own, step, inside = path.partition("[]")
+    try:
+        first, *keys = paths.split(own)
+    except ValueError as error:
+        raise invalid(str(error)) from error
+    if first or path.count("[]") + len(keys) > _PATH_STEPS_MAX:
+        raise invalid(f"[]{path} is not a path inside a list; write it as in items[].sku")
+    elements = Elements.of(coercions.as_list(value))
+
+    def read(node: tree.Node) -> Value:
+        found = reduce(partial(member, context), keys, elements.read(node))
+        return listed_members(context, found, inside) if step else found
+
+    return context.listed(Elements(elements.source, read))
 
 
 def members(context: Context, value: Value) -> dict[str, Value]:
@@ -175,6 +216,31 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
     for node in nodes:
         context.measure(node)
     return nodes, common
+
+
+def one_of(
+    context: Context, values: Sequence[Value], build: Callable[[list[tree.Node]], tree.Node]
+) -> Value:
+    """The result of CASE or COALESCE, which ``build`` makes from values of one type."""
+    if any(one.type.scalar for one in values):
+        values = [_sized(context, one) for one in values]
+    nodes, common = unified(context, values)
+    node = build(nodes)
+    if not (common.scalar and coercions.can_repeat(node)):
+        return Value(node, common)
+    typed = build([tree.cast(coercions.typed(one).node, common.scalar) for one in values])
+    context.measure(typed)
+    return Value(node, common, typed=typed)
+
+
+def _sized(context: Context, value: Value) -> Value:
+    """A number with the type that it would have in a stored list."""
+    if value.kind is not Kind.NUMBER:
+        return value
+    sql = context.sql_type(value)
+    if sql == "INTEGER" or (tree.literal(value.node) and sql.startswith("DECIMAL")):
+        sql = "BIGINT" if sql == "INTEGER" else "DOUBLE"
+    return replace(value, type=types.named_type(sql)) if sql else value
 
 
 def _as_json(known: Type) -> Type:

@@ -84,6 +84,7 @@ def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
 
     Numbers come first in both directions, so the key of a mixed value depends on ``descending``.
     """
+    value = coercions.typed(value)
     if value.type.is_plain:
         return value
     if value.kind is Kind.TEXT:
@@ -115,7 +116,7 @@ def _is_present(value: Value) -> tree.Node:
 
 def orders(context: Context, order: tree.Node, value: Value) -> list[tree.Node]:
     """The terms that replace one term of an ORDER BY, whose expression is ``value``."""
-    if value.kind is not Kind.MIXED:
+    if value.type.typed.kind is not Kind.MIXED:
         return [{**order, "expression": sort_key(context, value).node}]
     ranks = filter(None, _ranks(context, value))
     found = [{**order, "null_order": "NULLS LAST", "expression": one} for one in ranks]
@@ -159,6 +160,9 @@ def extreme(context: Context, value: Value, aggregate: Callable[[Value], Value])
 
     ``aggregate`` applies ``min`` or ``max`` to an expression.
     """
+    if value.type.scalar:
+        key, unpack = packed(context, coercions.typed(value))
+        return coercions.from_typed(unpack(aggregate(key)).node, replace(value.type, sql="VARIANT"))
     found = [aggregate(Value(coercions.number(value), types.NUMBER)).node]
     if string := coercions.sent_string(value):
         key, unpack = packed(context, string)
@@ -178,13 +182,13 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
     """The value in a form that is the same for equal values: 12 and 12.0, but not '12'.
 
     The result is one expression, so that it can be read after grouping. A mixed value becomes JSON,
-    unless ``keep_type`` is true.
+    unless ``keep_type`` is true. If the result has a ``typed`` form, it is computed from that.
     """
     if value.kind is Kind.MIXED and not value.type.explicit:
         node = _canonical(value)
         if keep_type and value.type.sql == "VARIANT":
             return Value(tree.cast(node, "VARIANT"), value.type)
-        return Value(node, replace(value.type, sql="JSON"))
+        return Value(node, replace(value.type, sql="JSON"), typed=value.typed)
     if value.kind is Kind.LIST and value.type.has_dynamic:
         return context.mapped(value, lambda one: group_key(context, one, True))
     if value.kind is Kind.STRUCT and value.type.has_dynamic:
@@ -197,13 +201,16 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
 
 def distinct_key(context: Context, value: Value) -> Value:
     """Like :func:`group_key`, for counting. It also tells apart large integers beside floats."""
+    if value.typed:
+        return Value(value.typed, value.type.typed)
     if value.parts:
         return Value(_canonical(value), types.JSON)
     return group_key(context, value)
 
 
 def _canonical(value: Value) -> tree.Node:
-    if not value.parts:
+    parts = {value.type.scalar: value.typed} if value.typed else value.parts
+    if not parts:
         return filled(_CANONICAL_JSON, coercions.json(value))
     found = [
         tree.cast(filled(EQUAL_DOUBLE, one), "JSON")
@@ -211,6 +218,6 @@ def _canonical(value: Value) -> tree.Node:
         else tree.function("json_extract", one, tree.constant("STRING", "$"))
         if sql == "JSON"
         else tree.function("to_json", one)
-        for sql, one in value.parts.items()
+        for sql, one in parts.items()
     ]
     return tree.first_of(found)

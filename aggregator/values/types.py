@@ -8,14 +8,17 @@ them wrongly. So they are coerced before they reach such an operation.
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
-from functools import cache, lru_cache
+from functools import cache, lru_cache, reduce
 from typing import Final
 
 from duckdb.sqltypes import DuckDBPyType
 
+from aggregator.statement.member_schema import MemberSchema
+from alder.catalog import members
 from alder.catalog.field_types import NULL_TYPE
+from alder.catalog.paths import matching
 from alder.common_errors import over_limit
-from alder.sql.inner_strings import JSON_SCALARS, has_own_spellings, inner_key, is_inner, split_key
+from alder.sql.inner_strings import JSON_SCALARS
 from alder.sql.text_times import ANY, Spellings, has_times
 
 
@@ -60,8 +63,12 @@ class Type:
     computed have no origin, and are plain text. ``coerced``: a DOUBLE that stands for values that
     may have been sent as integers. ``made``: JSON that the statement made with a cast or a JSON
     function, whose subscripts are DuckDB's. ``explicit``: such JSON from ``->`` or a subscript,
-    whose text and equality are also those of the JSON text. ``inner_origins``: the origins of the
-    strings at any depth inside a dynamic value. ``members``: the number of types inside a struct.
+    whose text and equality are also those of the JSON text. ``members``: the number of types
+    inside a struct.
+
+    Values in stored lists are mixed values, because results have them as JSON. ``schema``: what is
+    known about them and their members. ``scalar``: the SQL type that all of them have, if any.
+    ``wide``: they include integers that a DOUBLE would round.
     """
 
     kind: Kind
@@ -72,8 +79,10 @@ class Type:
     coerced: bool = False
     made: bool = False
     explicit: bool = False
-    inner_origins: frozenset[Origin] = UNKNOWN_ORIGIN
     members: int = 0
+    schema: MemberSchema | None = None
+    scalar: str = ""
+    wide: bool = False
 
     @property
     def is_dynamic(self) -> bool:
@@ -105,33 +114,26 @@ class Type:
         return self.origins or UNKNOWN_ORIGIN
 
     @property
-    def has_no_schema(self) -> bool:
-        """True for mixed values of which no schema says whether they are numbers or strings."""
-        return self.kind is Kind.MIXED and any(
-            is_inner(one[1]) if isinstance(one, tuple) else one == ANY for one in self.origins
-        )
+    def typed(self) -> "Type":
+        """The type that ``scalar`` names, or else this type."""
+        if self.scalar == "VARCHAR":
+            return TEXT.with_origins(self.origins)
+        return named_type(self.scalar) if self.scalar else self
 
     @property
-    def is_member(self) -> bool:
-        """True for members of stored JSON, whose spellings say whether all values are strings."""
-        return self.has_no_schema and all(
-            isinstance(one, tuple) and split_key(one[1])[1] for one in self.origins
-        )
+    def tags(self) -> frozenset[str]:
+        """The tags of values in stored lists (:mod:`alder.catalog.members`); empty if unknown."""
+        return (self.schema and self.schema.tags()) or frozenset()
 
-    def member_type(self, name: str) -> "Type":
-        """The type of a member that is extracted from a dynamic value of this type."""
-        stored = [one for one in self.inner_origins if isinstance(one, tuple)]
-        if self.inner_origins != {*stored, JSON_SCALARS} or not has_own_spellings(name):
-            return self.extracted
-        origins = frozenset((table, inner_key(split_key(key)[0], name)) for table, key in stored)
-        return replace(self.extracted, origins=origins)
+    @property
+    def is_absent(self) -> bool:
+        """True for a member that has had no value so far."""
+        return self.schema is not None and self.schema.tags() == frozenset()
 
     @property
     def extracted(self) -> "Type":
-        """The type of a JSON value that is extracted from a dynamic value of this type."""
-        if self.inner_origins is UNKNOWN_ORIGIN:
-            return JSON
-        return replace(JSON, origins=self.inner_origins, inner_origins=self.inner_origins)
+        """The type of the elements of the lists among dynamic values of this type."""
+        return member_type(self.schema.elements()) if self.schema else JSON
 
     def made_from(self, arguments: Iterable["Type"]) -> "Type":
         """The type of a function's result, whose strings may be those of its arguments."""
@@ -144,6 +146,8 @@ class Type:
         return not self.made if self.is_dynamic else any(one._has_stored() for one in self._inner())
 
     def _as_stored(self) -> "Type":
+        if self.schema or self.scalar:
+            return replace(JSON, sql=self.sql, schema=self.schema and self.schema.incomplete())
         return replace(self, made=False) if self.is_dynamic else self._mapped(Type._as_stored)
 
     def _mapped(self, change: Callable[["Type"], "Type"]) -> "Type":
@@ -160,8 +164,7 @@ class Type:
         if self.kind is Kind.TEXT:
             return replace(self, origins=origins)
         if self.kind is Kind.MIXED and origins == UNKNOWN_ORIGIN:
-            element = self.element and JSON
-            return replace(self, element=element, origins=origins, inner_origins=origins)
+            return replace(self, origins=origins)
         return self if self.is_dynamic else self._mapped(lambda one: one.with_origins(origins))
 
 
@@ -250,10 +253,53 @@ def position_of(name: str) -> int | None:
     return int(name[1:]) if name.startswith("\0") else None
 
 
-def matching(name: str, names: Iterable[str]) -> str | None:
-    """The name that is equal to ``name``, or else the only one that differs from it by case."""
-    alike = [one for one in names if one.lower() == name.lower()]
-    return name if name in alike else alike[0] if len(alike) == 1 else None
+def member_type(schema: MemberSchema) -> Type:
+    """The type of the elements of stored lists, or of one of their members."""
+    tags = schema.tags()
+    if tags is None:
+        return replace(JSON, schema=schema)
+    # A member that is always NULL counts as a string, which can be coerced to any type.
+    wide, tags = members.WIDE in tags, tags - {members.WIDE} or frozenset({"string"})
+    origins: set[Origin] = set(schema.sources) if "string" in tags else set()
+    if tags != {"string"}:
+        origins.add(ANY if members.OTHER in tags else JSON_SCALARS)
+
+    @cache
+    def fields() -> Mapping[str, Type]:
+        return {key: member_type(schema.member(key)[1]) for key in schema.names()}
+
+    return replace(
+        JSON,
+        fields=fields if members.OBJECT in tags and members.LIST not in tags else _no_fields,
+        origins=frozenset(origins),
+        schema=schema,
+        scalar=_common_scalar({members.SCALARS.get(tag, "") for tag in tags}, wide),
+        wide=wide,
+    )
+
+
+def _common_scalar(names: set[str], wide: bool) -> str:
+    if names == {"BIGINT", "DOUBLE"} and not wide:
+        return "DOUBLE"
+    return next((one for one in members.SCALARS.values() if names == {one}), "")
+
+
+def _common_mixed(known: list[Type]) -> Type:
+    """The type of mixed values, with what is known about those from stored lists."""
+    schemas = [one.schema for one in known if one.schema]
+    wide = any(one.wide for one in known)
+    scalar = _common_scalar({one.scalar or one.sql for one in known}, wide)
+    found = replace(JSON, scalar=scalar, wide=wide)
+    if not schemas:
+        return found
+    schema = reduce(MemberSchema.merged, schemas)
+    if len(schemas) < len(known):
+        return replace(found, schema=schema.incomplete())
+    return (
+        member_type(schema)
+        if schema.is_member and schema.is_complete
+        else replace(found, schema=schema)
+    )
 
 
 def common_type(types: Iterable[Type]) -> Type:
@@ -270,9 +316,8 @@ def common_type(types: Iterable[Type]) -> Type:
         are_lists = all(one.element for one in known)
         dynamic = [one for one in known if one.is_dynamic]
         made, explicit = all(one.made for one in dynamic), all(one.explicit for one in dynamic)
-        inner = frozenset[Origin]().union(*(one.inner_origins for one in known))
-        mixed = replace(JSON, origins=origins, made=made, explicit=explicit, inner_origins=inner)
-        return replace(mixed, element=mixed.extracted) if are_lists else mixed
+        mixed = replace(_common_mixed(known), origins=origins, made=made, explicit=explicit)
+        return replace(mixed, element=JSON) if are_lists else mixed
     if kinds == {Kind.LIST}:
         return Type(Kind.LIST, sql, common_type(one.element or NULL for one in known))
     if kinds == {Kind.STRUCT}:

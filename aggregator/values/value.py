@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from aggregator.statement import tree
-from aggregator.values.types import Kind, Type
+from aggregator.values.types import NULL, Kind, Type
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -16,6 +16,10 @@ class Value:
     an object or struct without reading the whole; None if it has no such member. ``literal``: the
     text, if the expression is a string literal. ``as_interval``: the difference of two values that
     may be numbers or times is a number, unless its context needs this expression instead.
+
+    The others are for values in stored lists. ``typed``: the value in the SQL type ``type.scalar``.
+    ``elements``: returns the member columns of a list's elements; None if there are none.
+    ``present``: an expression that is NULL where the value is NULL.
     """
 
     node: tree.Node
@@ -24,6 +28,9 @@ class Value:
     member: "Callable[[str], Value | None] | None" = None
     literal: str | None = None
     as_interval: tree.Node | None = None
+    typed: tree.Node | None = None
+    elements: "Callable[[], Elements | None] | None" = None
+    present: tree.Node | None = None
 
     @property
     def kind(self) -> Kind:
@@ -38,6 +45,39 @@ class Value:
             found = inner and inner(key)
             return found and found.moved(move)
 
-        parts = {sql: move(part) for sql, part in self.parts.items()}
-        as_interval = self.as_interval and move(self.as_interval)
-        return Value(move(self.node), self.type, parts, inner and member, None, as_interval)
+        def elements() -> Elements | None:
+            found = self.elements and self.elements()
+            return found and Elements(found.source.moved(move), found.read)
+
+        return Value(
+            parts={sql: move(part) for sql, part in self.parts.items()},
+            as_interval=self.as_interval and move(self.as_interval),
+            node=move(self.node),
+            type=self.type,
+            member=inner and member,
+            typed=self.typed and move(self.typed),
+            elements=self.elements and elements,
+            present=self.present and move(self.present),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Elements:
+    """How to read the elements of a list.
+
+    ``source`` is a list of the same length. ``read`` makes an element from the expression for the
+    corresponding element of ``source``, and reads nothing else.
+    """
+
+    source: Value
+    read: Callable[[tree.Node], Value]
+
+    @classmethod
+    def of(cls, listed: Value, stored: bool = True) -> "Elements":
+        """From member columns if there are any and ``stored`` allows it, else from the list."""
+        found = listed.elements() if stored and listed.elements else None
+        return found or cls(listed, lambda node: Value(node, listed.type.element or NULL))
+
+    def over(self, node: tree.Node) -> "Elements":
+        """The elements of a list that has some of the elements of ``source``."""
+        return Elements(Value(node, self.source.type), self.read)

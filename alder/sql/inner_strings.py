@@ -1,7 +1,9 @@
 """The spellings of the strings inside a path's lists and JSON values.
 
 They are kept apart from those of the path's own strings, under a key that no path can have. The
-members of JSON objects that have one name, at any depth, also have spellings of their own.
+structure of a field's lists (:mod:`alder.catalog.members`) is requested and checked like spellings,
+under another such key. Only aggregators of release 0.2.0 request the spellings inside JSON, and
+those of all members that have one name.
 """
 
 import json
@@ -21,8 +23,7 @@ JSON_SCALARS: Final[Spellings] = frozenset({NUMBER, DIGIT})
 """The spellings of JSON's numbers, which are read as text just as its strings are."""
 
 _INSIDE: Final = "\\["
-_MEMBER: Final = re.compile(r"(?!\d+\Z)[\w$@][\w$@ .:-]{0,127}")
-"""Names that JSON writes without escapes, and that are not indexes of a list."""
+_STRUCTURE: Final = "\\{"
 _TAGS: Final = ("list<string>", "json")
 _MAY_BE_ESCAPED_TIME: Final = r"^(?:[^\\]|\\[/tnr]|\\u0[01][[:xdigit:]]{2})*$"
 _ESCAPED_BYTES_MAX: Final = BYTES_MAX * len(r"\u0030")
@@ -42,9 +43,19 @@ def split_key(key: str) -> tuple[str, str]:
     return path, member
 
 
-def has_own_spellings(member: str) -> bool:
-    """True if :func:`inner_key` may be called with this name of a member."""
-    return _MEMBER.fullmatch(member) is not None
+def structure_key(path: str) -> str:
+    """The key for the structure of a field; in a fragment, for the flags of one path in it."""
+    return _STRUCTURE + path
+
+
+def structure_path(key: str) -> str:
+    """The inverse of :func:`structure_key`; "" for any other key."""
+    return key.removeprefix(_STRUCTURE) if key.startswith(_STRUCTURE) else ""
+
+
+def merged_for(key: str, a: Spellings, b: Spellings) -> Spellings:
+    """Combines what two sets of rows have under a key."""
+    return a | b if structure_path(key) else merged(a, b)
 
 
 def is_inner(key: str) -> bool:

@@ -55,6 +55,7 @@ def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrail
         elapsed_us=round((time.monotonic() - started_s) * 1e6),
         joined=result.joined,
         knows_spellings=True,
+        knows_members=True,
         time_zone=result.zone,
     )
     if result.omitted is not None:
@@ -102,6 +103,7 @@ def positions_response(
         schema=schema,
         reached=reached,
         knows_spellings=True,
+        knows_members=True,
     )
 
 

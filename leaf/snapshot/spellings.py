@@ -3,19 +3,33 @@
 The spellings are those of all stored rows, whatever the cut of a query, so they are cheap to keep.
 """
 
-from collections.abc import Collection, Iterable
-from functools import reduce
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import cache, partial, reduce
 from math import inf
 from typing import Final, NamedTuple
 
+from alder.catalog import members
+from alder.catalog.field_types import EMPTY_LIST, column_name
+from alder.catalog.schema import Schema
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
-from alder.sql.inner_strings import columns_of, inner_key, key_for, spellings_inside, split_key
-from alder.sql.spellings import ANY, NONE, Spellings, covers, merged, spellings_of
+from alder.sql.inner_strings import (
+    columns_of,
+    inner_key,
+    key_for,
+    merged_for,
+    spellings_inside,
+    split_key,
+    structure_key,
+    structure_path,
+)
+from alder.sql.spellings import ANY, NONE, Spellings, merged, spellings_of
 from alder.v1 import leaf_pb2
 from leaf.segment.reader import Segment
+from leaf.snapshot.selection import parts_of
 from leaf.snapshot.view import ShardView
 
+_PARSED: Final = frozenset({"json", EMPTY_LIST})
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
 _MEMBERS_MAX: Final = 65_536
@@ -38,31 +52,26 @@ class StoredSpellings:
         self._members: LruCache[tuple[int, str, str], Spellings] = LruCache(_MEMBERS_MAX)
 
     def of(self, views: Iterable[ShardView], key: str) -> Spellings:
-        """The spellings for a path or an inner key. Raises AlderError(CORRUPT)."""
+        """The spellings or the structure under a key. Raises AlderError(CORRUPT)."""
         found: set[Spellings] = set()
         _, member = split_key(key)
         for view in views:
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
+            if structure_path(key) or members.is_member(key):
+                found.update(_of_members(view, key))
+                continue
             for column in columns_of(key):
                 segments = (one for one in view.segments if one.has(column))
                 found.update(self._of_segment(one, column, member) for one in segments)
                 found.update(one.spellings for one in self._of_tail(view, column, member))
-        return reduce(merged, found, NONE)
+        return reduce(partial(merged_for, key), found, NONE)
 
     def check(
         self, views: Collection[ShardView], columns: Iterable[leaf_pb2.ColumnBinding]
     ) -> None:
         """Raises AlderError(SCHEMA_CHANGED) if a column has spellings that its plan excludes."""
-        for binding in columns:
-            for key, assumed in assumed_spellings(binding).items():
-                if assumed != ANY and not covers(assumed, found := self.of(views, key)):
-                    raise AlderError(
-                        Reason.SCHEMA_CHANGED,
-                        f"the strings in {binding.path!r} include times or numbers in a format "
-                        "that the plan does not know; run the query again",
-                        spellings=",".join(sorted(found)),
-                    )
+        check_assumptions(columns, cache(partial(self.of, views)))
 
     def _of_segment(self, segment: Segment, column: str, member: str) -> Spellings:
         if not member:
@@ -97,10 +106,54 @@ class StoredSpellings:
         return examined
 
 
-def assumed_spellings(binding: leaf_pb2.ColumnBinding) -> dict[str, Spellings]:
+def _of_members(view: ShardView, key: str) -> Iterator[Spellings]:
+    """The structure of a field, or the spellings of a member, in each part of a shard."""
+    path = members.field_path(structure_path(key) or key)
+    for part in parts_of(view):
+        if any(part.has(column_name(tag, path)) for tag in _PARSED):
+            own = part.members(path)
+            yield own.structure if structure_path(key) else own.spellings(key)
+    if structure_path(key):
+        yield other_values(view.schema, path)
+
+
+def other_values(schema: Schema, path: str) -> members.Structure:
+    """Flags for the values of a field that are not stored as JSON, and so have no members."""
+    tags, prefix = schema.fields.get(path, frozenset()) - _PARSED, path + "."
+    found = {members.elements(path) if tag.startswith("list") else path for tag in tags}
+    if any(one.startswith(prefix) for one in schema.fields):
+        found.add(path)
+    return frozenset(column_name(members.OTHER, one) for one in found)
+
+
+def check_assumptions(
+    columns: Iterable[leaf_pb2.ColumnBinding], stored: Callable[[str], Spellings]
+) -> None:
+    """Raises AlderError(SCHEMA_CHANGED) if what is ``stored`` under a key contradicts a plan."""
+    for binding in columns:
+        for key, assumed in _assumed(binding).items():
+            if assumed == ANY:
+                continue
+            if path := structure_path(key):
+                found = stored(structure_key(members.field_path(path)))
+                found = found if found == ANY else members.narrowed(found, path)
+                what = f"the lists in {members.field_path(path)!r} have members or types"
+            else:
+                found, name = stored(key), members.shown(split_key(key)[0])
+                what = f"the strings in {name!r} include times or numbers in a format"
+            if merged_for(key, assumed, found) != assumed:
+                raise AlderError(
+                    Reason.SCHEMA_CHANGED,
+                    f"{what} that the plan does not know; run the query again",
+                    spellings="structure" if path else ",".join(sorted(found)),
+                )
+
+
+def _assumed(binding: leaf_pb2.ColumnBinding) -> dict[str, Spellings]:
     """The spellings that a fragment assumes for a column, by key."""
     if not binding.HasField("spellings"):
         return {}
     sent = {inner_key(binding.path, name): one for name, one in binding.spellings.members.items()}
     sent[key_for(binding.path, binding.types)] = binding.spellings
+    sent.update(binding.spellings.keys)
     return {key: frozenset(one.flags) for key, one in sent.items()}

@@ -19,14 +19,15 @@ from collections.abc import (
 )
 from dataclasses import dataclass, field
 from decimal import Decimal
-from functools import cache
+from functools import cache, partial
 from typing import TypeVar
 
 import duckdb
+import member_model
 import pyarrow as pa
 
 from aggregator.service import Aggregator, AggregatorSettings
-from alder.catalog import paths
+from alder.catalog import members, paths
 from alder.catalog.field_types import (
     EMPTY_LIST,
     NULL_TYPE,
@@ -47,15 +48,21 @@ from alder.contract.fragment_answer import FragmentAnswer, Take, joined
 from alder.contract.interfaces import LeafClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
-from alder.sql.inner_strings import columns_of, is_inner, spellings_inside, split_key
+from alder.sql.inner_strings import (
+    columns_of,
+    is_inner,
+    spellings_inside,
+    split_key,
+    structure_path,
+)
 from alder.sql.size_bounds import TOO_LARGE
-from alder.sql.text_times import ANY, Spellings, covers, merged, spellings_of
+from alder.sql.text_times import ANY, Spellings, merged, spellings_of
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, log_pb2, quarantine_pb2, query_pb2
 from controller.changes import CatalogState, Change
 from controller.collections import definitions
 from controller.settings import ControllerSettings
 from leaf.engine.input_tables import engine_inputs, filtered_sql
-from leaf.snapshot.spellings import assumed_spellings
+from leaf.snapshot.spellings import check_assumptions, other_values
 
 T = TypeVar("T")
 Document = Mapping[str, object]
@@ -168,7 +175,7 @@ class LeafModel(Streaming):
         self.silent_shards: frozenset[int] = frozenset()
         self.damaged_shards: frozenset[int] = frozenset()
         self.breaks_off = False
-        self.knows_spellings = True
+        self.knows_spellings = self.knows_members = True
         self.spellings_asked: list[list[str]] = []
         self._flattened: dict[int, dict[tuple[str, str], object]] = {}
         self._schemas: dict[object, tuple[Schema, list[tuple[int, Document]]]] = {}
@@ -200,6 +207,15 @@ class LeafModel(Streaming):
         if self.overflow:
             return ANY
         rows = [self._physical(row[1]) for number in numbers for row in self.shards[number].rows]
+        if structure_path(key) or members.is_member(key):
+            path = members.field_path(structure_path(key) or key)
+            values = (member_model.parsed(row, path) for row in rows)
+            tagged = [one for value in values for one in member_model.tagged(value, path)]
+            if structure_path(key):
+                flags = {column_name(tag, at) for tag, at, _ in tagged}
+                return other_values(self.schema(numbers), path) | flags
+            strings = [value for *column, value in tagged if column == ["string", key]]
+            return spellings_of(pa.array(strings, pa.string()))
         found: Spellings = frozenset()
         for column in columns_of(key):
             tag, path = split_column_name(column)
@@ -231,6 +247,7 @@ class LeafModel(Streaming):
         self.spellings_asked += [sorted(asked)] if asked else []
         return leaf_pb2.PositionsResponse(
             knows_spellings=self.knows_spellings,
+            knows_members=self.knows_spellings and self.knows_members,
             spellings=[
                 leaf_pb2.Spellings(flags=sorted(self.spellings(request.shards, path)))
                 for path in asked
@@ -255,11 +272,8 @@ class LeafModel(Streaming):
             raise self.failures.pop(0)
         if self.damaged_shards & set(request.shards):
             raise AlderError(Reason.CORRUPT, "page 3 is damaged")
-        for binding in request.fragment.columns:
-            for key, assumed in assumed_spellings(binding).items():
-                found = self.spellings(request.shards, key)
-                if self.knows_spellings and not covers(assumed, found):
-                    raise AlderError(Reason.SCHEMA_CHANGED, "plan again", spellings=",".join(found))
+        if self.knows_spellings and self.knows_members:
+            check_assumptions(request.fragment.columns, partial(self.spellings, request.shards))
         cut = PositionVector.from_proto(request.at)
         rows = [
             row
@@ -271,7 +285,10 @@ class LeafModel(Streaming):
         left_out = None
         if request.fragment.aggregation.HasField("top") and not request.groups.all:
             table, left_out = first_groups(request, table)
-        trailer = leaf_pb2.FragmentTrailer(knows_spellings=self.knows_spellings)
+        trailer = leaf_pb2.FragmentTrailer(
+            knows_spellings=self.knows_spellings,
+            knows_members=self.knows_spellings and self.knows_members,
+        )
         if request.groups.apart and self.sealed_below:
             table = self._apart(request, rows, trailer)
         self.rows_returned += table.num_rows
@@ -397,6 +414,11 @@ class LeafModel(Streaming):
         }
         expressions = []
         for binding in fragment.columns:
+            if binding.types == [members.LIST]:
+                lists = [member_model.parsed(row, binding.path) for row in physical]
+                expressions.append(f"p{len(columns)}::{binding.sql_type} AS {binding.name}")
+                columns[f"p{len(columns)}"] = member_model.column(binding, lists)
+                continue
             present = [
                 tag for tag in binding.types if any((tag, binding.path) in row for row in physical)
             ]

@@ -4,6 +4,7 @@ import asyncio
 import json
 
 import duckdb
+import member_model
 import pyarrow as pa
 from aggregator_model import NOW_US, LeafModel, ShardModel, flattened
 
@@ -46,7 +47,7 @@ class Leaf:
         model = LeafModel("", [ShardModel(0, rows)])
         self.schema = model.schema()
         self.spellings = _Spellings(model)
-        flat = [flattened(document) for _, document in rows]
+        flat = self._flat = [flattened(document) for _, document in rows]
         self.columns = {
             column_name(tag, path): pa.array(
                 [one.get((tag, path)) for one in flat], arrow_type(tag)
@@ -59,10 +60,18 @@ class Leaf:
 
     def pending(self, fragment):
         """A fragment with the stored columns that it reads."""
-        projected = projection(fragment.columns, self.schema.fields, keyed=False)
+        lists = [one for one in fragment.columns if one.types == ["list"]]
+        projected = projection(
+            [one for one in fragment.columns if one not in lists], self.schema.fields, keyed=False
+        )
         names = projected.needs.schema().names
         rows = pa.table([self.columns[name] for name in names], engine_names(len(names)))
-        return Pending(rows, projected.select_list, fragment.sql)
+        items = [projected.select_list]
+        for one in lists:
+            values = [member_model.parsed(row, one.path) for row in self._flat]
+            items.append(f"p{rows.num_columns}::{one.sql_type} AS {one.name}")
+            rows = rows.append_column(f"p{rows.num_columns}", member_model.column(one, values))
+        return Pending(rows, ", ".join(items), fragment.sql)
 
 
 class Store:

@@ -44,7 +44,7 @@ def test_a_probable_mistake_gets_one_warning_each_time(cluster, sql, words):
     [
         "FROM c WHERE epoch_ms(time) > '2018-02-05' AND time > '1517875200000'",
         "FROM c WHERE ts > '2018-02-05' OR time = 'unknown'",
-        "SELECT u.NAME, u.home.city, items[1].b, _doc.other FROM (SELECT *, _doc FROM c)",
+        "SELECT u.NAME, u.home.city, items[1].A, _doc.other FROM (SELECT *, _doc FROM c)",
         "SELECT 1 FROM (SELECT u.nmae FROM (FROM c))",
         "SELECT geo_distance(p, 47, 8) FROM (FROM c)",
     ],

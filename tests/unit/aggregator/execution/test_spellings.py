@@ -97,12 +97,10 @@ def test_strings_that_join_a_list_are_not_taken_for_its_own(time):
         assert cluster.rows(f"SELECT hour({time.format(repr(EARLIEST))}) FROM c") == [(7,)]
 
 
-def test_a_list_of_times_has_a_mean_but_lists_inside_json_have_no_schema():
+def test_a_list_of_times_has_a_mean_also_inside_json():
     with closing(Cluster({"c": [with_lists(*TIMES)]})) as cluster:
         assert cluster.rows("SELECT list_avg(tags) FROM c") == [(datetime(2024, 5, 20, 10),)]
-        for call in ("avg", "median"):
-            with pytest.raises(AlderError, match="cast them"):
-                cluster.rows(f"SELECT {call}(items[1].a.b[1]) FROM c")
+        assert cluster.rows("SELECT avg(items[1].a.b[1]) FROM c") == [(datetime(2024, 5, 20, 9),)]
 
 
 def test_a_member_of_json_is_ordered_as_strings_until_it_has_a_number():

@@ -48,6 +48,8 @@ RESULTS = {
     "SELECT unnest(driver, recursive := true) FROM {} t WHERE id = 1": [("ida", 8, 20)],
     "SELECT struct_update(driver, years := 1).name FROM {} t WHERE id = 2": [("max",)],
     'SELECT code, "Code" FROM {} t WHERE id = 1': [("y", "X")],
+    "SELECT greatest(stops[1].paid, stops[2].paid), stops[1].town[:2] FROM {} t WHERE id = 1": [(True, "Ch")],
+    "SELECT avg(s.at), median(s.at) FROM {} t, unnest(stops) u(s)": [(5, 5)],
     "SELECT stops[1].town || '', length(stops) FROM {} t WHERE id = 1": [("Chur", 2)],
     "SELECT max(s.wait) + 0, count(s.paid), sum(s.paid) FROM {} t, unnest(stops) s": [(100, 2, 2)],
     "SELECT list(s.town::VARCHAR ORDER BY s.due) FROM {} t, unnest(stops) u(s) WHERE id = 1": [
@@ -102,13 +104,13 @@ RESULTS = {
 }  # fmt: skip
 REFUSED = {
     "SELECT stops[1].at - stops[1].at FROM trips": "takes numbers or times",
-    "SELECT avg(stops[1].at) FROM trips": "TRY_CAST(value AS TIMESTAMP)",
-    "SELECT median(stops[1].at) FROM trips": "CAST(value AS VARCHAR)",
+    "SELECT avg(stops -> '$[0].at') FROM trips": "TRY_CAST(value AS TIMESTAMP)",
+    "SELECT median(stops -> '$[0].at') FROM trips": "CAST(value AS VARCHAR)",
     "SELECT quantile_disc(coalesce(stops[1].at, 'x'), 0.5) FROM trips": "CAST(value AS VARCHAR)",
-    "SELECT greatest(stops[1].paid, stops[2].paid) FROM trips": "found none",
-    "SELECT stops[1].town[1:2] FROM trips": "to slice a string",
+    "SELECT greatest(stops[1], stops[2]) FROM trips": "found none",
+    "SELECT stops[1].at[1:2] FROM trips": "to slice a string",
     "SELECT equi_width_bins(seats, [seats], 2, true) FROM trips": "does not say which type",
-    "SELECT s.* FROM trips, unnest(stops) u(s)": "name the members",
+    "SELECT s.* FROM trips, unnest(stops::JSON) u(s)": "name the members",
 }
 SAME_PLAN = {
     "SELECT max(driver.years) FROM {} t WHERE driver.name = 'ida'": "(SELECT * FROM trips)",

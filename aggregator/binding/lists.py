@@ -1,0 +1,76 @@
+"""A field's lists of objects as values that are read from member columns.
+
+Leaves send such a list as a list of structs. Binding adds a struct field for each member column
+that a value could need, and those that the statement does not use are removed at the end.
+"""
+
+from dataclasses import dataclass
+from functools import partial
+
+from aggregator.statement import tree
+from aggregator.statement.member_schema import MemberSchema
+from aggregator.statement.names import Field
+from aggregator.statement.scope import EMPTY_STRUCT, Bindings, Reference
+from aggregator.values import coercions, types
+from aggregator.values.value import Elements, Value
+from alder.catalog import members
+
+_STRUCTS = types.named_type(f"{EMPTY_STRUCT}[]")
+
+
+@dataclass(frozen=True, slots=True)
+class StoredLists:
+    """Reads the lists of one occurrence of a collection."""
+
+    reference: Reference
+    bindings: Bindings
+
+    def of_field(self, path: str, tags: frozenset[str], schema: MemberSchema) -> Elements | None:
+        """The lists of a field with these stored types; None if their structure is unknown."""
+        entry = Field(path, _STRUCTS.sql, (members.LIST,), others=tuple(sorted(tags)))
+        name = self.bindings.column(self.reference, entry)
+        return self._elements(schema, tree.column(self.reference.alias, name))
+
+    def _elements(self, schema: MemberSchema, node: tree.Node) -> Elements | None:
+        inner = schema.elements()
+        if inner.tags() is None:
+            return None
+        return Elements(Value(node, _STRUCTS), partial(self._value, inner))
+
+    def _value(self, schema: MemberSchema, struct: tree.Node, warning: str = "") -> Value:
+        """An element, or one of its members, given the struct that stands for the element."""
+        [(_, path)] = schema.sources
+
+        def column(tag: str, sql_type: str) -> tree.Node:
+            name = self.bindings.member(self.reference, Field(path, sql_type, (tag,)))
+            if warning:
+                self.bindings.warn(warning, name)
+            node = tree.function("struct_extract", struct, tree.constant("STRING", name))
+            return {**node, "typed_as": name}
+
+        def member(key: str) -> Value | None:
+            _, inner = schema.member(key)
+            if inner.tags() is None:
+                return None
+            return self._value(inner, struct, warning or schema.warning(key))
+
+        def elements() -> Elements | None:
+            return self._elements(schema, column(members.LIST, _STRUCTS.sql))
+
+        known = types.member_type(schema)
+        tags = (schema.tags() or {"string"}) - {members.WIDE}
+        if not tags <= members.SCALARS.keys():
+            # DuckDB drops the spaces of the JSON that it extracts.
+            text = column(members.TEXT, "JSON")
+            node = tree.function("json_extract", text, tree.constant("STRING", "$"))
+            present = column(members.OBJECT, "BOOLEAN") if tags == {members.OBJECT} else None
+            return Value(node, known, member=member, elements=elements, present=present)
+        columns = {sql: column(tag, sql) for tag, sql in members.SCALARS.items() if tag in tags}
+        texts = {sql: tree.function("to_json", one) for sql, one in columns.items()}
+        parts = {sql: one for sql, one in columns.items() if sql != "BOOLEAN"}
+        if "BOOLEAN" in texts:
+            parts["JSON"] = texts["BOOLEAN"]
+        node, typed = tree.first_of(list(texts.values())), columns.get(known.scalar)
+        if known.scalar and len(columns) > 1:
+            typed = coercions.number(Value(node, types.JSON, parts))
+        return Value(node, known, parts, member, typed=typed, elements=elements)

@@ -1,0 +1,66 @@
+"""The structure and the member columns of lists, computed value by value in plain Python."""
+
+import json
+
+import pyarrow as pa
+
+from alder.catalog import members, paths
+from alder.catalog.field_types import EMPTY_LIST, ROW_COLUMN, arrow_type
+
+
+def parsed(physical, path):
+    """The JSON value at a path, given a document's stored values."""
+    return json.loads(physical.get(("json", path)) or physical.get((EMPTY_LIST, path)) or "null")
+
+
+def tagged(value, path):
+    """Yields (tag, path, value) for each flag that a field's value adds to the structure."""
+    tag = _tag(value)
+    if tag and tag != members.LIST and not members.is_member(path):
+        tag = members.OTHER
+    if tag:
+        yield tag, path, value
+    if tag == "int" and abs(value) > 1 << 53:
+        yield members.WIDE, path, value
+    for element in value if tag == members.LIST else ():
+        yield from tagged(element, members.elements(path))
+    for position, key in enumerate(value if tag == members.OBJECT else ()):
+        yield f"{members.POSITION}{position}", members.child(path, key), None
+        yield from tagged(value[key], members.child(path, key))
+
+
+def column(binding, values):
+    """The lists of structs that a leaf makes for a binding from a field's values."""
+    return pa.array([_read(binding, value) for value in values], _type(binding))
+
+
+def _tag(value):
+    if type(value) is int and not -(1 << 63) <= value < 1 << 63:
+        return members.OTHER
+    tags = {bool: "bool", int: "int", float: "float", str: "string", list: "list", dict: "object"}
+    return tags.get(type(value))
+
+
+def _read(binding, value):
+    [tag] = binding.types
+    if tag == members.TEXT and value is not None:
+        return json.dumps(value)
+    if tag != _tag(value):
+        return None
+    if tag == members.LIST:
+        return [{one.name: _member(one, element) for one in binding.members} for element in value]
+    return tag == members.OBJECT or value
+
+
+def _member(binding, value):
+    for key in paths.split(binding.path.rpartition(members.ELEMENTS)[2])[1:]:
+        value = value.get(key) if isinstance(value, dict) else None
+    return _read(binding, value)
+
+
+def _type(binding):
+    [tag] = binding.types
+    if tag == members.LIST:
+        fields = [(one.name, _type(one)) for one in binding.members]
+        return pa.list_(pa.struct(fields or [(ROW_COLUMN, pa.bool_())]))
+    return arrow_type({members.OBJECT: "bool", members.TEXT: "json"}.get(tag, tag))

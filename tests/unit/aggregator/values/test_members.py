@@ -1,0 +1,160 @@
+"""The members of lists have a schema, and are read from their own columns."""
+
+from contextlib import closing
+
+import pytest
+from aggregator_model import Cluster
+
+from alder.catalog import members
+from alder.errors import AlderError
+
+WIDE = (1 << 60) + 1
+CARTS = [
+    {"id": 1, "grid": [[1, 2], [3]], "items": [
+        {"sku": "00aa", "unitPrice": 2, "qty": 9, "ns": WIDE, "size": {"w": 3},
+         "tags": [{"k": "a"}]},
+        {"sku": "5555", "unitPrice": 0.5, "qty": 23, "ns": WIDE + 2, "size": None, "tags": []},
+    ]},
+    {"id": 2, "items": [{"sku": "eeee", "unitPrice": 2.0}, None]},
+    {"id": 3, "items": []},
+    {"id": 4},
+]  # fmt: skip
+EACH = "FROM c, unnest(items) t(i)"
+FROM_COLUMNS = {
+    f"SELECT sum(i.unitprice * i.QTY), count(i), count(*) {EACH}": [(29.5, 3, 4)],
+    f"SELECT min(i.sku)::VARCHAR, max(i.sku)::VARCHAR {EACH}": [("00aa", "eeee")],
+    f"SELECT max(i.ns) - min(i.ns), sum(coalesce(i.ns, 0)) {EACH}": [(2, 2 * WIDE + 2)],
+    f"SELECT i.sku[1:2] {EACH} WHERE i.qty > 0 ORDER BY i.sku": [("00",), ("55",)],
+    f"SELECT i.unitPrice, count(*) {EACH} GROUP BY 1 HAVING i.unitPrice > 1": [("2", 2)],
+    f"SELECT grouping(i.sku) {EACH} GROUP BY ROLLUP (i.sku) ORDER BY 1 DESC LIMIT 1": [(1,)],
+    f"SELECT histogram(i.sku)['eeee'] {EACH}": [(1,)],
+    f"SELECT min, max FROM (SUMMARIZE SELECT i.qty {EACH})": [("9", "23")],
+    f"SELECT sum(qty) FROM (SELECT i.* {EACH})": [(32,)],
+    f"SELECT sum(qty) FROM (SELECT unnest(i) {EACH})": [(32,)],
+    f"SELECT g.K || '' {EACH}, unnest(i.tags) u(g)": [("a",)],
+    "SELECT sum(w), count(*) FROM (SELECT unnest(items, recursive := true) FROM c)": [(3, 4)],
+    "SELECT sum(v) FROM (SELECT unnest(grid, recursive := true) AS v FROM c)": [(6,)],
+    "SELECT sum(i.size.W) FROM (SELECT unnest(items) AS i FROM (FROM c LIMIT 9))": [(3,)],
+    "SELECT sum(len(items)), sum(grid[1][2]), sum(items[2:][1].qty) FROM c": [(4, 2, 23)],
+    "SELECT max(list_sum(list_transform(items, lambda i: i.qty))) FROM c": [(32,)],
+    "SELECT sum(list_filter(items, lambda i: len(list_filter(i.tags, lambda g: g.k > i.sku)) > 0)"
+    "[1].qty) FROM c": [(9,)],
+    """SELECT id FROM c WHERE list_contains("items[].sku", 'eeee')""": [(2,)],
+}
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with closing(Cluster({"c": CARTS})) as made:
+        yield made
+
+
+@pytest.fixture
+def cluster(shared):
+    yield shared
+    shared.leaves["c-leaf-0"].knows_members = True
+    shared.undo_appends()
+
+
+def bindings(columns):
+    return [inner for one in columns for inner in (one, *bindings(one.members))]
+
+
+@pytest.mark.parametrize("sql", FROM_COLUMNS)
+def test_members_are_read_without_any_json(cluster, sql):
+    assert cluster.rows(sql, "e") == cluster.rows(sql) == FROM_COLUMNS[sql]
+    read = bindings(cluster.leaves["c-leaf-0"].requests[-1].fragment.columns)
+    assert "JSON" not in {one.sql_type for one in read}
+
+
+@pytest.mark.parametrize(
+    "lists",
+    [
+        "SELECT items FROM c GROUP BY items",
+        "SELECT coalesce(items, []) AS items FROM c",
+        "SELECT items FROM c WHERE id = 1 UNION ALL SELECT items FROM c WHERE id > 1",
+        "SELECT list_filter(items, lambda i: random() < 2) AS items FROM c",
+    ],
+)
+def test_names_ignore_case_in_lists_that_a_statement_has_passed_on_as_json(cluster, lists):
+    assert cluster.rows(f"SELECT sum(i.unitprice) FROM ({lists}), unnest(items) t(i)") == [(4.5,)]
+
+
+def test_results_have_the_types_that_released_programs_expect(cluster):
+    items = "items, items[1].sku, i, i.qty + 1, max(i.qty) OVER (), list(i.sku) OVER ()"
+    found = [row[1] for row in cluster.rows(f"DESCRIBE SELECT {items} {EACH}")]
+    assert found == ["JSON", "JSON", "JSON", "DOUBLE", "VARIANT", "JSON[]"]
+
+
+def test_describe_lists_members_by_names_that_can_be_selected(cluster):
+    found = {name: sql_type for name, sql_type, _ in cluster.rows("DESCRIBE c") if "[]" in name}
+    assert list(found.items()) == [
+        ("grid[][]", "BIGINT"), ("items[].sku", "VARCHAR"), ("items[].unitPrice", "DOUBLE"),
+        ("items[].qty", "BIGINT"), ("items[].ns", "BIGINT"), ("items[].size.w", "BIGINT"),
+        ("items[].tags[].k", "VARCHAR"),
+    ]  # fmt: skip
+    sql = 'SELECT "grid[][]", "items[].tags[].k" FROM c WHERE id = 1'
+    assert cluster.rows(sql) == [([["1", "2"], ["3"]], [['"a"'], []])]
+
+
+@pytest.mark.parametrize(
+    ("sql", "items", "after"),
+    [
+        (f"SELECT sum(i.qty) {EACH}", [{"qty": "8"}], 40),
+        (f"SELECT sum(i.qty) {EACH}", [{"qty": WIDE}], WIDE + 32),
+        (f"SELECT sum(i.later) {EACH}", [{"Later": 1}], 1),
+        (f"SELECT count(*) {EACH}", [1, 2], 6),
+        (f"SELECT count(hour(i.sku)) {EACH}", [{"sku": "2026-01-01T08:00:00Z"}], 1),
+        ("SELECT count(hour(items[1].qty)) FROM c", [{"qty": "2026-01-01T08:00:00Z"}], 1),
+        ("SELECT max(len(items)) FROM c", "a string", 8),
+    ],
+)
+def test_a_cached_plan_is_replaced_when_a_member_gets_other_values(sql, items, after):
+    with closing(Cluster({"c": CARTS})) as cluster:
+        assert cluster.rows(sql) != [(after,)]
+        cluster.append("c", {"items": items})
+        assert cluster.rows(sql) == [(after,)]
+
+
+def test_a_plan_outlasts_new_members_unless_it_expands_them():
+    with closing(Cluster({"c": CARTS})) as cluster:
+        leaf = cluster.leaves["c-leaf-0"]
+        cluster.rows("SELECT * FROM c")
+        assert not leaf.spellings_asked
+        assert len(cluster.rows(f"SELECT i.* {EACH}")[0]) == 6
+        cluster.append("c", {"items": [{"color": "red", "qty": 1}]})
+        assert cluster.rows(f"SELECT sum(i.qty) {EACH}") == [(33,)]
+        assert len(leaf.spellings_asked) == 1
+        assert len(cluster.rows(f"SELECT i.* {EACH}")[0]) == 7
+
+
+def test_a_leaf_of_an_older_release_gets_a_plan_over_json(cluster):
+    sql, leaf = f"SELECT sum(i.qty) {EACH}", cluster.leaves["c-leaf-0"]
+    assert cluster.rows(sql) == [(32,)]
+    leaf.knows_members = False
+    assert cluster.rows(sql) == [(32,)]
+    assert [one.sql_type for one in leaf.requests[-1].fragment.columns] == ["JSON"]
+
+
+def test_misspelt_members_and_those_without_a_schema_get_a_warning():
+    many = {f"k{number}": number for number in range(members.KEYS_MAX + 1)}
+    with closing(Cluster({"c": [{"items": [{"price": 1, "map": many}]}]})) as cluster:
+        sql = f"SELECT sum(i.prize), sum(i.map.k7), sum(i.PRICE) {EACH}"
+        assert cluster.rows(sql) == [(None, 7, 1)]
+        misspelt, unknown = cluster.ask(sql)[1].warnings
+    assert misspelt == "c has no field items[].prize, so it is NULL; did you mean items[].price?"
+    assert unknown.startswith("items[].map has too many distinct members")
+
+
+@pytest.mark.parametrize("table", ["c", "every"])
+def test_an_appended_member_does_not_change_what_a_view_means(table):
+    with closing(Cluster({"c": CARTS})) as cluster:
+        each = f"FROM {table}, unnest(items) t(i)"
+        cluster.rows("CREATE VIEW every AS FROM c")
+        cluster.rows(f"CREATE VIEW wide AS SELECT id FROM (SELECT i.*, id {each}) WHERE qty = 9")
+        cluster.rows(f"CREATE VIEW free AS SELECT id {each} WHERE i.unitprice IS NULL")
+        assert cluster.rows("FROM free") == [(2,)]
+        cluster.append("c", {"items": [{"id": 7, "unitprice": 1}]})
+        assert cluster.rows("FROM wide") == [(1,)]
+        with pytest.raises(AlderError, match="publish it again"):
+            cluster.rows("FROM free")
