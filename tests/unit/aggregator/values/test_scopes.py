@@ -48,7 +48,9 @@ RESULTS = {
     "SELECT unnest(driver, recursive := true) FROM {} t WHERE id = 1": [("ida", 8, 20)],
     "SELECT struct_update(driver, years := 1).name FROM {} t WHERE id = 2": [("max",)],
     'SELECT code, "Code" FROM {} t WHERE id = 1': [("y", "X")],
-    "SELECT greatest(stops[1].paid, stops[2].paid), stops[1].town[:2] FROM {} t WHERE id = 1": [(True, "Ch")],
+    "SELECT greatest(stops[1].paid, stops[2].paid), stops[1].town[:2] FROM {} t WHERE id = 1": [
+        (True, "Ch")
+    ],
     "SELECT avg(s.at), median(s.at) FROM {} t, unnest(stops) u(s)": [(5, 5)],
     "SELECT stops[1].town || '', length(stops) FROM {} t WHERE id = 1": [("Chur", 2)],
     "SELECT max(s.wait) + 0, count(s.paid), sum(s.paid) FROM {} t, unnest(stops) s": [(100, 2, 2)],
@@ -104,7 +106,7 @@ RESULTS = {
 }  # fmt: skip
 REFUSED = {
     "SELECT stops[1].at - stops[1].at FROM trips": "takes numbers or times",
-    "SELECT avg(stops -> '$[0].at') FROM trips": "TRY_CAST(value AS TIMESTAMP)",
+    "SELECT avg(coalesce(stops[1].at, 'x')) FROM trips": "TRY_CAST(value AS TIMESTAMP)",
     "SELECT median(stops -> '$[0].at') FROM trips": "CAST(value AS VARCHAR)",
     "SELECT quantile_disc(coalesce(stops[1].at, 'x'), 0.5) FROM trips": "CAST(value AS VARCHAR)",
     "SELECT greatest(stops[1], stops[2]) FROM trips": "found none",
