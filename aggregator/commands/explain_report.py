@@ -6,7 +6,7 @@ names are not changed.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -17,14 +17,15 @@ from aggregator.execution.model import Answered, Prepared, Run
 from aggregator.functions.allowed import MATCH
 from aggregator.gather.answers import Gathered, LeafAnswer
 from aggregator.gather.coverage import Missing, share_of
-from aggregator.reads import pushdown
+from aggregator.reads import member_terms, pushdown
 from aggregator.reads.plan import Plan, Read
 from aggregator.statement import tree
 from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
-from alder.catalog import paths
+from alder.catalog import members, paths
 from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey, PositionVector
+from alder.contract.flat_rows import UNNEST
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError
 from alder.sql import text_search
@@ -169,14 +170,26 @@ def _add_read(root: Branch, read: Read, collection: Collection, names: "_Names")
         branch.add(f"groups: the top {read.search.rows} of each leaf, then the missing candidates")
     elif read.distinct_column:
         branch.add("groups: distinct values; those of sealed segments are sent only if changed")
-    columns = [f"{column.path} {column.sql_type}" for column in read.fragment.columns]
-    branch.add(f"columns: {', '.join(columns) or 'none'}")
+    for column in read.fragment.columns:
+        if UNNEST in column.types:
+            branch.add(f"rows: one for each element of {members.shown(column.path)}")
+    branch.add(f"columns: {', '.join(_columns(read.fragment.columns)) or 'none'}")
     sql, conditions = names.fragment(read, collection.name)
     branch.add(f"pushed down: {' AND '.join(conditions) or 'no condition'}")
     terms = "; ".join(map(_term, read.fragment.terms))
     branch.add(f"for indexes: {terms or 'no condition'}")
     branch.add(f"fragment: {sql}")
     return branch
+
+
+def _columns(bindings: Iterable[leaf_pb2.ColumnBinding]) -> Iterator[str]:
+    """Describes the columns that a fragment reads; for a list, those of its members."""
+    for one in bindings:
+        if one.members:
+            yield from _columns(one.members)
+        elif UNNEST not in one.types:
+            kind = "lengths" if members.LIST in one.types else one.sql_type
+            yield f"{members.shown(one.path)} {kind}"
 
 
 def _add_cut(
@@ -255,9 +268,9 @@ def _term(term: leaf_pb2.Term) -> str:
     values = [str(value) for value in term.values_json]
     operator = MATCH if term.operator == text_search.OPERATOR else term.operator
     if len(values) == 1 and operator != "in":
-        return f"{term.path} {operator} {values[0]}"
+        return f"{members.shown(term.path)} {operator} {values[0]}"
     more = f", … {len(values) - VALUES_MAX} more" if len(values) > VALUES_MAX else ""
-    return f"{term.path} {operator} ({', '.join(values[:VALUES_MAX])}{more})"
+    return f"{members.shown(term.path)} {operator} ({', '.join(values[:VALUES_MAX])}{more})"
 
 
 class _Names:
@@ -308,6 +321,9 @@ class _Names:
         match found.get("type"):
             case "COLUMN_REF":
                 found["column_names"] = self._column(found["column_names"], tables)
+            case "FUNCTION" if read := member_terms.member_read(found):
+                member = tree.constant("STRING", self._name(read[1], {}))
+                found["arguments"] = tree.function("struct_extract", read[0], member)["arguments"]
             case "BASE_TABLE":
                 name = self._name(found["table_name"], tables)
                 found = tree.renamed_table(found, name)

@@ -7,6 +7,9 @@ Two rewrites are applied to the subqueries in a FROM clause, the innermost first
 2. Into any other subquery the outer conditions are moved that give the same result there, such as
    those on its group keys or on the inputs of a UNION.
 
+In between, ``unnest`` is moved to the leaves (:mod:`aggregator.planning.flat_rows`), since merging
+can make that possible, and the other way round.
+
 Bound names are unique, so no name can change its meaning. A condition that can raise an error must
 not see the rows that a security barrier hides (:mod:`aggregator.statement.barriers`). Such a
 condition either stays outside the barrier, or is wrapped in a CASE that tests the barrier's own
@@ -14,13 +17,15 @@ conditions first.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
 from aggregator.binding.binder import Bound
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
-from aggregator.reads import index_terms, pushdown
+from aggregator.planning import list_conditions
+from aggregator.planning.flat_rows import FlatRows
+from aggregator.reads import index_terms, member_terms, pushdown
 from aggregator.statement import barriers, templates, tree
 from aggregator.statement.aliases import explicit
 from aggregator.statement.scope import Bindings
@@ -39,6 +44,13 @@ def inlined(bound: Bound, below_groups: bool = True) -> Bound:
 
     If ``below_groups`` is true, conditions may move into subqueries that aggregate.
     """
+    bindings = bound.bindings
+    if any(member_terms.is_list(entry) for one in bindings.references for entry in one.columns):
+        node = list_conditions.without_subqueries(bound.node, bindings)
+        flat = FlatRows(node, bindings)
+        node = _Inliner(bindings, below_groups, flat.flattened).inlined(node)
+        flat.finish(node)
+        return replace(bound, node=list_conditions.with_implied(node, bindings))
     if not any("column_name_alias" in one and "subquery" in one for one in tree.walk(bound.node)):
         return bound
     return replace(bound, node=_Inliner(bound.bindings, below_groups).inlined(bound.node))
@@ -48,6 +60,7 @@ def inlined(bound: Bound, below_groups: bool = True) -> Bound:
 class _Inliner:
     bindings: Bindings
     below_groups: bool
+    flattened: Callable[[tree.Node], tree.Node] = lambda select: select
 
     def inlined(self, node: tree.Node) -> tree.Node:
         node = tree.mapped(node, self.inlined)
@@ -55,7 +68,7 @@ class _Inliner:
             return node
         for table in _subqueries(node["from_table"]):
             node = self._merged(node, table["alias"]) or node
-        return self._with_moved_conditions(node)
+        return self._with_moved_conditions(self.flattened(node))
 
     def _merged(self, node: tree.Node, alias: str) -> tree.Node | None:
         """The SELECT that reads the subquery's tables directly; None if it can't."""
@@ -85,7 +98,10 @@ class _Inliner:
         merged = _substituted(outer, alias, columns)
         added = tree.conjuncts(merged["where_clause"])
         if barriers.is_marked(inner):
-            return self._guarded(merged, own, added) if is_alone else None
+            # A join with the barrier's own lists may become one table.
+            merged = self.flattened({**merged, "where_clause": tree.conjunction([*own, *added])})
+            added = tree.conjuncts(merged["where_clause"])[len(own) :]
+            return self._guarded(merged, own, added) if in_where else None
         return {**merged, "where_clause": tree.conjunction([*own, *added] if in_where else added)}
 
     def _guarded(

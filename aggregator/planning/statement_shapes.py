@@ -16,8 +16,9 @@ from typing import Final
 import orjson
 
 from aggregator.binding.binder import Bound
+from aggregator.reads import member_terms
 from aggregator.reads.plan import Plan
-from aggregator.statement import tree
+from aggregator.statement import memberships, tree
 from alder.sql.text_times import key_of
 from alder.v1 import leaf_pb2
 
@@ -284,6 +285,8 @@ def _without_values(node: tree.Node, values: list[Literal | str]) -> tree.Node:
     if kind in _CONNECTIVES:
         children = [_without_values(child, values) for child in node["children"]]
         return {**node, "children": children}
+    if kind in _COMPARISONS or kind == "FUNCTION":
+        node = _in_lambdas(node, values)
     if kind == "COMPARE_IN" and _is_name(node["children"][0]):
         first, *others = node["children"]
         return {**node, "children": [first, *map(take, others)]}
@@ -293,10 +296,40 @@ def _without_values(node: tree.Node, values: list[Literal | str]) -> tree.Node:
         return {**node, "right": take(node["right"])}
     if kind in _COMPARISONS and _is_name(node["right"]):
         return {**node, "left": take(node["left"])}
+    if kind == "SUBQUERY" and _reads_elements(query := node["subquery"]["node"]):
+        where = query["where_clause"] and _without_values(query["where_clause"], values)
+        node = {**node, "subquery": {**node["subquery"], "node": {**query, "where_clause": where}}}
+        return {**node, "child": node["child"] and take(node["child"])}
+    if tree.function_name(node) in memberships.CONTAINS and _has_lambda(node):
+        return {**node, "arguments": [tree.mapped(one, take) for one in node["arguments"]]}
     return node
 
 
+def _in_lambdas(node: tree.Node, values: list[Literal | str]) -> tree.Node:
+    """Like :func:`_without_values`, for the conditions in lambdas over the lists of a column."""
+    if node.get("type") in {"STAR", "SUBQUERY"}:
+        return node
+    match node.get("arguments"):
+        case [first, {"expression": {"type": "LAMBDA"} as test} as second]:
+            if _is_name(first["expression"]):
+                test = {**test, "expr": _without_values(test["expr"], values)}
+                return {**node, "arguments": [first, {**second, "expression": test}]}
+    return tree.mapped(node, lambda child: _in_lambdas(child, values))
+
+
+def _has_lambda(node: tree.Node) -> bool:
+    return any(part.get("type") == "LAMBDA" for part in tree.walk(node))
+
+
+def _reads_elements(query: tree.Node) -> bool:
+    source = query.get("from_table", {})
+    return tree.function_name(source.get("right", source).get("function", {})) == "unnest"
+
+
 def _is_name(node: tree.Node) -> bool:
+    """True for a column, or a member, element or slice of one."""
+    if node.get("type") in {"STRUCT_EXTRACT", "ARRAY_EXTRACT", "ARRAY_SLICE"}:
+        return _is_name(node["children"][0])
     return node.get("type") == "COLUMN_REF"
 
 
@@ -314,9 +347,7 @@ def _pairs(node: tree.Node) -> list[tuple[tree.Node, tree.Node]]:
 
 
 def _fits(column: tree.Node, value: tree.Node, bound: Bound) -> bool:
-    if not _is_name(column):
-        return False
-    entry = bound.bindings.field_of(column["column_names"][-1])
+    entry = member_terms.field_read(column, bound.bindings.field_of)
     found = tree.literal(value)
     return entry is not None and found is not None and entry.sql_type in _TYPES[found[0]]
 

@@ -10,7 +10,7 @@ from collections.abc import Container, Sequence
 from typing import Final
 
 from aggregator.binding import geo_functions, text_functions
-from aggregator.reads import pushdown, string_time_terms
+from aggregator.reads import member_terms, pushdown, string_time_terms
 from aggregator.reads.direct_finish import selected
 from aggregator.reads.index_terms import exact, terms
 from aggregator.reads.leaf_aggregation import described, described_conditions
@@ -20,6 +20,7 @@ from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.syntax import Parser
 from alder.catalog.field_types import ROW_COLUMN
+from alder.contract.flat_rows import UNNEST
 from alder.contract.plan_classes import PlanClass
 from alder.sql.inner_strings import key_for
 from alder.sql.spellings import ANY, Spellings
@@ -99,6 +100,13 @@ def fragment(
     def spellings(entry: Field) -> Spellings:
         return bindings.assumptions.used.get((reference.collection, entry.path), ANY)
 
+    def is_exact(condition: tree.Node) -> bool:
+        if exact(condition, bindings.field_of):
+            return True
+        # In flat rows, an exact term on a member is about the row's own element.
+        is_flat = any(UNNEST in entry.types for entry in reference.columns)
+        return not is_flat and member_terms.is_exact(condition, bindings.field_of)
+
     return leaf_pb2.Fragment(
         sql=sql,
         columns=_columns(bindings, reference, read),
@@ -107,8 +115,9 @@ def fragment(
             *string_time_terms.terms(plain, bindings.field_of, spellings),
             *text_functions.terms(plain, bindings.field_of),
             *geo_functions.terms(plain, bindings.field_of),
+            *member_terms.terms(plain if reference.members else [], bindings.field_of),
         ],
-        terms_exact=all(exact(one, bindings.field_of) for one in conditions),
+        terms_exact=all(map(is_exact, conditions)),
     )
 
 
@@ -132,7 +141,7 @@ def _columns(
     """Describes the input columns of a fragment, with what the plan assumes about their values."""
     found = []
     for entry, name in reference.columns.items():
-        if read is None or name in read:
+        if read is None or name in read or UNNEST in entry.types:
             found.append(_binding(name, entry))
             key = reference.collection, key_for(entry.path, entry.types)
             if entry.types and (assumed := bindings.assumptions.used.get(key)) is not None:

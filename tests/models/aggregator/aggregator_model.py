@@ -409,15 +409,16 @@ class LeafModel(Streaming):
 
     def _computed(self, fragment: leaf_pb2.Fragment, rows: list[tuple[int, Document]]) -> pa.Table:
         physical = [self._physical(document) for _, document in rows]
+        numbers, listed = member_model.columns(fragment.columns, physical)
+        rows, physical = [rows[at] for at in numbers], [physical[at] for at in numbers]
         columns: dict[str, pa.Array] = {
             "_offset": pa.array([offset for offset, _ in rows], pa.int64()),
         }
         expressions = []
         for binding in fragment.columns:
-            if binding.types == [members.LIST]:
-                lists = [member_model.parsed(row, binding.path) for row in physical]
+            if binding.name in listed:
                 expressions.append(f"p{len(columns)}::{binding.sql_type} AS {binding.name}")
-                columns[f"p{len(columns)}"] = member_model.column(binding, lists)
+                columns[f"p{len(columns)}"] = listed[binding.name]
                 continue
             present = [
                 tag for tag in binding.types if any((tag, binding.path) in row for row in physical)

@@ -6,6 +6,9 @@ import pyarrow as pa
 
 from alder.catalog import members, paths
 from alder.catalog.field_types import EMPTY_LIST, ROW_COLUMN, arrow_type
+from alder.contract.flat_rows import ORDINALITY, UNNEST
+from leaf.engine.projection import reads_lists, unnested_path
+from leaf.snapshot.selection import list_paths
 
 
 def parsed(physical, path):
@@ -29,9 +32,34 @@ def tagged(value, path):
         yield from tagged(value[key], members.child(path, key))
 
 
-def column(binding, values):
-    """The lists of structs that a leaf makes for a binding from a field's values."""
-    return pa.array([_read(binding, value) for value in values], _type(binding))
+def columns(bindings, physical):
+    """For each row of a fragment the number of its document; and its member columns, by name."""
+    rows = [(number, {}) for number in range(len(physical))]
+
+    def value_at(path, number, elements):
+        if not members.is_member(path):
+            return parsed(physical[number], path)
+        return _member(path, elements[members.list_path(path)][1])
+
+    def column(binding):
+        if binding.types == [UNNEST]:
+            return pa.repeat(True, len(rows))
+        if binding.types == [ORDINALITY]:
+            return pa.array(
+                [own[members.list_path(binding.path)][0] for _, own in rows], pa.int64()
+            )
+        return pa.array(
+            [_read(binding, value_at(binding.path, *row)) for row in rows], _type(binding)
+        )
+
+    for path in list_paths(unnested_path(bindings)):
+        rows = [
+            (number, {**elements, path: numbered})
+            for number, elements in rows
+            if isinstance(listed := value_at(path, number, elements), list)
+            for numbered in enumerate(listed, 1)
+        ]
+    return [row[0] for row in rows], {one.name: column(one) for one in bindings if reads_lists(one)}
 
 
 def _tag(value):
@@ -48,14 +76,17 @@ def _read(binding, value):
     if tag != _tag(value):
         return None
     if tag == members.LIST:
-        return [{one.name: _member(one, element) for one in binding.members} for element in value]
+        return [
+            {one.name: _read(one, _member(one.path, element)) for one in binding.members}
+            for element in value
+        ]
     return tag == members.OBJECT or value
 
 
-def _member(binding, value):
-    for key in paths.split(binding.path.rpartition(members.ELEMENTS)[2])[1:]:
+def _member(path, value):
+    for key in paths.split(path.rpartition(members.ELEMENTS)[2])[1:]:
         value = value.get(key) if isinstance(value, dict) else None
-    return _read(binding, value)
+    return value
 
 
 def _type(binding):

@@ -60,17 +60,18 @@ class Leaf:
 
     def pending(self, fragment):
         """A fragment with the stored columns that it reads."""
-        lists = [one for one in fragment.columns if one.types == ["list"]]
+        numbers, listed = member_model.columns(fragment.columns, self._flat)
+        lists = [one for one in fragment.columns if one.name in listed]
         projected = projection(
             [one for one in fragment.columns if one not in lists], self.schema.fields, keyed=False
         )
         names = projected.needs.schema().names
         rows = pa.table([self.columns[name] for name in names], engine_names(len(names)))
+        rows = rows.take(pa.array(numbers, pa.int64()))
         items = [projected.select_list]
         for one in lists:
-            values = [member_model.parsed(row, one.path) for row in self._flat]
             items.append(f"p{rows.num_columns}::{one.sql_type} AS {one.name}")
-            rows = rows.append_column(f"p{rows.num_columns}", member_model.column(one, values))
+            rows = rows.append_column(f"p{rows.num_columns}", listed[one.name])
         return Pending(rows, ", ".join(items), fragment.sql)
 
 
