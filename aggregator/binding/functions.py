@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from aggregator.binding import geo_functions, text_functions
 from aggregator.binding.scope import BOUND, Scope
 from aggregator.functions.allowed import GEO, MATCH, SCORE
-from aggregator.statement import tree
+from aggregator.statement import reader_values, tree
 from aggregator.statement.access import key_of
 from aggregator.statement.security import Catalog
 from aggregator.values import coercions, generic_calls, ordering, types
@@ -254,8 +254,8 @@ def _reads_only(body: Value, parameter: tree.Node) -> bool:
 
 def _without_receiver(node: tree.Node) -> tree.Node:
     """Rewrites ``value.function(…)``, which the parser takes for a schema, as a plain call."""
-    *value, name = node["qualified_name"]["path"]
-    first = {"name": "", "expression": tree.column(*value)}
+    name = node["qualified_name"]["path"][-1]
+    first = {"name": "", "expression": reader_values.receiver(node)}
     return {
         **node,
         "schema": "",

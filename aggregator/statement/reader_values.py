@@ -59,7 +59,7 @@ def filled(query: tree.Node, values: Mapping[Use, Value], parser: Parser) -> tre
     def fill(node: tree.Node) -> tree.Node:
         use = _use(node)
         if use == BARE_USER:
-            return {**node, _FALLBACK: values[use]}
+            return {**tree.mapped(node, fill), _FALLBACK: values[use]}
         if use is not None:
             is_list = use[0] == CURRENT_CLAIM_LIST
             return tree.named(_literal(values[use], is_list), node["alias"])
@@ -90,7 +90,14 @@ def _with_elements(node: tree.Node, values: Mapping[Use, Value]) -> tree.Node:
 
 def fallback(name: tree.Node) -> tree.Node | None:
     """The user as a literal if a column reference is ``current_user``; otherwise None."""
-    return _literal(name[_FALLBACK], is_list=False) if _FALLBACK in name else None
+    is_user = _FALLBACK in name and name["type"] == "COLUMN_REF"
+    return _literal(name[_FALLBACK], is_list=False) if is_user else None
+
+
+def receiver(call: tree.Node) -> tree.Node:
+    """The name before the dot in ``name.lower()`` as a column reference, with its fallback."""
+    name = tree.column(*call["qualified_name"]["path"][:-1])
+    return {**name, _FALLBACK: call[_FALLBACK]} if _FALLBACK in call else name
 
 
 def with_explicit_user(sql: str, parser: Parser) -> str:
@@ -123,11 +130,10 @@ def _replaced(sql: str, texts: Mapping[Token, str]) -> str:
 
 
 def _use(node: tree.Node) -> Use | None:
-    if node.get("type") == "COLUMN_REF":
-        return BARE_USER if _bare_name(node).lower() == CURRENT_USER else None
     function = tree.function_name(node)
     if function not in OF_READER:
-        return None
+        is_name = function or node.get("type") == "COLUMN_REF"
+        return BARE_USER if is_name and _bare_name(node).lower() == CURRENT_USER else None
     is_plain = len(node["qualified_name"]["path"]) == 1
     match [tree.literal(one) for one in tree.arguments(node)]:
         case [] if is_plain and function == CURRENT_USER:

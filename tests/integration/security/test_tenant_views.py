@@ -167,6 +167,15 @@ def test_a_field_named_current_user_can_still_be_read(site):
         assert admin.execute("FROM field").fetchall() == [("ana", "ana", "current_user")]
 
 
+def test_a_method_call_on_current_user_reads_the_user_unless_a_field_has_that_name(site):
+    sql = "SELECT current_user.upper(), current_user.concat(current_user())[2:]"
+    for user in ("ben", "admin"):
+        with site.connect(callers.jwt_of(user)) as connection:
+            assert connection.execute(sql).fetchall() == [(user.upper(), user[1:] + user)]
+    with site.connect(callers.jwt_of("admin")) as admin:
+        assert admin.execute(f"{sql} FROM orders WHERE n = 1").fetchall() == [("ANA", "naadmin")]
+
+
 def test_only_the_view_below_the_readers_condition_can_be_accelerated(site):
     with site.connect(callers.jwt_of("admin")) as admin:
         admin.execute("CREATE VIEW sums AS SELECT owner, sum(n) n FROM orders GROUP BY owner")
