@@ -113,6 +113,10 @@ class CollectionTable(Table):
 
     def _type(self, entry: Field) -> Type:
         known = self._stored_type(entry)
+        if entry.types == (EMPTY_LIST,) and known.element:
+            # The elements may turn out to be objects, so any member is allowed, and is NULL.
+            unknown = MemberSchema(self._bindings.assumptions, frozenset(), False)
+            return replace(known, element=replace(known.element, schema=unknown))
         if known.kind is not Kind.MIXED or "json" not in self._names.members(entry)[1]:
             return known
         source = self._reference.collection, entry.path

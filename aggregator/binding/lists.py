@@ -58,7 +58,7 @@ class StoredLists:
             return self._elements(schema, column(members.LIST, _STRUCTS.sql))
 
         known = types.member_type(schema)
-        tags = (schema.tags() or {"string"}) - {members.WIDE}
+        tags = schema.tags() or {"string"}
         if not tags <= members.SCALARS.keys():
             # DuckDB drops the spaces of the JSON that it extracts.
             text = column(members.TEXT, "JSON")

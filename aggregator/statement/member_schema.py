@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
+from typing import Final
 
 from aggregator.statement.assumptions import Assumptions, StringPath
 from aggregator.statement.names import did_you_mean, nearest_of
@@ -12,6 +13,8 @@ from alder.catalog import members, paths
 from alder.catalog.field_types import NULL_TYPE, split_column_name, sql_type
 from alder.catalog.members import Structure
 from alder.errors import AlderError, Reason
+
+_DETAILS: Final = frozenset({members.OPEN, members.WIDE, members.WORDS})
 
 
 @dataclass(slots=True)
@@ -83,7 +86,11 @@ class MemberSchema:
         found = self._entries()
         if not self.is_complete or len(found) < len(self.sources):
             return None
-        return frozenset[str]().union(*(one.tags for one in found.values())) - {members.OPEN}
+        return frozenset[str]().union(*(one.tags for one in found.values())) - _DETAILS
+
+    def has(self, flag: str) -> bool:
+        """True if the values have the flag WIDE or WORDS."""
+        return any(flag in one.tags for one in self._entries().values())
 
     def names(self) -> list[str]:
         """The keys of the objects among the values; none if they are not all known."""

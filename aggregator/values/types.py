@@ -146,7 +146,7 @@ class Type:
         return not self.made if self.is_dynamic else any(one._has_stored() for one in self._inner())
 
     def _as_stored(self) -> "Type":
-        if self.schema or self.scalar:
+        if self.is_dynamic and (self.schema or self.scalar):
             return replace(JSON, sql=self.sql, schema=self.schema and self.schema.incomplete())
         return replace(self, made=False) if self.is_dynamic else self._mapped(Type._as_stored)
 
@@ -259,7 +259,7 @@ def member_type(schema: MemberSchema) -> Type:
     if tags is None:
         return replace(JSON, schema=schema)
     # A member that is always NULL counts as a string, which can be coerced to any type.
-    wide, tags = members.WIDE in tags, tags - {members.WIDE} or frozenset({"string"})
+    wide, tags = schema.has(members.WIDE), tags or frozenset({"string"})
     origins: set[Origin] = set(schema.sources) if "string" in tags else set()
     if tags != {"string"}:
         origins.add(ANY if members.OTHER in tags else JSON_SCALARS)

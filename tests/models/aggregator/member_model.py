@@ -1,6 +1,7 @@
 """The structure and the member columns of lists, computed value by value in plain Python."""
 
 import json
+import re
 
 import pyarrow as pa
 
@@ -25,6 +26,8 @@ def tagged(value, path):
         yield tag, path, value
     if tag == "int" and abs(value) > 1 << 53:
         yield members.WIDE, path, value
+    if tag == "string" and not re.fullmatch(members.NUMERAL, value):
+        yield members.WORDS, path, value
     for element in value if tag == members.LIST else ():
         yield from tagged(element, members.elements(path))
     for position, key in enumerate(value if tag == members.OBJECT else ()):
