@@ -98,10 +98,12 @@ class _Inliner:
         merged = _substituted(outer, alias, columns)
         added = tree.conjuncts(merged["where_clause"])
         if barriers.is_marked(inner):
+            if not in_where or inner["from_table"]["type"] != "BASE_TABLE":
+                return None
             # A join with the barrier's own lists may become one table.
             merged = self.flattened({**merged, "where_clause": tree.conjunction([*own, *added])})
             added = tree.conjuncts(merged["where_clause"])[len(own) :]
-            return self._guarded(merged, own, added) if in_where else None
+            return self._guarded(merged, own, added)
         return {**merged, "where_clause": tree.conjunction([*own, *added] if in_where else added)}
 
     def _guarded(

@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from aggregator.reads.index_terms import exact
+from aggregator.reads.member_terms import is_list
 from aggregator.statement import tree
 from aggregator.statement.names import Field
 from aggregator.statement.syntax import Parser
@@ -49,6 +50,12 @@ def described_conditions(
 ) -> Iterator[leaf_pb2.RowCondition]:
     """Describes each condition that is simple enough."""
     for node in conditions:
+        names = sorted(filter(field_of, tree.last_names(node)))
+        if any(is_list(field_of(name)) for name in names):
+            # Its other names are the parameters of lambdas.
+            value = leaf_pb2.RowValue(columns=names, sql=parser.expression_text(node))
+            yield leaf_pb2.RowCondition(value=value)
+            continue
         with suppress(_NotSimple):
             yield _condition(node, parser, field_of)
 

@@ -56,7 +56,7 @@ def _share(
         counts[kind] = min(count, counts.get(kind, rows))
     if not is_known:
         return None
-    if "<" in counts and ">" in counts:
+    if "<" in counts and ">" in counts and not conditions[0].tags:
         # Each value meets one bound of a range, and those inside it meet both.
         path = conditions[0].path
         names = [column_name(tag, path) for tag in scope.fields.get(path, ())]

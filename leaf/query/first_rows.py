@@ -9,7 +9,7 @@ with enough others and a single column decides. The fragment itself sorts the re
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
 from typing import Final
@@ -29,7 +29,7 @@ from leaf.query.row_filter import Comparison, RowFilter
 from leaf.query.scan import Scan, ScanPart
 from leaf.query.shard_read import ShardAtCut
 from leaf.segment.reader import Segment
-from leaf.snapshot.selection import ColumnNeeds, Rows, SelectedRows
+from leaf.snapshot.selection import Rows, SelectedRows
 
 ROWS_MIN: Final = 1 << 15
 """Fewer rows are read whole in less time."""
@@ -165,7 +165,8 @@ class _Search:
         """Yields the rows of a task that may be needed. Raises _NotOrdered."""
         candidates, exact = shard.filter.matching(task.selected)
         exact = exact and shard.decides(self.fragment)
-        plan = Projection("", ColumnNeeds((self.column, *self.row_filter.columns)), (), "")
+        needs = self.row_filter.needs
+        plan = Projection("", replace(needs, stored=(self.column, *needs.stored)), (), "")
         for selected in self._best_zones_first(candidates):
             parts = [ScanPart(shard, selected, exact)]
             scan = Scan(parts, plan, None, self.tools, self.context.cancellation)

@@ -37,6 +37,7 @@ from leaf.query.list_reads import record_batch
 from leaf.rows.pushed_rows import column_type
 from leaf.segment.builder import tag_of
 from leaf.segment.columns import SPAN_ROWS_MAX
+from leaf.snapshot.selection import ColumnNeeds
 
 Mask = NDArray[np.bool_]
 _COMPARISONS: Final = frozenset({"=", "in", "<>", "<", "<=", ">", ">="})
@@ -244,9 +245,9 @@ class RowFilter:
         self._engine_failed = False
 
     @property
-    def columns(self) -> tuple[str, ...]:
-        """The stored columns that the conditions read."""
-        return self._plan(self._conditions).needs.stored
+    def needs(self) -> ColumnNeeds:
+        """The columns that the conditions read."""
+        return self._plan(self._conditions).needs
 
     def narrowed(self, batch: Batch, columns: Sequence[str]) -> Batch | None:
         """The batch without rows that can't match, where that pays; None if no row is left.

@@ -19,7 +19,7 @@ from leaf.settings import LeafSettings
 
 PEOPLE = [
     {"n": n, "code": f"hush{n % 4}" if n % 3 else str(n % 4), "team": n % 3, "salary": 7000 + n}
-    | {"tags": [n % 2]}
+    | {"tags": [n % 2], "jobs": [{"id": "hush" if n % 3 else "1"}]}
     for n in range(130)
 ]
 """Only the codes of team 0 are numbers, so a cast fails if it is applied to any other row."""
@@ -123,6 +123,26 @@ def test_results_are_as_if_hidden_rows_did_not_exist(
     assert expected
     for view, plan_class in itertools.product(VIEWS, (None, "gather")):
         assert rows(reader, sql.format(view), plan_class=plan_class) == expected, (view, plan_class)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "v_lists, unnest(jobs) t(j) WHERE j.id::int = 1",
+        "v_lists JOIN unnest(jobs) t(j) ON j.id::int = 1",
+        "v_lists WHERE EXISTS (FROM unnest(jobs) t(j) WHERE j.id::int = 1)",
+        "(SELECT unnest(jobs) j FROM v_lists) WHERE j.id::int = 1",
+        "v_elements WHERE j.id::int = 1",
+    ],
+)
+def test_hidden_elements_are_not_tested(admin: Connection, reader: Connection, source: str) -> None:
+    slow = "md5(md5((team + n)::text)) = md5(md5(n::text))"
+    admin.execute(f"CREATE VIEW IF NOT EXISTS v_lists AS SELECT jobs FROM people WHERE {slow}")
+    admin.execute(
+        "CREATE VIEW IF NOT EXISTS v_elements AS "
+        f"SELECT j FROM people JOIN unnest(jobs) t(j) ON {slow}"
+    )
+    assert rows(reader, f"SELECT count(*) FROM {source}", plan_class="partials") == [(44,)]
 
 
 def test_a_plan_without_a_security_barrier_is_not_shared(
