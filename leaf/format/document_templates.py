@@ -138,14 +138,14 @@ class Template:
         parts: list[Iterable[bytes]] = [
             repeat(part, rows)
             if isinstance(part, bytes)
-            else _formatted_bytes(part.style, *columns[part.column])
+            else formatted_bytes(part.style, *columns[part.column])
             for part in self._encoded
         ]
         return [b"".join(pieces) for pieces in zip(*parts, strict=True)]
 
 
 def are_typed(templates: pa.Array) -> bool:
-    """True if any of the templates needs the newest storage format version.
+    """True if any of the templates needs the frame version TYPED_FORMAT.
 
     A template needs that version if it has a placeholder for a time or a SHORT_DECIMAL, because
     older releases can't read such placeholders.
@@ -294,17 +294,18 @@ def _shortened(slot: Slot) -> Slot:
     return Slot(slot.column, Style.SHORT_DECIMAL) if is_short else slot
 
 
-def _escaped(values: pa.Array) -> pa.Array:
+def escaped(values: pa.Array) -> pa.Array:
+    """Strings as they are written in JSON, without the quotes."""
     needs = pc.match_substring_regex(values, _ESCAPED).fill_null(False)
     if not pc.any(needs).as_py():
         return values
     some = values.filter(needs)
-    for plain, escaped in (("\\", "\\\\"), ('"', '\\"')):
-        some = pc.replace_substring(some, plain, escaped)
+    for plain, escape in (("\\", "\\\\"), ('"', '\\"')):
+        some = pc.replace_substring(some, plain, escape)
     if pc.any(pc.match_substring_regex(some, _CONTROLS)).as_py():
         for code in range(32):
-            escaped = _SHORT_ESCAPES.get(chr(code), f"\\u{code:04x}")
-            some = pc.replace_substring(some, chr(code), escaped)
+            escape = _SHORT_ESCAPES.get(chr(code), f"\\u{code:04x}")
+            some = pc.replace_substring(some, chr(code), escape)
     return pc.replace_with_mask(values, needs, some)
 
 
@@ -359,7 +360,7 @@ def _numbers(values: pa.Array, between: str) -> pa.Array:
 
 _FORMATTERS: Final[Mapping[Style, Callable[[pa.Array], pa.Array]]] = {
     Style.PLAIN: _text,
-    Style.ESCAPED: lambda values: _escaped(_text(values)),
+    Style.ESCAPED: lambda values: escaped(_text(values)),
     Style.NUMBER: _number,
     Style.FLOAT: _float,
     Style.TEXT: _text,
@@ -373,7 +374,7 @@ _FORMATTERS: Final[Mapping[Style, Callable[[pa.Array], pa.Array]]] = {
 }
 
 
-def _formatted_bytes(style: Style, kind: pa.DataType, values: Sequence[Value]) -> Sequence[bytes]:
+def formatted_bytes(style: Style, kind: pa.DataType, values: Sequence[Value]) -> Sequence[bytes]:
     """Formats values as JSON: common types in plain Python, other types through Arrow."""
     if kind == pa.string() and style in {Style.PLAIN, Style.ESCAPED, Style.TEXT}:
         texts = [value for value in values if isinstance(value, bytes)]

@@ -18,13 +18,15 @@ from zlib_ng.zlib_ng import crc32
 from alder.common_errors import corrupt, unsupported
 from alder.errors import AlderError
 
-FRAME_FORMAT: Final = 5
-"""The newest frame version.
+FRAME_FORMAT: Final = 6
+"""The newest frame version, for the metadata of a segment that stores members of lists.
 
-It is used only for document templates that have a time or SHORT_DECIMAL placeholder. All other
-blocks use the previous version, so that older releases can still read those blocks.
+Each block has the oldest version that it can, so that older releases refuse only what they would
+misread.
 """
-_UNTYPED: Final = 4
+TYPED_FORMAT: Final = 5
+"""The version for document templates that have a time or SHORT_DECIMAL placeholder."""
+BASE_FORMAT: Final = 4
 _HEADER: Final = struct.Struct(">BII")
 _LEVEL: Final = 1
 """The zstd level. Higher levels are several times slower and do not make columns smaller."""
@@ -42,20 +44,15 @@ _CONTEXTS: Final = _Contexts()
 _ZSTD: Final = pa.Codec("zstd")
 
 
-def framed(payload: bytes, *, typed: bool = False) -> bytes:
-    """Adds a header with a checksum to data, and compresses the data if that saves space.
-
-    Set ``typed`` to write the newest format version, which some document templates need (see
-    :func:`leaf.format.document_templates.are_typed`).
-    """
+def framed(payload: bytes, version: int = BASE_FORMAT) -> bytes:
+    """Adds a header with a checksum to data, and compresses the data if that saves space."""
     body = _CONTEXTS.compressor.compress(payload) if payload else b""
-    version = FRAME_FORMAT if typed else _UNTYPED
     return _with_head(version, payload, body if len(body) < len(payload) else payload)
 
 
 def framed_plain(payload: bytes) -> bytes:
     """Adds a header with a checksum to data, without trying to compress the data."""
-    return _with_head(_UNTYPED, payload, payload)
+    return _with_head(BASE_FORMAT, payload, payload)
 
 
 def unframed(data: bytes, what: str) -> bytes:
@@ -110,7 +107,7 @@ def check_frame(data: bytes, what: str) -> None:
     if len(data) < _HEADER.size:
         raise _corrupt(what)
     version, _, checksum = _HEADER.unpack_from(data)
-    if version not in (_UNTYPED, FRAME_FORMAT):
+    if not BASE_FORMAT <= version <= FRAME_FORMAT:
         raise unsupported(
             f"{what} is stored in format {version}, but this version of Alder supports format "
             f"{FRAME_FORMAT}; run the version that wrote it"

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from leaf.format.buffers import numbers_of, string_parts
+from leaf.format.buffers import numbers_of, string_parts, validity
 
 Numbers = NDArray[np.int64]
 Bytes = NDArray[np.uint8]
@@ -87,7 +87,8 @@ class Tokens:
         colons = self._sorted.take(entries) + 1
         middles, positions = self._positions.take(colons), self._sorted_positions
         keys = slices(self.data, positions.take(entries) + 1, middles).dictionary_encode()
-        begins, ends = self._trimmed(middles + 1, positions[1:].take(entries))
+        ends = positions[1:].take(entries)
+        begins, ends = self._trimmed(np.minimum(middles + 1, ends), ends)
         owners = np.repeat(np.arange(len(counts)), counts)
         return ObjectMembers(keys, Values(owners, begins, ends, colons + 1), objects.rows, counts)
 
@@ -188,9 +189,17 @@ class ObjectMembers:
         return position, values._replace(rows=self._rows.take(values.rows))
 
 
+def text_parts(texts: pa.Array) -> tuple[Numbers, Bytes]:
+    """The offsets and the bytes of texts. Nulls have no bytes."""
+    bounds, data = string_parts(texts)
+    if texts.null_count and np.diff(bounds)[~validity(texts)].any():
+        return string_parts(texts.fill_null(""))
+    return bounds, data
+
+
 def padded(texts: pa.Array) -> tuple[Numbers, Bytes]:
     """The offsets of texts, and a copy of their bytes that may be read a little past its end."""
-    bounds, data = string_parts(texts.fill_null("") if texts.null_count else texts)
+    bounds, data = text_parts(texts)
     size = int(bounds[-1] - bounds[0])
     copy = np.empty(-(-(size + _PADDING) // _WORD_BITS) * _WORD_BITS, np.uint8)
     copy[:size], copy[size:] = data[bounds[0] : bounds[-1]], ord("n")

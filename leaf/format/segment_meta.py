@@ -12,7 +12,7 @@ from typing import Any, Final
 import orjson
 
 from alder.common_errors import unsupported
-from leaf.format.frame import framed, unframed
+from leaf.format.frame import BASE_FORMAT, FRAME_FORMAT, framed, unframed
 from leaf.format.zonemap import Zone
 
 _SUFFIX: Final = struct.Struct(">IBI")
@@ -83,7 +83,7 @@ class ColumnMeta:
 
     @property
     def rows(self) -> int:
-        """The number of rows in the column, which equals the number of rows in the segment."""
+        """The number of rows of the segment or, for a member column, of elements."""
         return (len(self.zones) - 1) * self.zone_rows + self.zones[-1].rows
 
     @property
@@ -110,17 +110,45 @@ class ColumnMeta:
 
 
 @dataclass(frozen=True, slots=True)
+class ListsMeta:
+    """The metadata of a field whose JSON is stored as skeletons and member columns.
+
+    ``values`` has the number of values of each member column, stored or not. ``rows`` has the
+    number of elements for each path of lists, and the segment's rows for "". For what is not
+    stored, both may count rows that a merge has dropped. ``starts`` has, for each stored column of
+    lengths by its path, the number of elements before each zone.
+    """
+
+    structure: tuple[str, ...]
+    values: Mapping[str, int]
+    rows: Mapping[str, int]
+    starts: Mapping[str, tuple[int, ...]]
+
+
+@dataclass(frozen=True, slots=True)
 class SegmentMeta:
     """The metadata of a segment.
 
     The segment's rows are sorted by the fields listed in ``cluster_by``, then by row id.
-    ``last_row_ids`` has the segment's largest row id from each source partition.
+    ``last_row_ids`` has the segment's largest row id from each source partition. ``columns``
+    includes the member columns of the fields in ``lists``.
     """
 
     rows: int
     last_row_ids: tuple[int, ...]
     columns: Mapping[str, ColumnMeta]
     cluster_by: tuple[str, ...] = ()
+    lists: Mapping[str, ListsMeta] = field(default_factory=dict)
+
+    def member_columns(self, path: str) -> list[str]:
+        """The stored member columns of a field."""
+        names = self.lists[path].values if path in self.lists else ()
+        return [name for name in names if name in self.columns]
+
+    def row_columns(self) -> list[str]:
+        """The columns other than member columns."""
+        members = {name for one in self.lists.values() for name in one.values}
+        return [name for name in self.columns if name not in members]
 
 
 def suffix(column: int, part: int, page: int = 0) -> bytes:
@@ -156,8 +184,10 @@ def encode_meta(meta: SegmentMeta) -> bytes:
                 "last_births": meta.last_row_ids,
                 "columns": meta.columns,
                 "cluster_by": meta.cluster_by,
+                **({"lists": meta.lists} if meta.lists else {}),
             }
-        )
+        ),
+        FRAME_FORMAT if meta.lists else BASE_FORMAT,
     )
 
 
@@ -175,6 +205,7 @@ def decode_meta(data: bytes, what: str) -> SegmentMeta:
             tuple(map(_count, fields["last_births"])),
             columns,
             tuple(fields["cluster_by"]),
+            {path: _lists(entry) for path, entry in fields.get("lists", {}).items()},
         )
     except (orjson.JSONDecodeError, AttributeError, TypeError, KeyError, ValueError) as error:
         raise unsupported(
@@ -192,6 +223,15 @@ def _column(entry: Mapping[str, Any]) -> ColumnMeta:
         indexes=tuple(_index(index) for index in entry["indexes"]),
         zones=tuple(_zone(zone) for zone in entry["zones"]),
         spellings=None if entry.get("spellings") is None else tuple(map(str, entry["spellings"])),
+    )
+
+
+def _lists(entry: Mapping[str, Any]) -> ListsMeta:
+    return ListsMeta(
+        tuple(map(str, entry["structure"])),
+        {name: _count(count) for name, count in entry["values"].items()},
+        {path: _count(count) for path, count in entry["rows"].items()},
+        {path: tuple(map(_count, starts)) for path, starts in entry["starts"].items()},
     )
 
 

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import reduce
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -17,9 +18,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog import members, paths
+from alder.catalog.field_types import EMPTY_LIST
 from alder.catalog.members import LIST, OBJECT, OPEN, OTHER, POSITION, TEXT, WIDE, Structure
 from leaf.format.buffers import numbers_of, single_array, string_parts, taken
 from leaf.format.json_tokens import Mask, Numbers, Tokens, Values, slices, unescaped
+from leaf.rows.pushed_rows import column_type
 
 PATHS_MAX: Final = 1024
 """The limit on a field's member paths. The deepest paths with the most keys become open."""
@@ -105,6 +108,21 @@ class Shredded:
 def member_type(name: str) -> pa.DataType:
     """The Arrow type of a member column."""
     return _TYPES[name.partition(":")[0]]
+
+
+def value_type(name: str) -> pa.DataType:
+    """The Arrow type of any column of a segment."""
+    return member_type(name) if name.startswith((f"{LIST}:", f"{OBJECT}:")) else column_type(name)
+
+
+def list_columns(field: str) -> tuple[str, str]:
+    """The stored columns that have a field's lists as JSON. A row has a value in at most one."""
+    return f"json:{field}", f"{EMPTY_LIST}:{field}"
+
+
+def list_texts(columns: Sequence[pa.Array], rows: int) -> pa.Array:
+    """Combines those of the :func:`list_columns` that exist."""
+    return reduce(pc.coalesce, columns) if columns else pa.nulls(rows, pa.string())
 
 
 def path_of(name: str) -> str:
@@ -297,13 +315,17 @@ def _by_kind(tokens: Tokens, values: Values) -> Iterator[tuple[str, Values]]:
     for bit, (kind, first) in enumerate(_FIRST_BYTES.items()):
         if kind and present >> bit & 1:
             own = values.where(kinds == 1 << bit)
-            yield kind, tokens.containers(own, first) if kind in (LIST, OBJECT) else own
+            own = tokens.containers(own, first) if kind in (LIST, OBJECT) else own
+            if len(own.rows):
+                yield kind, own
 
 
 def _typed(tokens: Tokens, kind: str, values: Values) -> dict[str, Found]:
     """Converts values of one kind, other than lists, to columns by tag."""
     if kind == "string":
         values = values.where(tokens.data.take(values.ends - 1) == ord('"'))
+        if not len(values.rows):
+            return {}
         begins = values.begins + 1
         inner = values._replace(begins=begins, ends=np.maximum(begins, values.ends - 1))
         return {kind: Found(unescaped(slices(tokens.data, inner.begins, inner.ends)), inner)}

@@ -8,7 +8,10 @@ column's values is built. The settings of a collection can choose another kind f
 from collections.abc import Mapping
 from typing import Final
 
+import pyarrow.compute as pc
+
 from alder.catalog.index_settings import AUTO, NONE
+from leaf.format.dictionary import SAMPLE_ROWS
 from leaf.format.segment_meta import Block, Index, IndexMeta, SegmentMeta
 from leaf.indexes.base import (
     ALWAYS,
@@ -44,12 +47,18 @@ _BY_TAG: Final[Mapping[str, tuple[Index, ...]]] = {
     **dict.fromkeys(["float", "timestamp", "timestamp_ns", "date", "time"], (Index.SORTED,)),
     ROW_ID: (Index.HASHES,),
 }
+SELECTIVE: Final = "selective"
+"""Like ``auto``, but a column gets no index if all its values are frequent. It is for members: a
+row has several elements, so a frequent value leaves too many rows for the index to be used."""
+_RARE_SHARE: Final = 32
 Indexed = tuple[tuple[IndexMeta, ...], tuple[Block, ...]]
 """The metadata and the blocks of all indexes of a column."""
 
 
 def indexed(column: Column, wanted: str = AUTO) -> Indexed:
     """Builds all indexes of a column. ``wanted`` is the result of `index_settings.wanted_kind`."""
+    if wanted == SELECTIVE and not (column.tag in _BY_TAG and _has_rare_value(column)):
+        return (), ()
     main, additional = _parsed(wanted)
     options = NO_OPTIONS if main == AUTO else {ALWAYS: ""}
     tried = (KINDS[index].build(column, options) for index in _candidates(column.tag, main))
@@ -79,7 +88,15 @@ def partwise(tag: str, wanted: str = AUTO) -> list[PartwiseKind]:
 def _parsed(wanted: str) -> tuple[str, list[PartwiseKind]]:
     """Splits a path's settings into that of the main index, and the additional kinds."""
     additional = [_ADDITIONAL[kind] for kind in wanted.split(",") if kind in _ADDITIONAL]
-    return (AUTO if additional else wanted), additional
+    return (AUTO if additional or wanted == SELECTIVE else wanted), additional
+
+
+def _has_rare_value(column: Column) -> bool:
+    values = column.encoded.codes if column.encoded else column.values
+    if pc.count_distinct(values[:SAMPLE_ROWS]).as_py() > _RARE_SHARE:
+        return True
+    counts = pc.value_counts(values.drop_null()).field("counts")
+    return bool(pc.min(counts).as_py() * _RARE_SHARE <= len(values))
 
 
 def _candidates(tag: str, wanted: str) -> tuple[Index, ...]:

@@ -15,6 +15,9 @@ from alder.errors import AlderError
 from alder.runtime.store.rocksdb import Store
 from leaf.format import dictionary, keyspace
 from leaf.format.segment_meta import TERMS, ColumnMeta, suffix
+from leaf.indexes import registry
+from leaf.indexes.base import ColumnIndex
+from leaf.indexes.zones import ZoneMap
 from leaf.segment.page_cache import PageCache
 from leaf.segment.read_counts import may_evict, note_cached, note_read
 
@@ -115,6 +118,11 @@ class SegmentBlocks:
             lambda: dictionary.decode_terms(self.block(keyspace.COLUMNS, key), what),
             lambda array: int(array.nbytes),
         )
+
+    def indexes(self, name: str, meta: ColumnMeta) -> Sequence[ColumnIndex]:
+        """Opens a column's indexes. The best index for equality comes first, the zone map last."""
+        blocks = IndexBlocks(self, name, meta, meta.rows)
+        return (*(registry.opened(one, blocks) for one in meta.indexes), ZoneMap(meta, meta.rows))
 
     def what(self, part: str) -> str:
         """Appends the segment's number and the shard's name to ``part``, for error messages."""

@@ -5,7 +5,7 @@ compared with its input. Rows are sorted by the collection's clustering paths (`
 by row id. Columns in which every row is null are omitted.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
-from alder.catalog.index_settings import AUTO, IndexSetting, wanted_kind
+from alder.catalog.index_settings import AUTO, NONE, IndexSetting, wanted_kind
 from alder.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
 from leaf.format.buffers import single_array, validity
@@ -27,15 +27,18 @@ from leaf.format.segment_meta import (
     TERMS,
     Block,
     ColumnMeta,
+    ListsMeta,
     SegmentMeta,
     encode_meta,
     suffix,
 )
+from leaf.format.shredding import list_columns, path_of
 from leaf.format.zonemap import Zone, zone_of, zone_of_codes
 from leaf.indexes.base import ROW_ID, Column
-from leaf.indexes.registry import indexed
+from leaf.indexes.registry import SELECTIVE, indexed
 from leaf.rows.pushed_rows import SYSTEM_COLUMNS
 from leaf.rows.row_ids import last_row_ids
+from leaf.segment.member_choice import columns_per_field, is_large, split_lists, text_bytes
 from leaf.segment.row_order import key_columns, row_order
 from leaf.segment.template_search import templated
 
@@ -90,13 +93,27 @@ def seal(
             blocks.extend(parts)
         if documents.texts is not None:
             arrays["_doc"] = documents.texts
+    large = [
+        path_of(name)
+        for name, values in arrays.items()
+        if name.startswith("json:") and is_large(text_bytes(len(values), page_rows_of(values)))
+    ]
+    lists: dict[str, ListsMeta] = {}
+    for field in large:
+        json, empty = list_columns(field)
+        limit, wanted = columns_per_field(len(large)), member_index_of(field, indexes)
+        lists[field], own, parts = seal_lists(
+            len(columns), field, arrays.pop(json), arrays.get(empty), limit, wanted
+        )
+        columns.update(own)
+        blocks.extend(parts)
     for name, values in arrays.items():
         tag = tag_of(name, bool(cluster_by))
         wanted = index_of(name, indexes)
         columns[name], parts = seal_column(len(columns), tag, values, wanted)
         blocks.extend(parts)
     meta = SegmentMeta(
-        table.num_rows, tuple(last_row_ids(row_ids).tolist()), columns, tuple(cluster_by)
+        table.num_rows, tuple(last_row_ids(row_ids).tolist()), columns, tuple(cluster_by), lists
     )
     blocks.append(meta_block(meta))
     return SealedSegment(table.num_rows, tuple(blocks))
@@ -105,6 +122,29 @@ def seal(
 def meta_block(meta: SegmentMeta) -> Block:
     """Builds a segment's metadata block, which is needed to open the segment."""
     return Block(keyspace.COLUMNS, META_SUFFIX, encode_meta(meta))
+
+
+def seal_lists(
+    number: int,
+    field: str,
+    json: pa.Array,
+    empty: pa.Array | None,
+    members: int | Collection[str],
+    wanted: str,
+) -> tuple[ListsMeta, dict[str, ColumnMeta], tuple[Block, ...]]:
+    """Encodes a field's JSON as skeletons and member columns, numbered from ``number`` on.
+
+    ``members`` are the columns to store, or a limit on their number.
+    """
+    split = split_lists(field, json, empty, members)
+    # Readers estimate the size of the restored JSON from its rows per page.
+    page_rows = page_rows_of(json)
+    zones, blocks = plain_pages(number, "json", split.skeletons, page_rows)
+    columns = {f"json:{field}": ColumnMeta(number, page_rows, PAGE_ROWS, False, (), zones)}
+    for name, values in split.columns():
+        columns[name], own = seal_column(number + len(columns), tag_of(name), values, wanted)
+        blocks += own
+    return split.meta, columns, blocks
 
 
 def seal_column(
@@ -209,6 +249,11 @@ def index_of(name: str, indexes: Iterable[IndexSetting]) -> str:
     if name in SYSTEM_COLUMNS:
         return AUTO
     return wanted_kind(indexes, split_column_name(name)[1])
+
+
+def member_index_of(field: str, indexes: Iterable[IndexSetting]) -> str:
+    """The kind of index for the members of a field."""
+    return NONE if wanted_kind(indexes, field) == NONE else SELECTIVE
 
 
 def tag_of(name: str, clustered: bool = False) -> str:

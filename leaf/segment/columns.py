@@ -22,8 +22,8 @@ from leaf.format.page_lookup import PageLookup, Value, is_plain
 from leaf.format.page_runs import decode_pages
 from leaf.format.pages import UNDECODABLE, decoding, is_integral, undecodable
 from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
+from leaf.format.shredding import value_type
 from leaf.format.zonemap import joined_zone
-from leaf.rows.pushed_rows import column_type
 from leaf.segment.blocks import SegmentBlocks
 
 SPAN_ROWS_MAX: Final = 1 << 17
@@ -92,7 +92,7 @@ class ColumnPages:
         meta = self._columns[name]
         if meta.coded:
             return self._blocks.terms(name, meta).take(compact)
-        return converted(compact, column_type(name))
+        return converted(compact, value_type(name))
 
     def column(self, name: str, rows: Rows | range) -> list[pa.Array]:
         """Reads a column's values in the given ascending rows."""
@@ -355,7 +355,7 @@ def _narrowest(low: int, high: int) -> pa.DataType:
 
 
 def _stored_type(name: str, meta: ColumnMeta) -> pa.DataType:
-    return _CODES if meta.coded else column_type(name)
+    return _CODES if meta.coded else value_type(name)
 
 
 def _span_key(meta: ColumnMeta, pages: range) -> bytes:

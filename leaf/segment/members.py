@@ -15,17 +15,18 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.catalog.field_types import EMPTY_LIST
 from alder.catalog.members import LIST, TEXT, Structure, list_path
 from alder.runtime import duckdb_engine
 from alder.sql.spellings import NONE, Spellings, merged, spellings_of
 from leaf.format import shredding
 from leaf.format.buffers import converted, single_array, taken
-from leaf.format.json_tokens import Numbers, offsets_of
+from leaf.format.json_tokens import Numbers, offsets_of, ranges
 from leaf.format.shredding import Shredded, Sparse, member_type, table_of
 from leaf.indexes.base import ColumnIndex
 
 T = TypeVar("T")
+_FEW_ROWS_MAX: Final = 1024
+_FEW_SHARE: Final = 16
 _STRING_BYTES: Final = 64
 _MAY_BE_REWRITTEN: Final = r"\\|^[\[{]|^-0|^-?\d+[.eE]"
 
@@ -61,7 +62,7 @@ class Members:
     def __init__(
         self,
         field: str,
-        texts: Callable[[range], pa.Array],
+        texts: Callable[[Numbers | range], pa.Array],
         pieces: Sequence[Piece],
         cached: Cached,
     ) -> None:
@@ -110,6 +111,9 @@ class Members:
         """Reads ascending rows: codes if there is a :meth:`dictionary`. Integers may be narrow."""
         if not len(rows) or not self.may_have(name):
             return pa.nulls(len(rows), member_type(name))
+        few = min(_FEW_ROWS_MAX, self._piece_bounds(table_of(name))[-1] // _FEW_SHARE)
+        if name not in self.structure and len(rows) <= few:
+            return self._of_few(name, np.asarray(rows))
         return single_array(pa.chunked_array(self._of_pieces(name, rows)))
 
     def column(self, name: str, rows: Numbers | range) -> pa.Array:
@@ -128,6 +132,20 @@ class Members:
     def row_bytes(self, name: str) -> int:
         """Estimates the memory that a scan needs for one value of a column."""
         return _STRING_BYTES if member_type(name) == pa.string() else 8
+
+    def _of_few(self, name: str, rows: Numbers) -> pa.Array:
+        """Parses only the lists that have these rows."""
+        owners = self.rows_of(shredding.path_of(name), rows)
+        parsed = self._elements(table_of(name), owners)
+        values = _extracted(self._texts(owners), name).dense(len(parsed))
+        return values.take(parsed.searchsorted(rows))
+
+    def _elements(self, table: str, rows: Numbers) -> Numbers:
+        """The rows of a table that lie in some rows of the segment."""
+        if not table:
+            return rows
+        above, offsets = self._elements(list_path(table), rows), self.offsets(table)
+        return ranges(offsets[above], offsets[above + 1] - offsets[above])
 
     def _of_pieces(self, name: str, rows: Numbers | range) -> Iterator[pa.Array]:
         bounds = self._piece_bounds(table_of(name))
@@ -157,11 +175,12 @@ class Members:
 
     def _parsed(self, at: int, name: str) -> Sparse:
         if name in self.structure:
-            return self._shredded(at).columns.get(name) or Sparse(pa.array([], member_type(name)))
+            shredded = self._shredded(at)
+            if name in shredded.columns or not shredding.may_have(shredded.structure, name):
+                return shredded.columns.get(name) or Sparse(pa.array([], member_type(name)))
 
         def load() -> Sparse:
-            found = shredding.extract(self._texts_of(at), name)
-            return Sparse(normalized(found.values), found.rows) if name.startswith(TEXT) else found
+            return _extracted(self._texts_of(at), name)
 
         return self._pieces[at].once(name, load, lambda one: one.size_bytes)
 
@@ -169,14 +188,9 @@ class Members:
         return self._texts(range(*self._bounds[""][at : at + 2]))
 
 
-def list_columns(field: str) -> tuple[str, str]:
-    """The stored columns that have a field's lists as JSON. A row has a value in at most one."""
-    return f"json:{field}", f"{EMPTY_LIST}:{field}"
-
-
-def list_texts(columns: Sequence[pa.Array], rows: int) -> pa.Array:
-    """Combines those of the :func:`list_columns` that exist."""
-    return reduce(pc.coalesce, columns) if columns else pa.nulls(rows, pa.string())
+def _extracted(texts: pa.Array, name: str) -> Sparse:
+    found = shredding.extract(texts, name)
+    return Sparse(normalized(found.values), found.rows) if name.startswith(TEXT) else found
 
 
 def normalized(texts: pa.Array) -> pa.Array:

@@ -6,8 +6,10 @@ a whole segment. A segment merge does not change row ids, so the key-to-row map 
 which refer to row ids, need no update.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final, ParamSpec, Protocol, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -16,10 +18,11 @@ from numpy.typing import NDArray
 
 from alder.sql.spellings import NONE, Spellings, spellings_of
 from leaf.format import dictionary
+from leaf.format.json_tokens import offsets_of, ranges
 from leaf.format.pages import decode_page
 from leaf.format.segment_meta import TEMPLATES, Block, ColumnMeta
+from leaf.format.shredding import value_type
 from leaf.indexes.base import Part, PartwiseKind
-from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import last_row_ids
 from leaf.segment.builder import (
     Pages,
@@ -30,7 +33,24 @@ from leaf.segment.builder import (
     tag_of,
     template_column,
 )
+from leaf.segment.member_choice import zone_starts
 from leaf.segment.row_order import row_order
+
+_RUNS_MAX: Final = 128
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Compute(Protocol):
+    """Runs a function, possibly in another process, and waits for its result."""
+
+    def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Calls ``function`` with the given arguments, and returns its result.
+
+        Exceptions from the function propagate. Raises AlderError(UNAVAILABLE) if the function can't
+        be run.
+        """
+        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +78,16 @@ class Order:
 
     def __len__(self) -> int:
         return len(self.rows)
+
+    def runs(self) -> list[tuple[int, range]] | None:
+        """The runs of adjacent rows of one input; None if there are none or many."""
+        breaks = (np.diff(self.rows) != 1) | (self.segments[1:] != self.segments[:-1])
+        if not len(self) or np.count_nonzero(breaks) > _RUNS_MAX:
+            return None
+        return [
+            (int(self.segments[begin]), range(self.rows[begin], self.rows[end - 1] + 1))
+            for begin, end in pairwise([0, *np.flatnonzero(breaks) + 1, len(self)])
+        ]
 
     def part(self, begin: int, end: int) -> "Order":
         """The slice of the row order that covers the merged rows ``[begin, end)``."""
@@ -107,6 +137,23 @@ def merge_row_ids(
     row_ids = row_ids[~gone]
     last = tuple(last_row_ids(row_ids).tolist())
     return MergedRowIds(Order(segments[order], rows[order]), last)
+
+
+def merge_elements(
+    name: str, parts: Sequence[ColumnPart], order: Order, is_ordered: bool, what: str
+) -> tuple[Order | None, int, tuple[int, ...]]:
+    """For a column of list lengths: the order of the elements, their number, and ``zone_starts``.
+
+    The order is computed only if ``is_ordered``.
+    """
+    own = [_pages(name, part, what).fill_null(0) for part in parts]
+    lengths = _ordered(pa.int64(), own, parts, order).fill_null(0)
+    counts, elements = np.asarray(lengths), None
+    if is_ordered:
+        offsets = [pa.array(offsets_of(np.asarray(one))[:-1]) for one in own]
+        begins = np.asarray(_ordered(pa.int64(), offsets, parts, order).fill_null(0))
+        elements = Order(order.segments.repeat(counts), ranges(begins, counts).astype(np.uint32))
+    return elements, int(counts.sum()), zone_starts(lengths)
 
 
 def _sortable(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:
@@ -163,7 +210,7 @@ def merge_pages(
 
 def _values(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:
     """Decodes a column of the input segments, and returns its values in the merged row order."""
-    kind = column_type(name)
+    kind = value_type(name)
     arrays = []
     for part in parts:
         values = _pages(name, part, what)
@@ -199,8 +246,10 @@ def _ordered(
 ) -> pa.Array:
     """Arranges the decoded values of the input segments in the row order of the merged segment.
 
-    If the needed values are already contiguous and in order, they are sliced instead of gathered.
+    If the needed values lie in a few runs, they are sliced instead of gathered.
     """
+    if (runs := order.runs()) is not None:
+        return pa.concat_arrays(_run_of(kind, arrays[at], parts[at], rows) for at, rows in runs)
     places = np.empty(len(order), dtype=np.int64)
     begin = 0
     columns = []
@@ -215,10 +264,15 @@ def _ordered(
             places[chosen] = begin + ranks * part.meta.page_rows + rows % part.meta.page_rows
             columns.append(values)
         begin += len(columns[-1])
-    whole = pa.concat_arrays(columns)
-    if len(places) and (np.diff(places) == 1).all():
-        return whole.slice(int(places[0]), len(places))
-    return whole.take(pa.array(places))
+    return pa.concat_arrays(columns).take(pa.array(places))
+
+
+def _run_of(kind: pa.DataType, values: pa.Array, part: ColumnPart, rows: range) -> pa.Array:
+    """Adjacent rows of an input, given the values of its loaded pages."""
+    if part.meta is None or not part.pages:
+        return pa.nulls(len(rows), kind)
+    page, row = divmod(rows.start, part.meta.page_rows)
+    return values.slice(sorted(part.pages).index(page) * part.meta.page_rows + row, len(rows))
 
 
 def _all_coded(parts: Sequence[ColumnPart]) -> bool:
@@ -232,7 +286,7 @@ def _pages(name: str, part: ColumnPart, what: str) -> pa.Array:
     """
     if part.meta is None:
         return pa.array([], pa.int32())
-    kind = pa.int32() if part.meta.coded else column_type(name)
+    kind = pa.int32() if part.meta.coded else value_type(name)
     pages = []
     for page, data in sorted((part.pages or {}).items()):
         if part.meta.zone_of_page(page).empty:

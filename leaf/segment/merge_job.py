@@ -7,12 +7,14 @@ manifest lists it, so a merge that fails or crashes leaves only unused blocks be
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, ParamSpec, Protocol, TypeVar
+from functools import partial
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
-from alder.catalog.index_settings import IndexSetting
+from alder.catalog.index_settings import NONE, IndexSetting
+from alder.catalog.members import LIST, OBJECT
 from alder.common_errors import corrupt
 from alder.runtime.store.rocksdb import Store
 from alder.sql import spellings
@@ -26,36 +28,39 @@ from leaf.format.segment_meta import (
     TERMS,
     ColumnMeta,
     IndexMeta,
+    ListsMeta,
     SegmentMeta,
     decode_meta,
     suffix,
 )
+from leaf.format.shredding import path_of, table_of
 from leaf.format.zonemap import Zone
 from leaf.indexes.registry import has_index, partwise
-from leaf.segment.builder import index_of, meta_block, tag_of
+from leaf.segment.blocks import SegmentBlocks
+from leaf.segment.builder import index_of, member_index_of, meta_block, tag_of
 from leaf.segment.files import BlockWriter
-from leaf.segment.merge_columns import ColumnPart, Order, merge_column, merge_pages, merge_row_ids
+from leaf.segment.member_choice import columns_per_field, large_fields
+from leaf.segment.merge_columns import (
+    ColumnPart,
+    Compute,
+    Order,
+    merge_column,
+    merge_elements,
+    merge_pages,
+    merge_row_ids,
+)
+from leaf.segment.merge_lists import Input, PreparedLists, merged_meta, prepared
+from leaf.segment.page_cache import PageCache
+from leaf.segment.reader import Segment
 from leaf.segment.row_order import key_columns
 
 RUN_BYTES_MAX: Final = 8 << 20
 """The size of the stored pages that are merged in one step."""
+_COMPRESSION_MAX: Final = 8
+"""A page counts as at least 1/N of its decoded size. Skeletons shrink a hundredfold."""
+_CACHE_BYTES: Final = 32 << 20
 WHOLE_BYTES_MAX: Final = 128 << 20
 """An indexed column up to this decoded size is merged in one step, and may have any index."""
-
-P = ParamSpec("P")
-T = TypeVar("T")
-
-
-class Compute(Protocol):
-    """Runs a function, possibly in another process, and waits for its result."""
-
-    def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Calls ``function`` with the given arguments, and returns its result.
-
-        Exceptions from the function propagate. Raises AlderError(UNAVAILABLE) if the function can't
-        be run.
-        """
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,39 +88,90 @@ def merge_stored(
     the entry to the manifest. Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if the
     store can't be written, and any error of ``compute``.
     """
-    return _Merge(store, name, plan, writer, compute).run()
+    what = f"a block in one of the segments {list(plan.inputs)} of shard {name}"
+
+    def block(segment: int, key: bytes) -> bytes:
+        data = store.get(keyspace.COLUMNS, keyspace.number_key(segment) + key)
+        if data is None:
+            raise corrupt(f"{what} is missing")
+        return data
+
+    def opened(at: int) -> Segment:
+        return Segment(SegmentBlocks(store, name, plan.inputs[at], PageCache(_CACHE_BYTES)))
+
+    inputs = [
+        Input(decode_meta(block(segment, META_SUFFIX), what), partial(block, segment))
+        for segment in plan.inputs
+    ]
+    return _Merge(inputs, what, plan, writer, compute).run(opened)
 
 
 class _Merge:
     def __init__(
-        self, store: Store, name: str, plan: MergePlan, writer: BlockWriter, compute: Compute
+        self,
+        inputs: Sequence[Input],
+        what: str,
+        plan: MergePlan,
+        writer: BlockWriter,
+        compute: Compute,
     ) -> None:
-        self._store = store
-        self._what = f"a block in one of the segments {list(plan.inputs)} of shard {name}"
-        self._inputs = plan.inputs
+        self._what = what
+        self._inputs = inputs
+        self._plan = plan
         self._cluster_by = plan.cluster_by
-        self._indexes = plan.indexes
-        self._dropped = plan.dropped
         self._compute = compute
-        self._metas = [
-            decode_meta(self._block(segment, META_SUFFIX), self._what) for segment in plan.inputs
-        ]
+        self._metas = [one.meta for one in inputs]
         self._writer = writer
 
-    def run(self) -> SegmentEntry | None:
-        parts = [self._part(i, "_birth", None) for i in range(len(self._inputs))]
-        names = dict.fromkeys(name for meta in self._metas for name in meta.columns)
-        row_ids = self._compute(merge_row_ids, parts, self._keys(names), self._dropped, self._what)
-        if not len(row_ids.order):
+    def run(self, opened: Callable[[int], Segment]) -> SegmentEntry | None:
+        plan, parts = self._plan, self._parts("_birth")
+        names = dict.fromkeys(name for meta in self._metas for name in meta.row_columns())
+        row_ids = self._compute(merge_row_ids, parts, self._keys(names), plan.dropped, self._what)
+        if not len(order := row_ids.order):
             return None
         columns: dict[str, ColumnMeta] = {}
+        lists: dict[str, ListsMeta] = {}
+        for field in (fields := large_fields(self._metas)):
+            del names[f"json:{field}"]
+            limit = columns_per_field(len(fields))
+            own = prepared(field, self._inputs, opened, order, limit, self._compute)
+            merge = _Merge(own.inputs, self._what, plan, self._writer, self._compute)
+            if merge._add(columns, f"json:{field}", own.order, NONE):
+                lists[field] = merge._add_members(columns, field, own)
         for name in names:
-            column = self._column(len(columns), name, row_ids.order)
-            if column is not None:
-                columns[name] = column
-        meta = SegmentMeta(len(row_ids.order), row_ids.last_row_ids, columns, self._cluster_by)
+            self._add(columns, name, order, index_of(name, plan.indexes))
+        meta = SegmentMeta(len(order), row_ids.last_row_ids, columns, self._cluster_by, lists)
         self._writer.put([meta_block(meta)])
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
+
+    def _add_members(
+        self, columns: dict[str, ColumnMeta], field: str, lists: PreparedLists
+    ) -> ListsMeta:
+        """Merges member columns, each in the order of the elements that are its rows."""
+        wanted = member_index_of(field, self._plan.indexes)
+        tables = set(map(table_of, lists.names))
+        rows, starts = {"": len(lists.order)}, {}
+        waiting = [("", lists.order)]
+        while waiting:
+            table, order = waiting.pop()
+            for name in (one for one in lists.names if table_of(one) == table):
+                if self._add(columns, name, order, wanted) and tag_of(name) == LIST:
+                    path = path_of(name)
+                    elements, rows[path], starts[path] = self._compute(
+                        merge_elements, name, self._parts(name), order, path in tables, self._what
+                    )
+                    if elements:
+                        waiting.append((path, elements))
+        return merged_meta(lists, columns, rows, starts)
+
+    def _add(self, columns: dict[str, ColumnMeta], name: str, order: Order, wanted: str) -> bool:
+        """Merges a column and adds it to ``columns``, unless no row has a value."""
+        if (column := self._column(len(columns), name, order, wanted)) is not None:
+            columns[name] = column
+        return column is not None
+
+    def _parts(self, name: str) -> list[ColumnPart]:
+        return [self._part(i, name, None) for i in range(len(self._inputs))]
 
     def _keys(self, names: Iterable[str]) -> dict[str, list[ColumnPart]]:
         """Reads the sort key columns for the merged segment, the most significant first.
@@ -130,10 +186,9 @@ class _Merge:
             keys[name] = parts
         return keys
 
-    def _column(self, number: int, name: str, order: Order) -> ColumnMeta | None:
+    def _column(self, number: int, name: str, order: Order, wanted: str) -> ColumnMeta | None:
         """Merges and writes one column. Returns its metadata, or None if no row has a value."""
-        wanted = index_of(name, self._indexes)
-        if has_index(tag_of(name)) or name == TEMPLATES:
+        if has_index(tag_of(name)) or tag_of(name) in (LIST, OBJECT) or name == TEMPLATES:
             parts = self._whole_parts(name)
             if parts is not None:
                 merged = self._compute(merge_column, number, name, parts, order, wanted, self._what)
@@ -141,7 +196,7 @@ class _Merge:
                     return None
                 self._writer.put(merged[1])
                 return merged[0]
-        return self._column_in_runs(number, name, order)
+        return self._column_in_runs(number, name, order, wanted)
 
     def _whole_parts(self, name: str) -> list[ColumnPart] | None:
         """Reads a whole column from all input segments; None if it is too large to decode at once.
@@ -159,12 +214,14 @@ class _Merge:
             parts.append(part)
         return parts
 
-    def _column_in_runs(self, number: int, name: str, order: Order) -> ColumnMeta | None:
+    def _column_in_runs(
+        self, number: int, name: str, order: Order, wanted: str
+    ) -> ColumnMeta | None:
         found = [meta.columns[name] for meta in self._metas if name in meta.columns]
         page_rows = min(meta.page_rows for meta in found)
         zone_rows = found[0].zone_rows
         tag = tag_of(name, bool(self._cluster_by))
-        kinds = partwise(tag, index_of(name, self._indexes))
+        kinds = partwise(tag, wanted)
         zones: list[Zone] = []
         index_parts = []
         spelled = spellings.NONE
@@ -211,8 +268,8 @@ class _Merge:
             rows = order.part(end * zone_rows, (end + 1) * zone_rows)
             for i, page in self._pages_of(name, rows):
                 if page not in pages[i]:
-                    pages[i][page] = self._page(i, name, page)
-                    stored_bytes += len(pages[i][page])
+                    pages[i][page] = data = self._page(i, name, page)
+                    stored_bytes += max(len(data), payload_bytes(data) // _COMPRESSION_MAX)
             end += 1
         return [self._part(i, name, found) for i, found in enumerate(pages)], end
 
@@ -239,7 +296,7 @@ class _Merge:
             pages = {page: self._page(i, name, page) for page in range(meta.pages)}
         terms = None
         if meta.coded:
-            terms = self._block(self._inputs[i], suffix(meta.number, TERMS))
+            terms = self._inputs[i].block(suffix(meta.number, TERMS))
         return ColumnPart(meta, terms, pages)
 
     def _page(self, i: int, name: str, page: int) -> bytes:
@@ -247,13 +304,7 @@ class _Merge:
         meta = self._metas[i].columns[name]
         if meta.zone_of_page(page).empty:
             return b""
-        return self._block(self._inputs[i], suffix(meta.number, PAGE, page))
-
-    def _block(self, segment: int, key: bytes) -> bytes:
-        data = self._store.get(keyspace.COLUMNS, keyspace.number_key(segment) + key)
-        if data is None:
-            raise corrupt(f"{self._what} is missing")
-        return data
+        return self._inputs[i].block(suffix(meta.number, PAGE, page))
 
 
 def merged_entries(

@@ -24,14 +24,15 @@ from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
 from leaf.indexes.row_sets import RowSet, no_rows, of_numbers
 from leaf.indexes.terms import term_offsets
-from leaf.indexes.zones import ZoneMap
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import first_row_ids
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
 from leaf.segment.columns import ColumnPages
 from leaf.segment.documents import DOCUMENTS, DocumentReader
-from leaf.segment.members import Members, Piece, list_columns, list_texts
+from leaf.segment.list_pages import ListPages
+from leaf.segment.member_choice import large_fields
 from leaf.segment.page_cache import PageCache
+from leaf.segment.stored_members import SegmentMembers
 
 _ROW_IDS_KEY = b"row ids"
 _TIMES_KEY = b"times"
@@ -60,14 +61,22 @@ class Segment:
         self._meta = decode_meta(blocks.block(keyspace.COLUMNS, META_SUFFIX), what)
         self.rows: Final = self._meta.rows
         """The number of rows, including deleted and replaced ones."""
-        self.needs_rebuild: Final = registry.needs_rebuild(self._meta)
+        lists = self._meta.lists
+        lacks_members = len(large_fields([self._meta])) > len(lists)
+        self.needs_rebuild: Final = lacks_members or registry.needs_rebuild(self._meta)
         """True if the segment must be rewritten before queries can use all its indexes."""
-        self._pages = ColumnPages(blocks, self._meta.columns)
+        self.elements: Final = max(
+            (one.rows[path] for one in lists.values() for path in one.starts), default=0
+        )
+        """The largest number of elements of the stored lists at one path."""
+        self._pages = (
+            ListPages(blocks, self._meta) if lists else ColumnPages(blocks, self._meta.columns)
+        )
         self._documents = DocumentReader(blocks, self._pages, self._meta)
         self._indexes: dict[str, Sequence[ColumnIndex]] = {}
         self._bounds: dict[str, Zone] = {}
         self._spellings: dict[str, Spellings] = {}
-        self._members: dict[str, Members] = {}
+        self._members: dict[str, SegmentMembers] = {}
 
     @cached_property
     def last_row_ids(self) -> Rows:
@@ -158,10 +167,7 @@ class Segment:
         """Opens a column's indexes. The best index for equality comes first, the zone map last."""
         found = self._indexes.get(column)
         if found is None:
-            meta = self._meta.columns[column]
-            blocks = IndexBlocks(self.blocks, column, meta, self.rows)
-            opened = [registry.opened(index, blocks) for index in meta.indexes]
-            found = self._indexes[column] = (*opened, ZoneMap(meta, self.rows))
+            found = self._indexes[column] = self.blocks.indexes(column, self._meta.columns[column])
         return found
 
     def zones(self, column: str) -> Sequence[Zone]:
@@ -193,21 +199,10 @@ class Segment:
                 self._spellings[column] = spellings_of(self.column(column, None))
         return self._spellings[column]
 
-    def members(self, field: str) -> Members:
+    def members(self, field: str) -> SegmentMembers:
         """The members of a field's lists. The segment need not have the field."""
         if field not in self._members:
-            names, pages = list(filter(self.has, list_columns(field))), self._pages
-
-            def texts(rows: range) -> pa.Array:
-                own = [pa.concat_arrays(pages.column(name, rows)) for name in names]
-                return list_texts(own, len(rows))
-
-            step = 128 * self._meta.columns[names[0]].page_rows if names else self.rows
-            pieces = [
-                Piece(min(step, self.rows - at), self.blocks.cached, b"piece %d " % at)
-                for at in range(0, self.rows, step)
-            ]
-            self._members[field] = Members(field, texts, pieces, self.blocks.cached)
+            self._members[field] = SegmentMembers(field, self.blocks, self._pages, self._meta)
         return self._members[field]
 
     def reopened(self, cache: PageCache) -> "Segment":
@@ -275,11 +270,12 @@ class Segment:
 
         Raises AlderError(CORRUPT).
         """
+        names = [one for one in self._meta.row_columns() if one not in (DOCUMENTS, TEMPLATES)]
         for zone in range(len(self.zones("_birth"))):
             columns = {
                 name: self._pages.zone(name, zone)
-                for name, meta in self._meta.columns.items()
-                if name not in (DOCUMENTS, TEMPLATES) and not meta.zones[zone].empty
+                for name in names
+                if not self.zones(name)[zone].empty
             }
             yield pa.table({**columns, DOCUMENTS: self.documents(zone)})
 
@@ -318,7 +314,9 @@ class Segment:
         """Estimates, from the metadata, the memory that a scan needs for one value of a column."""
         meta = self._meta.columns.get(name)
         if name == DOCUMENTS and TEMPLATES in self._meta.columns:
-            return 2 * sum(self.row_bytes(one) for one in self._meta.columns if one != DOCUMENTS)
+            return 2 * sum(
+                self.row_bytes(one) for one in self._meta.row_columns() if one != DOCUMENTS
+            )
         if meta is None or meta.page_rows == meta.zone_rows or name.startswith("decimal"):
             return _CODED_BYTES if meta is not None and meta.coded else _NUMBER_BYTES
         return max(_NUMBER_BYTES, PAGE_BYTES_TARGET // meta.page_rows)

@@ -13,7 +13,9 @@ from dataclasses import replace
 
 from alder.catalog.model import CollectionSettings
 from leaf.format.keyspace import SegmentEntry
-from leaf.segment.merge_job import Compute, MergePlan, merge_stored, merged_entries
+from leaf.segment.member_choice import MERGED_ELEMENTS_MAX
+from leaf.segment.merge_columns import Compute
+from leaf.segment.merge_job import MergePlan, merge_stored, merged_entries
 from leaf.settings import LeafSettings
 from leaf.shard.expiry import ExpiryTracker, put_tombstones, rows_dropped
 from leaf.shard.merge_policy import MergePolicy, choose_merges
@@ -153,7 +155,16 @@ class Compaction:
 
     def _chosen(self) -> list[tuple[SegmentEntry, ...]]:
         segments, droppable = self._replica.manifest.segments, self._expiry.droppable
-        chosen = choose_merges(segments, self._policy, droppable, self._is_at_rest())
+        # Elements compress well, but a merge needs memory for each, so they count as bytes.
+        least = {
+            one.number: one.elements * self._policy.bytes_max // MERGED_ELEMENTS_MAX
+            for one in self._replica.view.segments
+        }
+        weighed = [
+            replace(one, size_bytes=max(one.size_bytes, least.get(one.segment, 0)))
+            for one in segments
+        ]
+        chosen = choose_merges(weighed, self._policy, droppable, self._is_at_rest())
         outdated = {one.number for one in self._replica.view.segments if one.needs_rebuild}
         return chosen or [(entry,) for entry in segments if entry.segment in outdated]
 

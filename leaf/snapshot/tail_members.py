@@ -10,8 +10,9 @@ from typing import Final
 import pyarrow as pa
 
 from leaf.format.buffers import single_array, string_parts
-from leaf.format.shredding import run_bounds
-from leaf.segment.members import Members, Piece, list_columns, list_texts
+from leaf.format.json_tokens import Numbers
+from leaf.format.shredding import list_columns, list_texts, run_bounds
+from leaf.segment.members import Members, Piece
 from leaf.segment.page_cache import PageCache
 
 KEPT_BYTES_MIN: Final = 256 << 10
@@ -48,9 +49,12 @@ class TailMembers:
         names = [name for name in list_columns(field) if table.schema.get_field_index(name) >= 0]
         columns = [table.column(name) for name in names]
 
-        def texts(rows: range) -> pa.Array:
-            own = [single_array(one.slice(rows.start, len(rows))) for one in columns]
-            return list_texts(own, len(rows))
+        def texts(rows: Numbers | range) -> pa.Array:
+            own = [
+                one.slice(rows.start, len(rows)) if isinstance(rows, range) else one.take(rows)
+                for one in columns
+            ]
+            return list_texts(list(map(single_array, own)), len(rows))
 
         pieces = dict(self._kept.get(field, {}))
         kept = dict(pieces)

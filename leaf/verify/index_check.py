@@ -23,11 +23,13 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import column_name, sql_type
+from alder.catalog.members import field_path, is_member, shown
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import engine_names, projection
 from leaf.format.segment_meta import Index
+from leaf.format.shredding import path_of
 from leaf.indexes import zones
 from leaf.query.index_filter import IndexScope, conditions, filter_by_indexes
 from leaf.query.model import FragmentTools
@@ -228,6 +230,10 @@ class _Comparison:
         stored = [name for name in self.target.columns if self.segment.has(name)]
         columns = {name: self.segment.column(name, None) for name in stored}
         usable = [self._check_entries(name, values) for name, values in columns.items()]
+        members = self.segment.members(self.target.binding.path)
+        for name, meta in members.stored.items():
+            self.context.cancellation.check()
+            self._check_entries(name, pa.chunked_array([members.column(name, range(meta.rows))]))
         if not all(usable):
             return []
         limit, seed = self.context.values_max, self.context.seed
@@ -277,7 +283,7 @@ class _Comparison:
             tally.predicates += checked.entries
             tally.rows_compared += len(values)
             if checked.fault:
-                row = "" if checked.row is None else self._row(checked.row)
+                row = "" if checked.row is None else self._owner(name, checked.row)
                 tally.note(*self._differs(checked.fault.replace("{row}", row)))
                 usable = usable and index.path == zones.PATH
         return usable
@@ -336,6 +342,13 @@ class _Comparison:
                 tally.note(
                     *self._differs("reading individual rows gives different values than a scan")
                 )
+
+    def _owner(self, name: str, row: int) -> str:
+        """Describes a row of a column, which for a member is an element of a list."""
+        if not is_member(path := path_of(name)):
+            return self._row(row)
+        (owner,) = self.segment.members(field_path(path)).rows_of(path, np.array([row]))
+        return f"{shown(path)} of {self._row(min(int(owner), self.segment.rows - 1))}"
 
     def _row(self, row: int) -> str:
         return self.view.streams.format_ids(self.segment.row_ids()[row : row + 1])[0]

@@ -55,6 +55,13 @@ def random_lists(random, rows, depth=3):
     ]
 
 
+def damaged(random, text):
+    for _ in range(random.randrange(1, 3)):
+        at = random.randrange(len(text) + 1)
+        text = text[:at] + random.choice(["", *'"\\[]{},: xé']) + text[at + random.randrange(3) :]
+    return text
+
+
 def model(texts, field):
     """The structure, and each member column as a list."""
     cells, sizes, positions, flags = defaultdict(dict), Counter({"": len(texts)}), Counter(), set()

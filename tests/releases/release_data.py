@@ -55,6 +55,7 @@ COLLECTIONS = {
         "log_partitions": 1,
         "settings": CollectionSettings(transform_sql=TRANSFORMATION),
     },
+    "carts": {"shards": 1},
 }
 FILES = "readings"
 """An additional collection, whose source is a file instead of the log."""
@@ -101,6 +102,8 @@ QUESTIONS = (
     "SELECT _doc FROM profiles WHERE id IN (0, 1, 2) ORDER BY id",
     "SELECT id, balance FROM accounts ORDER BY id LIMIT 5",
     "SELECT sku, count(*), sum(qty), max(line) FROM items GROUP BY sku ORDER BY sku",
+    "SELECT count(*), sum(n), sum(i.price) FROM carts, unnest(items) AS t(i) WHERE i.sku = 'k7'",
+    "SELECT n, items[3].parts[2].name, md5(_doc) FROM carts WHERE n IN (7, 251, 318) ORDER BY n",
     "SELECT kind, n, total, last FROM sums ORDER BY kind",
     "SELECT kind, n FROM sums@1 ORDER BY kind",
     "EXECUTE busiest(kind := 'view')",
@@ -130,6 +133,7 @@ def documents(name: str, numbers: Iterable[int]) -> list[str]:
         "accounts": account,
         "recent": recent,
         "items": order,
+        "carts": cart,
         FILES: reading,
     }[name]
     return [json.dumps(made(n), ensure_ascii=False, separators=(",", ":")) for n in numbers]
@@ -184,6 +188,21 @@ def recent(n: int) -> dict[str, object]:
 
 def order(n: int) -> dict[str, object]:
     return {"id": f"o{n}", "items": [{"sku": SKUS[(n + m) % 5], "qty": m} for m in range(n % 4)]}
+
+
+def cart(n: int) -> dict[str, object]:
+    """A document with so much JSON in a list that its members are stored as columns."""
+    items = [
+        {
+            "sku": f"k{n * m % 211}",
+            "qty": (m, None, 10**20)[m % 7 % 3],
+            "price": n * m % 40 / 4,
+            "gift": m == 3,
+            "parts": [{"name": f'"{NAMES[part]}"\n', "sizes": [[m]]} for part in range(m % 3)],
+        }
+        for m in range(n % 5 * 12)
+    ]
+    return {"n": n, "items": items}
 
 
 def reading(n: int) -> dict[str, object]:

@@ -6,13 +6,13 @@ from random import Random
 import duckdb
 import pyarrow as pa
 import pytest
+from member_columns import damaged, model, random_lists
+from volume import cases
 
 from alder.catalog.members import ELEMENTS, KEYS_MAX
 from leaf.format import shredding
 from leaf.format.shredding import extract, may_have, shred, table_of
 from leaf.segment.members import normalized
-from tests.models.member_columns import model, random_lists
-from tests.models.volume import cases
 
 E = "f" + ELEMENTS
 
@@ -72,13 +72,6 @@ def test_a_structure_is_limited(text):
     structure = shred(pa.array([text]), "f").structure
     assert any(flag.startswith("open:") for flag in structure)
     assert len(set(map(shredding.path_of, structure))) <= shredding.PATHS_MAX + 1
-
-
-def damaged(random, text):
-    for _ in range(random.randrange(1, 3)):
-        at = random.randrange(len(text) + 1)
-        text = text[:at] + random.choice(["", *'"\\[]{},: xé']) + text[at + random.randrange(3) :]
-    return text
 
 
 @pytest.mark.parametrize("seed", range(cases(100)))

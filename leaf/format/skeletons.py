@@ -1,0 +1,180 @@
+"""Skeletons: the JSON of lists, without the values that stored member columns have.
+
+Each string and number of a stored column is replaced by a placeholder of four bytes: the byte 1,
+which JSON never contains, and a hash of the column's name. So skeletons mean the same in every
+segment. The placeholders of a column stand for its non-null values, in order. A value that would be
+written differently, such as 1.50, stays in the text, after a placeholder that skips one value.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from itertools import repeat
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+from zlib_ng.zlib_ng import crc32
+
+from leaf.format.buffers import numbers_of, string_parts
+from leaf.format.document_templates import Style, escaped, formatted_bytes
+from leaf.format.json_tokens import Bytes, Mask, Numbers, padded, slices, stable_order, text_parts
+from leaf.format.shredding import Found
+
+_MARK: Final = 1
+_WIDTH: Final = 4
+_SKIP: Final = 0x20 << 24
+_LITERAL_MARK: Final = 0x10101000 | _MARK
+"""The placeholder for the byte 1 itself, so that any text is restored."""
+_PLACEHOLDER: Final = re.compile(rb"(\x01...)", re.DOTALL)
+_MISMATCH: Final = "its placeholders do not match its member columns"
+
+
+class Cuts(NamedTuple):
+    """The bytes that a column's placeholders replace, and which values they reproduce."""
+
+    begins: NDArray[np.int32]
+    ends: NDArray[np.int32]
+    exact: Mask
+
+
+def placeholder(name: str) -> int | None:
+    """The placeholder of a member column, as a little-endian number; None if it has none."""
+    if not name.startswith(("string:", "int:", "float:")):
+        return None
+    return crc32(name.encode()) & 0x1F3F3F00 | 0x40404000 | _MARK
+
+
+def cuts_of(texts: pa.Array, columns: Mapping[str, Found]) -> dict[str, Cuts]:
+    """Compares the columns that have a placeholder with the texts that they came from."""
+    bounds, data = text_parts(texts)
+    own = data[bounds[0] :]
+    return {name: _cuts(own, found) for name, found in columns.items() if placeholder(name)}
+
+
+def _cuts(data: Bytes, found: Found) -> Cuts:
+    values, (_, begins, ends, _) = found
+    if values.type == pa.int64():
+        first_digits = data.take(begins + (numbers_of(values) < 0))
+        exact = (first_digits > ord("0")) | (ends - begins == 1)
+    elif (text := written(values)) is values:
+        exact = np.diff(string_parts(values)[0]) == ends - begins
+    else:
+        exact = np.asarray(pc.equal(text, slices(data, begins, ends)))
+    ends = ends if exact.all() else np.where(exact, ends, begins)
+    return Cuts(begins.astype(np.int32), ends.astype(np.int32), exact)
+
+
+def skeletons(texts: pa.Array, cuts: Mapping[str, Cuts]) -> pa.Array:
+    """Replaces the values of some columns by placeholders."""
+    bounds, data = padded(texts)
+    marks = np.flatnonzero(data == _MARK).astype(np.int32)
+    begins = np.concatenate([*(one.begins for one in cuts.values()), marks])
+    ends = np.concatenate([*(one.ends for one in cuts.values()), marks + 1])
+    own = [~one.exact * np.int32(_SKIP) | (placeholder(name) or 0) for name, one in cuts.items()]
+    words = np.concatenate([*own, np.full_like(marks, _LITERAL_MARK)])
+    order = begins.argsort(kind="stable")
+    begins, starts = begins.take(order), np.append(0, ends.take(order))
+    # Each stretch of kept text is copied with four more bytes, which are then overwritten.
+    offsets, kept = string_parts(slices(data, starts, np.append(begins, bounds[-1]) + _WIDTH))
+    kept = np.require(kept, requirements="W")
+    _words(kept)[offsets[1:-1] - _WIDTH] = words.take(order)
+    stretch = begins.searchsorted(bounds.astype(np.int32))
+    return _like(texts, offsets[stretch] + bounds - starts[stretch], kept)
+
+
+def restored(texts: pa.Array, columns: Mapping[str, pa.Array]) -> pa.Array:
+    """Fills skeletons with the non-null values of their rows. Raises ValueError if they differ.
+
+    A column may be a dictionary array.
+    """
+    bounds, data = padded(texts)
+    marks = np.flatnonzero(data == _MARK)
+    words = _words(data)[marks]
+    if len(marks) and np.diff(marks, append=bounds[-1]).min() < _WIDTH:
+        raise ValueError(_MISMATCH)
+    known = pa.array([*map(placeholder, columns), _LITERAL_MARK], pa.int32())
+    numbers = pc.index_in(pa.array(words & ~_SKIP), known)
+    counts = np.bincount(numbers.drop_null(), minlength=len(known))
+    if numbers.null_count or counts[:-1].tolist() != list(map(len, columns.values())):
+        raise ValueError(_MISMATCH)
+    # One array has all strings to choose from: the stretches of kept text, and then the values.
+    edges = np.empty(2 * len(marks) + 2, np.int32)
+    edges[0], edges[1:-1:2], edges[2:-1:2], edges[-1] = 0, marks, marks + _WIDTH, bounds[-1]
+    pool = [pa.StringArray.from_buffers(len(edges) - 1, pa.py_buffer(edges), pa.py_buffer(data))]
+    picks: list[NDArray[np.int32]] = []
+    size = len(pool[0])
+    for values in (*columns.values(), pa.repeat(chr(_MARK), counts[-1])):
+        is_coded = pa.types.is_dictionary(values.type)
+        codes = numbers_of(values.indices) if is_coded else np.arange(len(values))
+        terms = values.dictionary if is_coded else values
+        pool.append(written(terms) if len(picks) < len(columns) else terms)
+        picks.append(codes.astype(np.int32) + size)
+        size += len(terms)
+    chosen = np.arange(len(pool[0]), dtype=np.int32)
+    chosen[1::2][stable_order(numbers_of(numbers))] = np.concatenate(picks)
+    chosen[1::2][words & _SKIP != 0] = size
+    offsets, filled = string_parts(pa.concat_arrays([*pool, pa.array([""])]).take(chosen))
+    stretch = 2 * marks.searchsorted(bounds)
+    return _like(texts, offsets[stretch] + bounds - edges[stretch], filled)
+
+
+def restored_few(texts: Sequence[Any], columns: Mapping[str, Sequence[Any]]) -> list[object]:
+    """Like :func:`restored` for the Python values of a point lookup."""
+    following = {_LITERAL_MARK.to_bytes(_WIDTH, "little"): repeat(bytes([_MARK])).__next__}
+    unused = []
+    for name, values in columns.items():
+        own, word = iter(_written_few(values)), placeholder(name) or 0
+        following[word.to_bytes(_WIDTH, "little")] = own.__next__
+        following[(word | _SKIP).to_bytes(_WIDTH, "little")] = (b"" for _ in own).__next__
+        unused.append(own)
+    found: list[object] = []
+    try:
+        for text in texts:
+            parts = _PLACEHOLDER.split(text or b"")
+            parts[1::2] = [following[one]() for one in parts[1::2]]
+            found.append(text and b"".join(parts))
+    except (KeyError, StopIteration):
+        raise ValueError(_MISMATCH) from None
+    if any(next(own, None) is not None for own in unused):
+        raise ValueError(_MISMATCH)
+    return found
+
+
+def written(values: pa.Array) -> pa.Array:
+    """Scalars as JSON, but strings without quotes. Plain strings are returned as they are."""
+    if values.type == pa.string():
+        bounds, data = string_parts(values)
+        data = data[bounds[0] : bounds[-1]]
+        is_special = (data < ord(" ")) | (data == ord('"')) | (data == ord("\\"))
+        return escaped(values) if is_special.any() else values
+    if values.type != pa.float64():
+        return values.cast(pa.string())
+    distinct = values.view(pa.int64()).dictionary_encode()
+    texts = distinct.dictionary.view(pa.float64()).cast(pa.string())
+    is_whole = pc.ascii_is_decimal(pc.ascii_ltrim(texts, "-"))
+    if is_whole.true_count:
+        texts = pc.if_else(is_whole, pc.binary_join_element_wise(texts, ".0", ""), texts)
+    return texts.take(distinct.indices)
+
+
+def _written_few(values: Sequence[Any]) -> Sequence[bytes]:
+    if not values or isinstance(values[0], int):
+        return [b"%d" % value for value in values]
+    if isinstance(values[0], bytes):
+        return formatted_bytes(Style.ESCAPED, pa.string(), values)
+    texts = pa.array(values, pa.float64()).cast(pa.string()).view(pa.binary()).to_pylist()
+    return [text + b".0" if text.lstrip(b"-").isdigit() else text for text in texts]
+
+
+def _words(data: Bytes) -> NDArray[np.int32]:
+    """A view of the four bytes at each position."""
+    return np.ndarray(len(data) - _WIDTH + 1, "<i4", data, strides=(1,))
+
+
+def _like(texts: pa.Array, offsets: Numbers, data: Bytes) -> pa.Array:
+    """A string array with the same nulls as ``texts``."""
+    valid = pa.concat_arrays([texts.is_valid()]).buffers()[1] if texts.null_count else None
+    buffers = [valid, pa.py_buffer(offsets.astype(np.int32)), pa.py_buffer(data)]
+    return pa.Array.from_buffers(pa.string(), len(texts), buffers)

@@ -1,0 +1,242 @@
+"""Old, new and merged segments and the live tail have the same members, and keep their JSON."""
+
+import json
+from itertools import count
+from random import Random
+from unittest import mock
+
+import numpy as np
+import pyarrow as pa
+import pytest
+from member_columns import damaged, model, random_lists
+from volume import cases
+
+from alder import IndexSetting
+from alder.catalog.members import ELEMENTS
+from alder.errors import AlderError, Reason
+from alder.runtime.store.rocksdb import Store
+from alder.sql.spellings import spellings_of
+from leaf.format import keyspace, shredding
+from leaf.format.frame import BASE_FORMAT, FRAME_FORMAT
+from leaf.format.pages import encode_page
+from leaf.format.segment_meta import META_SUFFIX, PAGE, suffix
+from leaf.format.shredding import extract, path_of
+from leaf.format.skeletons import placeholder
+from leaf.segment import builder, member_choice, merge_lists, stored_members
+from leaf.segment.blocks import SegmentBlocks
+from leaf.segment.files import SegmentFiles
+from leaf.segment.members import normalized
+from leaf.segment.merge_job import MergePlan, merge_stored
+from leaf.segment.page_cache import PageCache
+from leaf.segment.reader import Segment
+from leaf.snapshot import tail_members
+from leaf.snapshot.memtable import MemtableChunk, appended
+
+E = "f" + ELEMENTS
+SKU = f"string:{E}.sku"
+
+
+def document(text):
+    return "{}" if text is None else f'{{"f":{text}}}'
+
+
+def table_of(texts, first=0):
+    row_ids = np.arange(first, first + len(texts))
+    columns = {
+        "_doc": list(map(document, texts)),
+        "json:f": [None if text == "[]" else text for text in texts],
+        "list<null>:f": [text if text == "[]" else None for text in texts],
+    }
+    strings = {name: pa.array(values, pa.string()) for name, values in columns.items()}
+    return pa.table({"_birth": row_ids, "int:k": row_ids * 5 % 7, **strings})
+
+
+def carts(rows):
+    def item(n):
+        return {"sku": f"s{n % 500}", "qty": n % 3, "parts": [{"w": n / 4}] * (n % 3)}
+
+    return [json.dumps([item(n + m) for m in range(n % 5)]) for n in range(rows)]
+
+
+class Segments:
+    def __init__(self, store):
+        self.store, self.files, self.rows = store, SegmentFiles(store, "s", PageCache(0), 0), 0
+
+    def opened(self, number):
+        return Segment(SegmentBlocks(self.store, "s", number, PageCache(1 << 24)))
+
+    def sealed(self, texts, old=False, indexes=()):
+        number = self.files.new_number()
+        with mock.patch.object(member_choice, "TEXT_BYTES_MIN", 1 << 60 if old else 0):
+            self.files.write(number, builder.seal([table_of(texts, self.rows)], (), indexes).blocks)
+        self.rows += len(texts)
+        return self.opened(number)
+
+    def merged(self, inputs, **options):
+        plan = MergePlan(self.files.new_number(), tuple(one.number for one in inputs), **options)
+        writer = self.files.writer(plan.segment)
+        merge_stored(self.store, "s", plan, writer, lambda function, *args: function(*args))
+        return self.opened(plan.segment)
+
+
+@pytest.fixture
+def segments(tmp_path):
+    store = Store(tmp_path / "s", keyspace.FAMILIES)
+    yield Segments(store)
+    store.close()
+
+
+@pytest.fixture
+def parsed(monkeypatch):
+    """The number of rows in each call of the parser."""
+    rows, tokens = [], shredding.Tokens
+    monkeypatch.setattr(shredding, "Tokens", lambda texts: rows.append(len(texts)) or tokens(texts))
+    return rows
+
+
+def check_members(part, texts, random, dropped=False):
+    structure, columns = model(texts, "f")
+    members = part.members("f")
+    assert members.structure >= columns.keys() if dropped else members.structure == structure
+    for name in random.sample(sorted(columns), min(len(columns), 8)):
+        expected, path = columns[name], path_of(name)
+        every = range(len(expected))
+        some = np.unique(random.choices(every, k=random.choice([1, 3, 60])))
+        text = normalized(extract(pa.array(texts), f"text:{path}").dense(len(every)))
+        for rows in (some, every[len(every) // 3 :], every):
+            assert members.column(name, rows).to_pylist() == [expected[row] for row in rows]
+            assert members.column(f"text:{path}", rows) == text.take(np.asarray(rows))
+        if name.startswith("string:"):
+            assert members.spellings(path) == spellings_of(pa.array(expected))
+
+
+def check_json(segment, texts):
+    expected, every = table_of(texts), np.arange(len(texts))
+    for name in filter(segment.has, ("json:f", "_doc")):
+        for rows in (every[-1:], every[:: 1 + len(every) // 9], every[::40], every[::2], every):
+            assert segment.column(name, rows) == expected[name].take(rows)
+    for table in segment.tables():
+        assert set(table.column_names) <= set(expected.column_names)
+
+
+@pytest.mark.parametrize("seed", range(cases(20)))
+def test_all_parts_agree_with_the_model(seed, segments, monkeypatch):
+    random = Random(seed)
+    monkeypatch.setattr(member_choice, "TEXT_BYTES_MIN", 0)
+    monkeypatch.setattr(member_choice, "FIELD_COLUMNS_MAX", random.choice([2, 12, 128]))
+    monkeypatch.setattr(shredding, "RUN_BYTES", random.choice([900, 1 << 20]))
+    monkeypatch.setattr(builder, "PAGE_BYTES_TARGET", 1)
+    monkeypatch.setattr(stored_members, "PIECE_PAGES", 2)
+    monkeypatch.setattr(merge_lists, "PARSED_BYTES_MAX", 1)
+    monkeypatch.setattr(merge_lists, "_READ_PAGES", 2)
+    monkeypatch.setattr(tail_members, "KEPT_BYTES_MIN", 300)
+    groups = [random_lists(random, rows, random.choice([2, 3])) for rows in (2, 25, 60)]
+    groups.insert(seed % 4, [random.choice([None, "[]", "{}"])] * 3)
+    inputs = [segments.sealed(texts, old=random.random() < 0.3) for texts in groups]
+    whole, tail = [], ()
+    for segment, texts in zip(inputs, groups, strict=True):
+        check_members(segment, texts, random)
+        check_json(segment, texts)
+        whole += texts
+        tail = appended(tail, MemtableChunk(0, table_of(texts)), 0)
+        check_members(tail[-1], whole[-tail[-1].rows :], random)
+    for share in (random.choice([0, 0.3]), 0.9):
+        dropped = [
+            np.array([row for row in range(1, one.rows) if random.random() < share], np.int64)
+            for one in inputs
+        ]
+        merged = segments.merged(inputs, dropped=dropped, cluster_by=("k",) * (seed % 2))
+        assert merged.rows == sum(one.rows for one in inputs) - sum(map(len, dropped))
+        texts, inputs = [whole[row] for row in merged.row_ids()], [merged]
+        check_members(merged, texts, random, dropped=share > 0)
+        check_json(merged, texts)
+        assert not merged.needs_rebuild
+
+
+@pytest.mark.parametrize("seed", range(cases(16)))
+def test_any_text_is_restored(seed, segments):
+    random = Random(seed)
+    texts = [damaged(random, text) for text in random_lists(random, 300, 2) if text]
+    texts += ['["\x01abc", 007, +1, -01]', "\x01", ""]
+    check_json(segments.sealed(texts), texts)
+
+
+def test_an_old_segment_is_converted_and_then_nothing_is_parsed(segments, parsed):
+    texts = carts(9000)
+    old = segments.sealed(texts, old=True)
+    assert old.needs_rebuild
+    for name in (SKU, f"int:{E}.qty", f"int:{E}.absent"):
+        old.members("f").column(name, range(18000))
+    assert sum(parsed) == len(texts)
+    inputs = [segments.merged([old]), segments.sealed(texts[:50])]
+    parsed.clear()
+    merged = segments.merged(inputs, cluster_by=("k",))
+    texts = [texts[row % 9000] for row in merged.row_ids()]
+    check_json(merged, texts)
+    members = merged.members("f")
+    assert members.compact(SKU, range(9)).type == pa.int16()
+    elements = members.indexes(SKU)[0].find("=", ["s7"]).rows().rows()
+    assert set(members.column(f"text:{E}.sku", elements).to_pylist()) == {'"s7"'}
+    expected = [row for row, text in enumerate(texts) if '"s7"' in text]
+    assert members.rows_of(f"{E}.sku", elements).tolist() == expected
+    assert not parsed
+    assert not merged.needs_rebuild
+    members.column(f"text:{E}", elements)
+    assert parsed == [len(expected)]
+    versions = [one.blocks.block(keyspace.COLUMNS, META_SUFFIX)[0] for one in (old, merged)]
+    assert versions == [BASE_FORMAT, FRAME_FORMAT]
+
+
+def test_only_members_with_rare_values_are_indexed_unless_the_field_has_no_index(segments):
+    none = (IndexSetting.parse("f=none"),)
+    auto = segments.sealed(carts(300))
+    assert auto.members("f").stored[SKU].indexes
+    assert not auto.members("f").stored[f"int:{E}.qty"].indexes
+    for one in (segments.sealed(carts(300), indexes=none), segments.merged([auto], indexes=none)):
+        assert not one.members("f").stored[SKU].indexes
+
+
+def test_sparse_members_do_not_cost_elements_times_paths(segments):
+    texts = [json.dumps([{f"k{n % 250}": n}]) for n in range(1000)]
+    segment = segments.sealed(texts)
+    assert 50 < len(segment.members("f").stored) < 100
+    check_members(segment, texts, Random(0))
+
+
+def test_a_merge_that_opens_a_path_keeps_its_values(segments):
+    texts = [json.dumps([{"n": n, "m": {f"k{n}": n}}]) for n in range(300)]
+    merged = segments.merged([segments.sealed(texts[:150]), segments.sealed(texts[150:])])
+    assert f"open:{E}.m" in merged.members("f").structure
+    assert merged.members("f").column(f"int:{E}.m.k1", range(300)).drop_null().to_pylist() == [1]
+    check_json(merged, texts)
+
+
+def test_members_with_the_same_placeholder_are_kept_apart(segments):
+    seen, keys = {}, (f"k{n**3}" for n in count())
+    while (other := seen.setdefault(placeholder(f"int:{E}.{(key := next(keys))}"), key)) == key:
+        pass
+    texts = [json.dumps([{key: 1, other: 2}])] * 5
+    segment = segments.sealed(texts)
+    check_json(segment, texts)
+    check_members(segment, texts, Random(0))
+
+
+def test_concatenated_chunks_are_not_parsed_again(parsed):
+    first, second = (MemtableChunk(0, table_of(carts(rows))) for rows in (4000, 2500))
+    assert SKU in first.members("f").structure
+    (both,) = appended((first,), second, 0)
+    assert both.members("f").column(SKU, range(7999, 8001)).to_pylist() == ["s2", "s1"]
+    assert parsed == [4000, 2500]
+
+
+@pytest.mark.parametrize("rows", [None, np.array([1])])
+@pytest.mark.parametrize("page", [b"\x04" * 20, encode_page(pa.nulls(20, pa.int64()))])
+def test_a_damaged_member_is_reported(segments, rows, page):
+    segment = segments.sealed(carts(10))
+    key = suffix(segment.members("f").stored[f"int:{E}.qty"].number, PAGE)
+    batch = segments.store.batch()
+    batch.put(keyspace.COLUMNS, keyspace.number_key(segment.number) + key, page)
+    segments.store.write(batch)
+    with pytest.raises(AlderError) as caught:
+        segment.column("_doc", rows)
+    assert caught.value.reason is Reason.CORRUPT
