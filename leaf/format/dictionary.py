@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.common_errors import corrupt
-from leaf.format.frame import BASE_FORMAT, TYPED_FORMAT, framed, unframed
+from leaf.format.frame import BASE_VERSION, TYPED_VERSION, framed, unframed
 from leaf.format.pages import decode_values, encode_values
 
 TERMS_MAX: Final = 1 << 18
@@ -65,10 +65,10 @@ def repeats_little(values: pa.Array) -> bool:
 def encode_terms(terms: pa.Array, *, typed: bool = False) -> bytes:
     """Serializes a dictionary of strings or int64 values as a block.
 
-    Set ``typed`` if the block needs :data:`leaf.format.frame.TYPED_FORMAT`.
+    Set ``typed`` if the block needs :data:`leaf.format.frame.TYPED_VERSION`.
     """
     tag = next(tag for tag, kind in _KINDS.items() if kind == terms.type)
-    return framed(tag + encode_values(terms), TYPED_FORMAT if typed else BASE_FORMAT)
+    return framed(tag + encode_values(terms), TYPED_VERSION if typed else BASE_VERSION)
 
 
 def decode_terms(data: bytes, what: str) -> pa.Array:

@@ -145,7 +145,7 @@ class Template:
 
 
 def are_typed(templates: pa.Array) -> bool:
-    """True if any of the templates needs the frame version TYPED_FORMAT.
+    """True if any of the templates needs the frame version TYPED_VERSION.
 
     A template needs that version if it has a placeholder for a time or a SHORT_DECIMAL, because
     older releases can't read such placeholders.

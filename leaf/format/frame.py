@@ -24,9 +24,9 @@ FRAME_FORMAT: Final = 6
 Each block has the oldest version that it can, so that older releases refuse only what they would
 misread.
 """
-TYPED_FORMAT: Final = 5
+TYPED_VERSION: Final = 5
 """The version for document templates that have a time or SHORT_DECIMAL placeholder."""
-BASE_FORMAT: Final = 4
+BASE_VERSION: Final = 4
 _HEADER: Final = struct.Struct(">BII")
 _LEVEL: Final = 1
 """The zstd level. Higher levels are several times slower and do not make columns smaller."""
@@ -44,7 +44,7 @@ _CONTEXTS: Final = _Contexts()
 _ZSTD: Final = pa.Codec("zstd")
 
 
-def framed(payload: bytes, version: int = BASE_FORMAT) -> bytes:
+def framed(payload: bytes, version: int = BASE_VERSION) -> bytes:
     """Adds a header with a checksum to data, and compresses the data if that saves space."""
     body = _CONTEXTS.compressor.compress(payload) if payload else b""
     return _with_head(version, payload, body if len(body) < len(payload) else payload)
@@ -52,7 +52,7 @@ def framed(payload: bytes, version: int = BASE_FORMAT) -> bytes:
 
 def framed_plain(payload: bytes) -> bytes:
     """Adds a header with a checksum to data, without trying to compress the data."""
-    return _with_head(BASE_FORMAT, payload, payload)
+    return _with_head(BASE_VERSION, payload, payload)
 
 
 def unframed(data: bytes, what: str) -> bytes:
@@ -107,7 +107,7 @@ def check_frame(data: bytes, what: str) -> None:
     if len(data) < _HEADER.size:
         raise _corrupt(what)
     version, _, checksum = _HEADER.unpack_from(data)
-    if not BASE_FORMAT <= version <= FRAME_FORMAT:
+    if not BASE_VERSION <= version <= FRAME_FORMAT:
         raise unsupported(
             f"{what} is stored in format {version}, but this version of Alder supports format "
             f"{FRAME_FORMAT}; run the version that wrote it"

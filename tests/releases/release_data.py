@@ -103,7 +103,7 @@ QUESTIONS = (
     "SELECT id, balance FROM accounts ORDER BY id LIMIT 5",
     "SELECT sku, count(*), sum(qty), max(line) FROM items GROUP BY sku ORDER BY sku",
     "SELECT count(*), sum(n), sum(i.price) FROM carts, unnest(items) AS t(i) WHERE i.sku = 'k7'",
-    "SELECT n, items[3].parts[2].name, md5(_doc) FROM carts WHERE n IN (7, 251, 318) ORDER BY n",
+    "SELECT n, items[3].notes[2], md5(_doc) FROM carts WHERE n IN (7, 251, 318) ORDER BY n",
     "SELECT kind, n, total, last FROM sums ORDER BY kind",
     "SELECT kind, n FROM sums@1 ORDER BY kind",
     "EXECUTE busiest(kind := 'view')",
@@ -198,9 +198,10 @@ def cart(n: int) -> dict[str, object]:
             "qty": (m, None, 10**20)[m % 7 % 3],
             "price": n * m % 40 / 4,
             "gift": m == 3,
-            "parts": [{"name": f'"{NAMES[part]}"\n', "sizes": [[m]]} for part in range(m % 3)],
+            "notes": [f'"{NAMES[note]}"\n' for note in range(m % 3)],
+            "size": {"width": m % 4},
         }
-        for m in range(n % 5 * 12)
+        for m in range(n % 5 * 16)
     ]
     return {"n": n, "items": items}
 

@@ -22,7 +22,7 @@ from alder.runtime.store.rocksdb import Store
 from bench.generators.jsonbench import chunk
 from leaf.format import dictionary, keyspace
 from leaf.format.document_templates import Slot, Style, Template, template_of
-from leaf.format.frame import TYPED_FORMAT
+from leaf.format.frame import TYPED_VERSION
 from leaf.format.segment_meta import TEMPLATES, TERMS, suffix
 from leaf.segment import documents as document_text
 from leaf.segment.blocks import SegmentBlocks
@@ -272,7 +272,7 @@ def test_documents_of_typed_rows_are_rebuilt_from_their_columns(tmp_path: Path, 
         check_documents(whole, table.column("_doc").to_pylist())
         assert "_doc" not in whole._meta.columns, "no text is kept"
         versions = [value[0] for _, value in store.scan(keyspace.COLUMNS)]
-        assert versions.count(TYPED_FORMAT) == 3
+        assert versions.count(TYPED_VERSION) == 3
     assert {block.value[0] for block in seal([table_of(['{"a":"b"}'] * 9)]).blocks} == {4}
 
 

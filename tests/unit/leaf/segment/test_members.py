@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from member_columns import damaged, model, random_lists
+from shard_model import merge_now, opened, put, seal_now
 from volume import cases
 
 from alder import IndexSetting
@@ -17,7 +18,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store
 from alder.sql.spellings import spellings_of
 from leaf.format import keyspace, shredding
-from leaf.format.frame import BASE_FORMAT, FRAME_FORMAT
+from leaf.format.frame import BASE_VERSION, FRAME_FORMAT
 from leaf.format.pages import encode_page
 from leaf.format.segment_meta import META_SUFFIX, PAGE, suffix
 from leaf.format.shredding import extract, path_of
@@ -29,6 +30,7 @@ from leaf.segment.members import normalized
 from leaf.segment.merge_job import MergePlan, merge_stored
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
+from leaf.shard import compaction
 from leaf.snapshot import tail_members
 from leaf.snapshot.memtable import MemtableChunk, appended
 
@@ -184,7 +186,22 @@ def test_an_old_segment_is_converted_and_then_nothing_is_parsed(segments, parsed
     members.column(f"text:{E}", elements)
     assert parsed == [len(expected)]
     versions = [one.blocks.block(keyspace.COLUMNS, META_SUFFIX)[0] for one in (old, merged)]
-    assert versions == [BASE_FORMAT, FRAME_FORMAT]
+    assert versions == [BASE_VERSION, FRAME_FORMAT]
+
+
+def test_a_shard_converts_old_segments_once_and_limits_merged_elements(tmp_path, monkeypatch):
+    with opened(tmp_path, merge_factor=0) as shard, monkeypatch.context() as patch:
+        patch.setattr(member_choice, "TEXT_BYTES_MIN", 1 << 60)
+        for at in (0, 400):
+            put(shard, {at + n: {"f": [{"sku": f"s{n}"}] * 60} for n in range(400)}, at, at + 400)
+            assert seal_now(shard)
+    with opened(tmp_path, merge_factor=0) as shard:
+        assert [merge_now(shard) for _ in range(3)] == [True, True, False]
+        assert all(SKU in one.members("f").stored for one in shard.view.segments)
+    with opened(tmp_path, merge_factor=2) as shard:
+        for limit, merges in ((47_000, False), (48_000, True)):
+            monkeypatch.setattr(compaction, "MERGED_ELEMENTS_MAX", limit)
+            assert merge_now(shard) == merges
 
 
 def test_only_members_with_rare_values_are_indexed_unless_the_field_has_no_index(segments):

@@ -165,6 +165,15 @@ def test_keyed_and_unsealed_shards_are_checked(tmp_path: Path, tools: FragmentTo
         assert sum(entry.predicates for entry in found) > 100
 
 
+def test_the_members_of_lists_are_checked(tmp_path: Path, tools: FragmentTools) -> None:
+    with opened(tmp_path) as made:
+        put(made, {n: {"items": [{"quantity": n}] * 60} for n in range(400)}, 0, 400)
+        assert seal_now(made)
+        assert {entry.verdict for entry in checked(made, tools).values()} == {EQUAL}
+        replace_zones(made, r"int:items.\[].quantity", lambda zone: replace(zone, high=300))
+        assert checked(made, tools)["zone map"].verdict == DIFFERENT
+
+
 Change = Callable[[TermPostings], TermPostings]
 
 
