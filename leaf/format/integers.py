@@ -106,7 +106,10 @@ class IntegerLookup:
         for number in numbers:
             value += self._base * (number - before)
             for place, plane in enumerate(self._planes):
-                value += int(plane[before:number].sum(dtype=np.uint64)) << 8 * place
+                if number == before + 1:  # As for the elements of a list.
+                    value += plane.item(before) << 8 * place
+                else:
+                    value += int(plane[before:number].sum(dtype=np.uint64)) << 8 * place
             before = number
             yield value
 

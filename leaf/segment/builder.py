@@ -16,7 +16,7 @@ from alder.catalog.field_types import split_column_name
 from alder.catalog.index_settings import AUTO, NONE, IndexSetting, wanted_kind
 from alder.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
-from leaf.format.buffers import single_array, validity
+from leaf.format.buffers import single_array, string_parts, validity
 from leaf.format.document_templates import are_typed
 from leaf.format.hashing import hash_strings
 from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS, encode_pages
@@ -96,7 +96,7 @@ def seal(
     large = [
         path_of(name)
         for name, values in arrays.items()
-        if name.startswith("json:") and is_large(text_bytes(len(values), page_rows_of(values)))
+        if name.startswith("json:") and _is_large(values)
     ]
     lists: dict[str, ListsMeta] = {}
     for field in large:
@@ -117,6 +117,12 @@ def seal(
     )
     blocks.append(meta_block(meta))
     return SealedSegment(table.num_rows, tuple(blocks))
+
+
+def _is_large(json: pa.Array) -> bool:
+    """Also applies the estimate that readers make, which would otherwise ask for a rebuild."""
+    offsets, _ = string_parts(json)
+    return is_large(max(int(offsets[-1] - offsets[0]), text_bytes(len(json), page_rows_of(json))))
 
 
 def meta_block(meta: SegmentMeta) -> Block:

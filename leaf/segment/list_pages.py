@@ -1,8 +1,9 @@
 """Reads the columns of a segment that stores members, and restores the JSON of its lists.
 
-Spans of JSON are cached after they are restored, so only the first scan pays for it.
+JSON is cached after it is restored, so only the first scan or lookup pays for that.
 """
 
+import sys
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import pairwise
@@ -21,6 +22,8 @@ from leaf.format.skeletons import placeholder, restored, restored_few
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages, Rows
 
+_ENTRY_BYTES: Final = 320
+"""The memory of a cache entry without its value."""
 _FEW_BYTES_MAX: Final = 32 << 10
 """Skeletons up to this total size are filled in faster by Python than by Arrow."""
 
@@ -62,9 +65,21 @@ class ListPages(ColumnPages):
         return self._restored(name, rows[: len(found)], found)
 
     def _restored_values(self, name: str, rows: Rows, texts: list[Value]) -> list[Value]:
+        """Restores the rows of a point lookup, unless they are cached."""
+        places = [at for at, text in enumerate(texts) if text is not None]
+        prefix, found = b"restored %d " % self._columns[name].number, list(texts)
+        keys = {at: prefix + b"%d" % rows.item(at) for at in places}
+        for at, text in zip(places, self._blocks.get_all_cached(list(keys.values())), strict=True):
+            found[at] = text
+        if missing := [at for at in places if found[at] is None]:
+            made = self._filled(name, rows[missing], [texts[at] for at in missing])
+            for at, text in zip(missing, made, strict=True):
+                found[at] = text
+                self._blocks.keep(keys[at], text, _ENTRY_BYTES + sys.getsizeof(text))
+        return found
+
+    def _filled(self, name: str, rows: Rows, texts: list[Value]) -> list[Value]:
         size = sum(len(text) for text in texts if isinstance(text, bytes))
-        if not size:
-            return texts
         with decoding(self._what(name)):
             if size > _FEW_BYTES_MAX:
                 whole = self._restored(name, rows, pa.array(texts, pa.string()))

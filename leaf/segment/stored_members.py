@@ -39,7 +39,9 @@ class SegmentMembers(Members):
             own = [single_array(pa.chunked_array(pages.column(name, rows))) for name in names]
             return list_texts(own, len(rows))
 
-        step = PIECE_PAGES * meta.columns[names[0]].page_rows if names else meta.rows
+        page_rows = meta.columns[names[0]].page_rows if names else meta.rows
+        # Pages of very long values exceed their target size, so fewer of them make a piece.
+        step = page_rows * min(PIECE_PAGES, page_rows)
         pieces = [
             Piece(min(step, meta.rows - at), blocks.cached, b"piece %d " % at)
             for at in range(0, meta.rows, step)

@@ -23,7 +23,7 @@ from leaf.format.pages import encode_page
 from leaf.format.segment_meta import META_SUFFIX, PAGE, suffix
 from leaf.format.shredding import extract, path_of
 from leaf.format.skeletons import placeholder
-from leaf.segment import builder, member_choice, merge_lists, stored_members
+from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.files import SegmentFiles
 from leaf.segment.members import normalized
@@ -132,6 +132,7 @@ def test_all_parts_agree_with_the_model(seed, segments, monkeypatch):
     monkeypatch.setattr(merge_lists, "PARSED_BYTES_MAX", 1)
     monkeypatch.setattr(merge_lists, "_READ_PAGES", 2)
     monkeypatch.setattr(tail_members, "KEPT_BYTES_MIN", 300)
+    monkeypatch.setattr(merge_job, "WHOLE_BYTES_MAX", 0 if seed % 4 == 2 else 1 << 20)
     groups = [random_lists(random, rows, random.choice([2, 3])) for rows in (2, 25, 60)]
     groups.insert(seed % 4, [random.choice([None, "[]", "{}"])] * 3)
     inputs = [segments.sealed(texts, old=random.random() < 0.3) for texts in groups]
@@ -211,6 +212,12 @@ def test_only_members_with_rare_values_are_indexed_unless_the_field_has_no_index
     assert not auto.members("f").stored[f"int:{E}.qty"].indexes
     for one in (segments.sealed(carts(300), indexes=none), segments.merged([auto], indexes=none)):
         assert not one.members("f").stored[SKU].indexes
+
+
+def test_a_few_long_lists_are_stored_and_a_few_short_ones_are_not():
+    for length, version in ((10_000, FRAME_FORMAT), (10, BASE_VERSION)):
+        sealed = builder.seal([table_of([json.dumps([{"sku": "s"}] * length)] * 3)])
+        assert sealed.blocks[-1].value[0] == version
 
 
 def test_sparse_members_do_not_cost_elements_times_paths(segments):
