@@ -200,7 +200,7 @@ def shred_run(texts: pa.Array, field: str) -> tuple[Shredded, dict[str, Found]]:
                     counts[path] += _key_count(objects[path].keys)
                 typed = _typed(tokens, kind, own)
                 columns.update({f"{tag}:{path}": one for tag, one in typed.items()})
-                flags.update(f"{flag}:{path}" for flag in _number_flags(typed, len(own.rows)))
+                flags.update(f"{flag}:{path}" for flag in _value_flags(typed, len(own.rows)))
         closed, budget = _within_budget(counts, budget if depth < DEPTH_MAX else 0)
         flags.update(f"{OPEN}:{path}" for path in counts.keys() - closed)
         level = {members.elements(path): lists[path] for path in closed if path in lists}
@@ -367,9 +367,18 @@ def _matching(texts: pa.Array, pattern: str) -> pa.Array:
     return pc.if_else(pc.match_substring_regex(texts, pattern), texts, None)
 
 
-def _number_flags(typed: Mapping[str, Found], count: int) -> Iterator[str]:
+def _are_numerals(strings: pa.Array) -> bool:
+    # The first string usually decides, without the cost of compiling the pattern for Arrow.
+    if not re.fullmatch(members.NUMERAL, strings[0].as_py()):
+        return False
+    return not pc.match_substring_regex(strings, members.NUMERAL).false_count
+
+
+def _value_flags(typed: Mapping[str, Found], count: int) -> Iterator[str]:
     if sum(len(one.values) for one in typed.values()) < count:
         yield OTHER
+    if "string" in typed and not _are_numerals(typed["string"].values):
+        yield members.WORDS
     if "int" in typed:
         numbers = numbers_of(typed["int"].values)
         if numbers.min() < -_EXACT_MAX or numbers.max() > _EXACT_MAX:

@@ -28,6 +28,8 @@ _SKIP: Final = 0x20 << 24
 _LITERAL_MARK: Final = 0x10101000 | _MARK
 """The placeholder for the byte 1 itself, so that any text is restored."""
 _PLACEHOLDER: Final = re.compile(rb"(\x01...)", re.DOTALL)
+_SKIPPING: Final = re.compile(rb"\x01..[\x60-\x7f]", re.DOTALL)
+_FILLED: Final = re.compile(rb"\x01..[^\x60-\x7f]", re.DOTALL)
 _MISMATCH: Final = "its placeholders do not match its member columns"
 
 
@@ -37,6 +39,10 @@ class Cuts(NamedTuple):
     begins: NDArray[np.int32]
     ends: NDArray[np.int32]
     exact: Mask
+
+    def skipping(self) -> "Cuts":
+        """Cuts that leave all values in the text."""
+        return Cuts(self.begins, self.begins, np.zeros_like(self.exact))
 
 
 def placeholder(name: str) -> int | None:
@@ -140,6 +146,13 @@ def restored_few(texts: Sequence[Any], columns: Mapping[str, Sequence[Any]]) -> 
     if any(next(own, None) is not None for own in unused):
         raise ValueError(_MISMATCH)
     return found
+
+
+def restored_alone(text: object) -> bytes | None:
+    """The JSON of a skeleton that has kept all its values; None if it needs the columns."""
+    return (
+        _SKIPPING.sub(b"", text) if isinstance(text, bytes) and not _FILLED.search(text) else None
+    )
 
 
 def written(values: pa.Array) -> pa.Array:

@@ -18,7 +18,7 @@ from leaf.format.page_lookup import Value
 from leaf.format.pages import PAGE_ROWS, decoding
 from leaf.format.segment_meta import SegmentMeta
 from leaf.format.shredding import run_bounds, table_of
-from leaf.format.skeletons import placeholder, restored, restored_few
+from leaf.format.skeletons import placeholder, restored, restored_alone, restored_few
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages, Rows
 
@@ -66,8 +66,9 @@ class ListPages(ColumnPages):
 
     def _restored_values(self, name: str, rows: Rows, texts: list[Value]) -> list[Value]:
         """Restores the rows of a point lookup, unless they are cached."""
-        places = [at for at, text in enumerate(texts) if text is not None]
-        prefix, found = b"restored %d " % self._columns[name].number, list(texts)
+        found: list[Value] = [text and restored_alone(text) for text in texts]
+        places = [at for at, text in enumerate(texts) if text and found[at] is None]
+        prefix = b"restored %d " % self._columns[name].number
         keys = {at: prefix + b"%d" % rows.item(at) for at in places}
         for at, text in zip(places, self._blocks.get_all_cached(list(keys.values())), strict=True):
             found[at] = text

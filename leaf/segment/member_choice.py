@@ -25,6 +25,10 @@ MERGED_ELEMENTS_MAX: Final = 1 << 22
 """Segments are not merged if the lists at one path would then have more elements."""
 CELLS_PER_VALUE_MAX: Final = 32
 """Limits the nulls of a field's stored columns, which take time to encode."""
+_RARE_SHARE: Final = 8
+_RARE_ROW_BYTES: Final = 24
+"""Lists in under 1/8 of the rows keep their values in the text if that costs so little per row.
+Lookups of documents then read no member columns."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +114,9 @@ def split_lists(
     if isinstance(wanted, int):
         wanted = chosen_columns(values, rows, wanted)
     names = [name for name in wanted if name in values]
+    is_rare = (len(json) - json.null_count) * _RARE_SHARE < len(json)
+    if is_rare and json.nbytes < _RARE_ROW_BYTES * len(json):
+        cuts = [{name: one.skipping() for name, one in own.items()} for own in cuts]
     texts = pa.concat_arrays(
         skeletons(run, {name: own[name] for name in names if name in own})
         for run, own in zip(runs, cuts, strict=True)

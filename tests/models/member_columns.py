@@ -2,6 +2,7 @@
 
 import json
 import math
+import re
 from collections import Counter, defaultdict
 
 from alder.catalog import members
@@ -29,7 +30,7 @@ SCALARS = [
     ],
     *map(str, [2**53, 2**53 + 1, 2**63 - 1, 2**63, -(2**63), -(2**63) - 1, 10**30]),
     *['""', '"x"', '"12"', '"é"', r'"\u00e9\/"', r'"a\n\"b\\"', '"], {:"', r'"\ud83d\ude00"'],
-    *[r'"\u0001\u001f"', '"2024-05-01"', '"%s"'],
+    *[r'"\u0001\u001f"', '"2024-05-01"', '"-0.5"', '"012"', r'"1\n"'],
 ]
 
 
@@ -83,6 +84,8 @@ def model(texts, field):
             flags.add(f"other:{path}")
         elif value is not None:
             cells[f"{type(value).__name__.replace('str', 'string')}:{path}"][row] = value
+            if type(value) is str and not re.fullmatch(members.NUMERAL, value):
+                flags.add(f"words:{path}")
             if type(value) is int and abs(value) > 2**53:
                 flags.add(f"wide:{path}")
 

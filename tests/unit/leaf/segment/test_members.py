@@ -10,7 +10,7 @@ import pyarrow as pa
 import pytest
 from member_columns import damaged, model, random_lists
 from shard_model import merge_now, opened, put, seal_now
-from volume import cases
+from volume import size
 
 from alder import IndexSetting
 from alder.catalog.members import ELEMENTS
@@ -29,6 +29,7 @@ from leaf.segment.files import SegmentFiles
 from leaf.segment.members import normalized
 from leaf.segment.merge_job import MergePlan, merge_stored
 from leaf.segment.page_cache import PageCache
+from leaf.segment.read_counts import counting_reads
 from leaf.segment.reader import Segment
 from leaf.shard import compaction
 from leaf.snapshot import tail_members
@@ -121,7 +122,7 @@ def check_json(segment, texts):
         assert set(table.column_names) <= set(expected.column_names)
 
 
-@pytest.mark.parametrize("seed", range(cases(20)))
+@pytest.mark.parametrize("seed", range(size(3, 24)))
 def test_all_parts_agree_with_the_model(seed, segments, monkeypatch):
     random = Random(seed)
     monkeypatch.setattr(member_choice, "TEXT_BYTES_MIN", 0)
@@ -156,7 +157,7 @@ def test_all_parts_agree_with_the_model(seed, segments, monkeypatch):
         assert not merged.needs_rebuild
 
 
-@pytest.mark.parametrize("seed", range(cases(16)))
+@pytest.mark.parametrize("seed", range(size(2, 16)))
 def test_any_text_is_restored(seed, segments):
     random = Random(seed)
     texts = [damaged(random, text) for text in random_lists(random, 300, 2) if text]
@@ -218,6 +219,15 @@ def test_a_few_long_lists_are_stored_and_a_few_short_ones_are_not():
     for length, version in ((10_000, FRAME_FORMAT), (10, BASE_VERSION)):
         sealed = builder.seal([table_of([json.dumps([{"sku": "s"}] * length)] * 3)])
         assert sealed.blocks[-1].value[0] == version
+
+
+def test_a_lookup_of_a_rare_list_reads_no_members(segments):
+    texts = [one for text in carts(20) for one in (text, *[None] * 19)]
+    rare = segments.sealed(texts)
+    with counting_reads() as counts:
+        assert rare.column("json:f", np.array([40])).to_pylist() == [texts[40]]
+    assert counts.read.total() == 1
+    check_json(segments.merged([rare, segments.sealed(carts(30))]), texts + carts(30))
 
 
 def test_sparse_members_do_not_cost_elements_times_paths(segments):
