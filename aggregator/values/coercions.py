@@ -68,6 +68,11 @@ def typed(value: Value) -> Value:
     return Value(node, value.type.typed, value.parts if len(value.parts) > 1 else {})
 
 
+def ordered(value: Value) -> Value:
+    """The value in the type that decides its order; see ``Type.ordered``."""
+    return value if value.type.ordered.is_dynamic else typed(value)
+
+
 def from_typed(node: tree.Node, known: Type) -> Value:
     """The inverse of :func:`typed`, for a value of the type ``known``."""
     whole = _to_json(node) if known.sql == "JSON" else tree.cast(node, known.sql)

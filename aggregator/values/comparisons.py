@@ -47,7 +47,7 @@ def compared(context: Context, operator: str, left: Value, right: Value) -> tree
         return tree.comparison(operator, left.node, right.node)
     if left.literal is not None:
         return compared(context, _MIRRORED.get(operator, operator), right, left)
-    left, right = _typed([left, right])
+    left, right = _typed([left, right], is_equality(operator))
     if operator in _NULL_SAFE and right.literal is not None:
         equal = _with_literal(context, EQUAL, left, right.literal)
         if equal == tree.comparison(EQUAL, left.node, right.node):
@@ -62,14 +62,20 @@ def compared(context: Context, operator: str, left: Value, right: Value) -> tree
     return by_keys(context, operator, left, right)
 
 
-def _typed(values: Sequence[Value]) -> Sequence[Value]:
+def _typed(values: Sequence[Value], equality: bool) -> Sequence[Value]:
     """Values from stored lists in their own types, if all values are then of one kind."""
     if not any(one.type.scalar for one in values):
         return values
-    kinds = {one.type.typed.kind for one in values if one.literal is None} - {Kind.NULL}
+    known = [one.type for one in values if one.literal is None]
+    by_order = not equality and len(known) > 1
+    kinds = {(one.ordered if by_order else one.typed).kind for one in known} - {Kind.NULL}
     if Kind.BOOLEAN in kinds and any(one.literal is not None for one in values):
         return values
-    return [coercions.typed(one) for one in values] if len(kinds) == 1 else values
+    return (
+        [coercions.typed(one) for one in values]
+        if len(kinds) == 1 and Kind.MIXED not in kinds
+        else values
+    )
 
 
 def by_keys(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
@@ -85,7 +91,7 @@ def by_keys(context: Context, operator: str, left: Value, right: Value) -> tree.
 
 def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Value]) -> tree.Node:
     """``value BETWEEN lower AND upper``. It stays a BETWEEN if nothing is coerced."""
-    value, *bounds = _typed([value, *bounds])
+    value, *bounds = _typed([value, *bounds], False)
     pairs = list(zip((AT_LEAST, _AT_MOST), bounds, strict=True))
     made = [compared(context, operator, value, bound) for operator, bound in pairs]
     if made == [tree.comparison(operator, value.node, bound.node) for operator, bound in pairs]:
@@ -95,7 +101,7 @@ def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Va
 
 def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
     """``value IN (others)``."""
-    value, *others = _typed([value, *others])
+    value, *others = _typed([value, *others], True)
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
@@ -111,8 +117,9 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
 
 def comparison_type(context: Context, left: Type, right: Type, equality: bool) -> Type:
     """The type in which values of two types are compared."""
-    if left.typed.kind is right.typed.kind:
-        left, right = left.typed, right.typed
+    own = [one.typed if equality else one.ordered for one in (left, right)]
+    if own[0].kind is own[1].kind:
+        left, right = own
     both = [one for one in (left, right) if one.kind is not Kind.NULL]
     kinds = {one.kind for one in both}
     if len(both) < 2 or (equality and all(one.explicit for one in both)):

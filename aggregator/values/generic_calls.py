@@ -178,7 +178,7 @@ def _median_time(context: Context, call: Call, lower: Value) -> Value:
 
 def _unless_numbers(values: Sequence[Value]) -> Sequence[Value]:
     """Values from stored lists in their own type, if they are all strings or all booleans."""
-    kinds = {one.type.typed.kind for one in values} - {Kind.NULL}
+    kinds = {one.type.ordered.kind for one in values} - {Kind.NULL}
     is_typed = kinds in ({Kind.TEXT}, {Kind.BOOLEAN})
     return [coercions.typed(one) for one in values] if is_typed else values
 

@@ -84,7 +84,7 @@ def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
 
     Numbers come first in both directions, so the key of a mixed value depends on ``descending``.
     """
-    value = coercions.typed(value)
+    value = coercions.ordered(value)
     if value.type.is_plain:
         return value
     if value.kind is Kind.TEXT:
@@ -116,7 +116,7 @@ def _is_present(value: Value) -> tree.Node:
 
 def orders(context: Context, order: tree.Node, value: Value) -> list[tree.Node]:
     """The terms that replace one term of an ORDER BY, whose expression is ``value``."""
-    if value.type.typed.kind is not Kind.MIXED:
+    if value.type.ordered.kind is not Kind.MIXED:
         return [{**order, "expression": sort_key(context, value).node}]
     ranks = filter(None, _ranks(context, value))
     found = [{**order, "null_order": "NULLS LAST", "expression": one} for one in ranks]
@@ -160,7 +160,7 @@ def extreme(context: Context, value: Value, aggregate: Callable[[Value], Value])
 
     ``aggregate`` applies ``min`` or ``max`` to an expression.
     """
-    if value.type.scalar:
+    if not value.type.ordered.is_dynamic:
         key, unpack = packed(context, coercions.typed(value))
         return coercions.from_typed(unpack(aggregate(key)).node, replace(value.type, sql="VARIANT"))
     found = [aggregate(Value(coercions.number(value), types.NUMBER)).node]

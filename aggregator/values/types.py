@@ -121,6 +121,12 @@ class Type:
         return named_type(self.scalar) if self.scalar else self
 
     @property
+    def ordered(self) -> "Type":
+        """Like ``typed``, except that a member whose strings are all numerals sorts as numbers."""
+        schema = self.schema if self.scalar == "VARCHAR" and not self.is_absent else None
+        return self if schema and not schema.has(members.WORDS) else self.typed
+
+    @property
     def tags(self) -> frozenset[str]:
         """The tags of values in stored lists (:mod:`alder.catalog.members`); empty if unknown."""
         return (self.schema and self.schema.tags()) or frozenset()

@@ -56,6 +56,7 @@ class Leaf:
             for tag in tags
         }
         self.columns["_doc"] = pa.array([json.dumps(document) for _, document in rows])
+        self.columns["_partition"] = pa.array([0] * len(rows), pa.int32())
         self.columns[COUNTING_COLUMN] = pa.array([True] * len(rows))
 
     def pending(self, fragment):

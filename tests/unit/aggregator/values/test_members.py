@@ -86,6 +86,22 @@ def test_results_have_the_types_that_released_programs_expect(cluster):
     assert found == ["JSON", "JSON", "JSON", "DOUBLE", "VARIANT", "JSON[]"]
 
 
+def test_strings_are_ordered_as_numbers_while_all_of_them_are_numerals():
+    with closing(Cluster({"c": [{"items": [{"p": "100"}, {"p": "9.50"}]}]})) as cluster:
+        ordered = f"SELECT list(i.p::VARCHAR ORDER BY i.p) {EACH}"
+        assert cluster.rows(ordered) == [(["9.50", "100"],)]
+        sql = f"SELECT max(i.p) + 0, median(i.p), count(*) FILTER (i.p > items[2].p) {EACH}"
+        assert cluster.rows(sql) == [(100, 54.75, 1)]
+        cluster.append("c", {"items": [{"p": "007"}]})
+        assert cluster.rows(ordered) == [(["007", "100", "9.50"],)]
+
+
+def test_members_of_lists_that_were_always_empty_are_null():
+    with closing(Cluster({"c": [{"items": []}]})) as cluster:
+        assert cluster.rows("SELECT items[1].parts[1].name FROM c") == [(None,)]
+        assert cluster.rows(f"SELECT sum(i.qty) {EACH}") == [(None,)]
+
+
 def test_describe_lists_members_by_names_that_can_be_selected(cluster):
     found = {name: sql_type for name, sql_type, _ in cluster.rows("DESCRIBE c") if "[]" in name}
     assert list(found.items()) == [
