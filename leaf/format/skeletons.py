@@ -64,7 +64,7 @@ def _cuts(data: Bytes, found: Found) -> Cuts:
     if values.type == pa.int64():
         first_digits = data.take(begins + (numbers_of(values) < 0))
         exact = (first_digits > ord("0")) | (ends - begins == 1)
-    elif (text := written(values)) is values:
+    elif (text := _written(values)) is values:
         exact = np.diff(string_parts(values)[0]) == ends - begins
     else:
         exact = np.asarray(pc.equal(text, slices(data, begins, ends)))
@@ -115,7 +115,7 @@ def restored(texts: pa.Array, columns: Mapping[str, pa.Array]) -> pa.Array:
         is_coded = pa.types.is_dictionary(values.type)
         codes = numbers_of(values.indices) if is_coded else np.arange(len(values))
         terms = values.dictionary if is_coded else values
-        pool.append(written(terms) if len(picks) < len(columns) else terms)
+        pool.append(_written(terms) if len(picks) < len(columns) else terms)
         picks.append(codes.astype(np.int32) + size)
         size += len(terms)
     chosen = np.arange(len(pool[0]), dtype=np.int32)
@@ -155,7 +155,7 @@ def restored_alone(text: object) -> bytes | None:
     )
 
 
-def written(values: pa.Array) -> pa.Array:
+def _written(values: pa.Array) -> pa.Array:
     """Scalars as JSON, but strings without quotes. Plain strings are returned as they are."""
     if values.type == pa.string():
         bounds, data = string_parts(values)

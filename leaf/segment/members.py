@@ -6,17 +6,13 @@ rows, each of which is parsed once for all its columns, and then cached.
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
-from functools import cache, cached_property, reduce
+from functools import cached_property, reduce
 from typing import Final, Protocol, TypeVar
 
-import duckdb
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from alder.catalog.members import LIST, TEXT, Structure, list_path
-from alder.runtime import duckdb_engine
+from alder.catalog.members import LIST, Structure, list_path
 from alder.sql.spellings import NONE, Spellings, merged, spellings_of
 from leaf.format import shredding
 from leaf.format.buffers import converted, single_array, taken
@@ -28,7 +24,6 @@ T = TypeVar("T")
 _FEW_ROWS_MAX: Final = 1024
 _FEW_SHARE: Final = 16
 _STRING_BYTES: Final = 64
-_MAY_BE_REWRITTEN: Final = r"\\|^[\[{]|^-0|^-?\d+[.eE]"
 
 
 class Cached(Protocol):
@@ -137,7 +132,7 @@ class Members:
         """Parses only the lists that have these rows."""
         owners = self.rows_of(shredding.path_of(name), rows)
         parsed = self._elements(table_of(name), owners)
-        values = _extracted(self._texts(owners), name).dense(len(parsed))
+        values = shredding.extract(self._texts(owners), name).dense(len(parsed))
         return values.take(parsed.searchsorted(rows))
 
     def _elements(self, table: str, rows: Numbers) -> Numbers:
@@ -180,31 +175,9 @@ class Members:
                 return shredded.columns.get(name) or Sparse(pa.array([], member_type(name)))
 
         def load() -> Sparse:
-            return _extracted(self._texts_of(at), name)
+            return shredding.extract(self._texts_of(at), name)
 
         return self._pieces[at].once(name, load, lambda one: one.size_bytes)
 
     def _texts_of(self, at: int) -> pa.Array:
         return self._texts(range(*self._bounds[""][at : at + 2]))
-
-
-def _extracted(texts: pa.Array, name: str) -> Sparse:
-    found = shredding.extract(texts, name)
-    return Sparse(normalized(found.values), found.rows) if name.startswith(TEXT) else found
-
-
-def normalized(texts: pa.Array) -> pa.Array:
-    """JSON values as DuckDB's json_extract writes them: 1.5 for 1.50, and without spaces."""
-    differs = pc.match_substring_regex(texts, _MAY_BE_REWRITTEN).fill_null(False)
-    if not differs.true_count:
-        return texts
-    some = texts.filter(differs).dictionary_encode()
-    with closing(_engine().cursor()) as cursor:
-        given = cursor.from_arrow(pa.table({"v": some.dictionary}))
-        written = given.project("CAST(json(TRY_CAST(v AS JSON)) AS VARCHAR)").to_arrow_table()
-    return pc.replace_with_mask(texts, differs, single_array(written[0]).take(some.indices))
-
-
-@cache
-def _engine() -> duckdb.DuckDBPyConnection:
-    return duckdb_engine.connect()

@@ -1,24 +1,20 @@
 """Reads the members of a field in a segment, from their columns where these are stored."""
 
 from collections.abc import Sequence
-from functools import reduce
 from typing import Final
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from alder.catalog.members import LIST, OBJECT, OTHER, SCALARS, TEXT
 from alder.sql.spellings import Spellings, spellings_of
 from leaf.format.buffers import single_array
 from leaf.format.json_tokens import Numbers
 from leaf.format.pages import PAGE_BYTES_TARGET
 from leaf.format.segment_meta import SegmentMeta
 from leaf.format.shredding import list_columns, list_texts, member_type
-from leaf.format.skeletons import written
 from leaf.indexes.base import ColumnIndex
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages
-from leaf.segment.members import Members, Piece, normalized
+from leaf.segment.members import Members, Piece
 
 PIECE_PAGES: Final = 128
 """The pages of JSON that are parsed together: a few megabytes."""
@@ -76,11 +72,6 @@ class SegmentMembers(Members):
                 return pa.array([], pa.int32() if self.stored[name].coded else member_type(name))
             parts = self._pages.compact(name, rows)
             return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
-        tag, _, path = name.partition(":")
-        if tag == TEXT and not any(self.may_have(f"{one}:{path}") for one in (LIST, OBJECT, OTHER)):
-            scalars = [own for one in SCALARS if (own := f"{one}:{path}") in self.structure]
-            if scalars and all(one in self.stored for one in scalars):
-                return reduce(pc.coalesce, (self._as_text(one, rows) for one in scalars))
         return super().compact(name, rows)
 
     def dictionary(self, name: str) -> pa.Array | None:
@@ -100,17 +91,3 @@ class SegmentMembers(Members):
         if meta is None:
             return super().row_bytes(name)
         return max(16 if meta.coded else 8, PAGE_BYTES_TARGET // meta.page_rows)
-
-    def _as_text(self, name: str, rows: Numbers | range) -> pa.Array:
-        values, terms = self.compact(name, rows), self.dictionary(name)
-        if terms is not None and len(terms) < len(values):
-            return _json(terms).take(values)
-        return _json(values if terms is None else terms.take(values))
-
-
-def _json(values: pa.Array) -> pa.Array:
-    texts = written(values)
-    if values.type != pa.string():
-        return normalized(texts) if values.type == pa.float64() else texts
-    quoted = pc.binary_join_element_wise('"', texts, '"', "")
-    return quoted if texts is values else normalized(quoted)

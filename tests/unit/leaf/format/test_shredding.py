@@ -12,7 +12,6 @@ from volume import cases
 from alder.catalog.members import ELEMENTS, KEYS_MAX
 from leaf.format import shredding
 from leaf.format.shredding import extract, may_have, shred, table_of
-from leaf.segment.members import normalized
 
 E = "f" + ELEMENTS
 
@@ -42,7 +41,8 @@ def test_text_is_what_duckdb_extracts(path, pointer):
         [pointer or "$", texts],
     ).fetchall()
     found = extract(pa.array(texts), f"text:{E}{path}").dense(len(rows))
-    assert normalized(found).to_pylist() == [text for (text,) in rows]
+    rewritten = duckdb.execute("SELECT json_extract(unnest(?), '$')", [found.to_pylist()])
+    assert rewritten.fetchall() == rows
 
 
 @pytest.mark.parametrize("run_bytes", [2000, 1 << 20])

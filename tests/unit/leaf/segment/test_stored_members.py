@@ -26,7 +26,6 @@ from leaf.format.skeletons import placeholder
 from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.files import SegmentFiles
-from leaf.segment.members import normalized
 from leaf.segment.merge_job import MergePlan, merge_stored
 from leaf.segment.page_cache import PageCache
 from leaf.segment.read_counts import counting_reads
@@ -105,7 +104,7 @@ def check_members(part, texts, random, dropped=False):
         expected, path = columns[name], path_of(name)
         every = range(len(expected))
         some = np.unique(random.choices(every, k=random.choice([1, 3, 60])))
-        text = normalized(extract(pa.array(texts), f"text:{path}").dense(len(every)))
+        text = extract(pa.array(texts), f"text:{path}").dense(len(every))
         for rows in (some, every[len(every) // 3 :], every):
             assert members.column(name, rows).to_pylist() == [expected[row] for row in rows]
             assert members.column(f"text:{path}", rows) == text.take(np.asarray(rows))
@@ -180,7 +179,7 @@ def test_an_old_segment_is_converted_and_then_nothing_is_parsed(segments, parsed
     members = merged.members("f")
     assert members.compact(SKU, range(9)).type == pa.int16()
     elements = members.indexes(SKU)[0].find("=", ["s7"]).rows().rows()
-    assert set(members.column(f"text:{E}.sku", elements).to_pylist()) == {'"s7"'}
+    assert set(members.column(SKU, elements).to_pylist()) == {"s7"}
     expected = [row for row, text in enumerate(texts) if '"s7"' in text]
     assert members.rows_of(f"{E}.sku", elements).tolist() == expected
     assert not parsed
