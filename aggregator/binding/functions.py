@@ -249,7 +249,8 @@ def _with_lambda(expressions: "Expressions", name: str, node: tree.Node, scope: 
 def _reads_only(body: Value, parameter: tree.Node) -> bool:
     """True if a lambda's result is read from the member columns of its only parameter."""
     names = tree.column_names(body.node)
-    return bool(body.elements) and all(one == parameter.get("column_names") for one in names)
+    has_columns = bool(body.elements or body.typed or body.member)
+    return has_columns and all(one == parameter.get("column_names") for one in names)
 
 
 def _without_receiver(node: tree.Node) -> tree.Node:

@@ -17,6 +17,7 @@ from aggregator.values import time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, named_type, position_of
 from aggregator.values.value import Value
+from alder.catalog.members import LIST
 from alder.catalog.paths import matching
 from alder.sql import text_times
 
@@ -89,6 +90,8 @@ def can_repeat(*nodes: tree.Node) -> bool:
 
 def presence(value: Value) -> tree.Node:
     """The cheapest expression that is NULL where the value is NULL."""
+    if value.elements and value.type.tags == {LIST} and (elements := value.elements()):
+        return elements.source.node
     return value.typed or value.present or value.node
 
 

@@ -121,7 +121,11 @@ def element(context: Context, value: Value, index: Value) -> Value:
         return Value(node, types.TEXT)
     if listed.type.element is None:
         return Value(node, context.engine_type(node).made_from([value.type]))
-    return elements.read(node)
+    stored = elements.read(node)
+    if stored.parts or not value.type.is_dynamic:
+        return stored
+    # A leaf would extract the JSON of all elements, although only one is needed.
+    return replace(stored, node=tree.operation("ARRAY_EXTRACT", listed.node, index.node))
 
 
 def _may_be_string(value: Value) -> bool:

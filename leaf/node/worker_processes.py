@@ -31,7 +31,7 @@ from alder.common_errors import unavailable
 from alder.runtime.lanes import stopped
 from leaf.node.worker_pools import low_priority_pool, merge_pool, seal_pool
 from leaf.segment.builder import SealedSegment, seal
-from leaf.segment.merge_job import Compute
+from leaf.segment.merge_columns import Compute
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -36,6 +36,8 @@ FROM_COLUMNS = {
     "SELECT sum(v) FROM (SELECT unnest(grid, recursive := true) AS v FROM c)": [(6,)],
     "SELECT sum(i.size.W) FROM (SELECT unnest(items) AS i FROM (FROM c LIMIT 9))": [(3,)],
     "SELECT sum(len(items)), sum(grid[1][2]), sum(items[2:][1].qty) FROM c": [(4, 2, 23)],
+    "SELECT count(items), sum(list_sum([i.qty FOR i IN items IF i.qty > 9])) FROM c": [(3, 23)],
+    "SELECT id FROM c WHERE items IS NULL": [(4,)],
     "SELECT max(list_sum(list_transform(items, lambda i: i.qty))) FROM c": [(32,)],
     "SELECT sum(list_filter(items, lambda i: len(list_filter(i.tags, lambda g: g.k > i.sku)) > 0)"
     "[1].qty) FROM c": [(9,)],
