@@ -93,7 +93,13 @@ class MemtableChunk:
         self.rows: Final[int] = table.num_rows
         self._row_ids: Final = np.ascontiguousarray(table.column("_birth").to_numpy())
         self._bounds: dict[str, Zone] = {}
-        self._members: TailMembers = TailMembers(table, [part._members for part in parts])
+        self._members: TailMembers | None = None
+        begin = 0
+        for part in parts:
+            if part._members is not None:
+                self._members = self._members or TailMembers(table)
+                self._members.reuse(part._members, begin)
+            begin += part.rows
 
     @cached_property
     def size_bytes(self) -> int:
@@ -106,6 +112,7 @@ class MemtableChunk:
 
     def members(self, field: str) -> Members:
         """The members of a field's lists. The chunk need not have the field."""
+        self._members = self._members or TailMembers(self.table)
         return self._members.of(field)
 
     def bounds(self, column: str) -> Zone:

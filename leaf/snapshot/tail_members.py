@@ -3,7 +3,6 @@
 They are freed with their chunk, and are limited to a multiple of the size of their JSON.
 """
 
-from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -25,18 +24,17 @@ _CACHE_BYTES_MIN: Final = 1 << 20
 class TailMembers:
     """The members of all fields of a chunk. Thread-safe."""
 
-    def __init__(self, table: pa.Table, parts: Sequence["TailMembers"]) -> None:
-        """``parts`` belong to the chunks whose rows the table begins with."""
+    def __init__(self, table: pa.Table) -> None:
         self._table = table
         self._members: dict[str, Members] = {}
         self._kept: dict[str, dict[int, Piece]] = {}
         """For each field, the large pieces by their first row."""
-        begin = 0
-        for part in parts:
-            for field, pieces in part._kept.copy().items():
-                moved = {begin + row: piece for row, piece in pieces.items()}
-                self._kept.setdefault(field, {}).update(moved)
-            begin += part._table.num_rows
+
+    def reuse(self, part: "TailMembers", begin: int) -> None:
+        """Takes over the parsed lists of a chunk whose rows are now those from ``begin`` on."""
+        for field, pieces in part._kept.copy().items():
+            moved = {begin + row: piece for row, piece in pieces.items()}
+            self._kept.setdefault(field, {}).update(moved)
 
     def of(self, field: str) -> Members:
         """The members of a field, which the chunk need not have."""

@@ -19,6 +19,7 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.slots import slot_of_key
 from alder.errors import AlderError, Reason
 from leaf.rows.push_acceptance import PushHeader
+from leaf.segment import member_choice
 from leaf.shard.quarantine import Page
 from leaf.verify.range_digests import Floor
 
@@ -61,6 +62,11 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize("seed", range(20 if long else 1) if chosen is None else [chosen])
 
 
+@pytest.fixture(autouse=True)
+def stored_members(monkeypatch):
+    monkeypatch.setattr(member_choice, "TEXT_BYTES_MIN", 0)
+
+
 def some_record(chance: Random, collection: Collection, now_s: int) -> Record:
     key = chance.choice(KEYS)
     if chance.random() < 0.1:
@@ -72,6 +78,7 @@ def some_record(chance: Random, collection: Collection, now_s: int) -> Record:
         "n": now_s + chance.randrange(4),
         "t": now_s - chance.choice([0, 0, 1, 9]),
         "by": chance.choice(VALUES),
+        "items": [{"sku": key, "parts": [[now_s]]}] * (now_s % 3),
         "gone": chance.random() < 0.1,
         chance.choice("abc"): chance.choice([None, 7, "x" * 180, "__debezium_unavailable_value"]),
     }
