@@ -11,7 +11,7 @@ from aggregator.binding.scope import BOUND, Column, Found, Scope, unknown_column
 from aggregator.statement import instants, reader_values, tree
 from aggregator.statement.access import key_of, steps
 from aggregator.statement.scope import CLOCK_COLUMNS
-from aggregator.statement.security import CLOCK, is_volatile
+from aggregator.statement.security import CLOCK, is_scan, is_volatile
 from aggregator.statement.table_name import is_default_schema
 from aggregator.values import casts, coercions, comparisons, nested, time_zones, types
 from aggregator.values.types import Kind
@@ -208,6 +208,15 @@ class Expressions:
             Value(instants.converted_like(one.value.node, column), one.value.type)
             for column, one in zip(columns, query.columns, strict=True)
         ]
+        # A member of a list is compared in its own type, without a round trip through JSON.
+        is_member = len(inner) == 1 and query.columns[0].value.typed is not None
+        in_place = (
+            is_member
+            and not query.node["modifiers"]
+            and is_scan({**query.node, "from_table": None})
+        )
+        if in_place:
+            inner = [query.columns[0].value]
         outer = list(nested.members(context, child).values()) if len(inner) > 1 else [child]
         if len(outer) != len(inner):
             return child.node, query.node
@@ -220,6 +229,8 @@ class Expressions:
             left.append(one)
             right.append(other)
         made = left[0] if len(left) == 1 else tree.function("row", *left)
+        if in_place:
+            return made, {**query.node, "select_list": right}
         if right == columns:
             return made, query.node
         table = {**tree.subquery_table(query.node, alias), "column_name_alias": names}

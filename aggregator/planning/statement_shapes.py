@@ -282,6 +282,10 @@ def _without_values(node: tree.Node, values: list[Literal | str]) -> tree.Node:
         return {"class": _SLOT, "type": _SLOT, "slot": len(values) - 1}
 
     kind = str(node.get("type"))
+    if tree.function_name(node) == "struct_pack" and len(node["arguments"]) == 2:
+        test, result = node["arguments"]  # The condition of a list comprehension comes first.
+        test = tree.mapped(test, lambda one: _without_values(one, values))
+        return {**node, "arguments": [test, result]}
     if kind in _CONNECTIVES:
         children = [_without_values(child, values) for child in node["children"]]
         return {**node, "children": children}

@@ -95,7 +95,7 @@ class _Search:
         return self._of_length(node) or self._of_search(node) or self._of_comparison(node)
 
     def _of_length(self, node: tree.Node) -> _Implied | None:
-        """For a comparison of a list's length that no empty list meets."""
+        """For a comparison of a list's length, or of a list with [], that no empty list meets."""
         operator = index_terms.OPERATORS.get(node["type"])
         if operator is None:
             return None
@@ -103,9 +103,15 @@ class _Search:
         if tree.literal(length):
             length, number, operator = number, length, index_terms.MIRRORED[operator]
         count = tree.row_count(number, 1 << 62)
-        if tree.function_name(length) not in _LENGTHS or len(length["arguments"]) != 1:
+        if tree.function_name(number) == memberships.LIST and not number["arguments"]:
+            listed, count = length, 0
+        elif tree.function_name(length) in _LENGTHS and len(length["arguments"]) == 1:
+            (listed,) = tree.arguments(length)
+        else:
             return None
-        found = self._not_empty(tree.arguments(length)[0])
+        while call := _lambda_call(listed, _TRANSFORMS):
+            listed = call[0]
+        found = self._not_empty(listed)
         if found is None or (operator, count) in _NOT_EMPTY:
             return found
         return _Implied(found.terms) if count and operator in {">", ">=", "="} else None

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from alder.catalog import members
 from alder.catalog.field_types import split_column_name
-from leaf.format.buffers import converted, numbers_of, short_decimal, single_array, taken
+from leaf.format.buffers import converted, numbers_of, short_decimal, single_array, taken, validity
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.shredding import member_type
 from leaf.indexes.row_sets import RowSet
@@ -169,7 +169,10 @@ class Batch:
                 return self._views(name, values, terms)
             values = terms.take(values)
         if kind == CODED:
-            return values.dictionary_encode()
+            # DuckDB needs no distinct terms, so the strings are not hashed.
+            nulls = ~validity(values) if values.null_count else None
+            codes = pa.array(np.arange(len(values), dtype=np.int32), mask=nulls)
+            return pa.DictionaryArray.from_arrays(codes, values.fill_null(""), safe=False)
         return converted(values, kind)
 
     def columns(

@@ -31,9 +31,10 @@ from leaf.engine.projection import with_members
 from leaf.format.pages import PAGE_ROWS
 from leaf.indexes import ngrams, zones
 from leaf.indexes.base import Candidates, ColumnIndex
-from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, union
+from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, of_ranges, union
 from leaf.indexes.search_values import SearchValues
 from leaf.rows.row_ids import Streams, is_id, parse_ids
+from leaf.segment.members import Members
 from leaf.segment.reader import Segment
 
 Scalar = str | int | float | bool
@@ -335,17 +336,26 @@ def _match_member(
             usable = indexes if given else indexes[-1:]
             found.append(_match_column(usable, condition.operator, values, scope))
     elements = _match_any_column(members.shown(path), found, scope)
-    if elements is None:
-        return None
-    if elements.count >= segment.rows:
-        return replace(
-            elements, count=segment.rows, exact=False, rows=lambda: all_rows(segment.rows)
-        )
+    if elements is None or not elements.count:
+        return elements and replace(elements, exact=True)
+    rows = partial(_documents, lists, path, elements.rows)
+    if elements.unread > ENTRIES_FEW or elements.rows().bits is not None:
+        return replace(elements, count=min(elements.count, segment.rows), exact=False, rows=rows)
+    known = rows()  # Many elements may lie in a few documents.
+    return _ConditionMatch(elements.paths, known.count, False, 0, lambda: known)
 
-    def rows() -> RowSet:
-        return of_numbers(lists.rows_of(path, elements.rows().rows()).astype(np.uint32))
 
-    return replace(elements, exact=not elements.count, rows=rows if elements.count else no_rows)
+def _documents(lists: Members, path: str, elements: Callable[[], RowSet]) -> RowSet:
+    """The rows of a segment that have some elements. Ranges stay ranges."""
+    found = elements()
+    if not len(found.begins):
+        return of_numbers(lists.rows_of(path, found.rows()).astype(np.uint32))
+    begins, ends = found.begins, found.ends
+    while path := members.list_path(path):
+        offsets = lists.offsets(path)
+        begins, ends = offsets.searchsorted(begins, "right") - 1, offsets.searchsorted(ends)
+    begins[1:] = np.maximum(begins[1:], ends[:-1])
+    return of_ranges(begins[begins < ends], ends[begins < ends])
 
 
 def _match_null(

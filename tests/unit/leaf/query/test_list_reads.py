@@ -56,6 +56,18 @@ def test_a_member_outside_its_list_is_refused(shard):
         shard.ask(fragment("sku", SKU))
 
 
+@pytest.mark.parametrize(("operator", "count"), [("<", 3001), (">=", 3000)])
+def test_a_range_of_members_leaves_few_long_lists(shard, operator, count):
+    lists = [[{"n": 1000 * row + n} for n in range(1000)] for row in range(60)]
+    shard.push([{"items": items} for items in lists], seal=True)
+    value = count if operator == "<" else 60_000 - count
+    asked = fragment("count(*)", FLAT, bound("n", f"{ITEM}.n", "BIGINT", "int"))
+    asked.sql += f" WHERE n {operator} {value}"
+    asked.terms.add(path=f"{ITEM}.n", operator=operator, values_json=[str(value)])
+    assert shard.ask(asked) == [(count,)]
+    assert shard.scan.rows_candidate < 15
+
+
 def test_batches_of_long_lists_are_bounded(shard, monkeypatch):
     shard.push([{"note": f"{n:5000}", "items": [{"sku": "a"}] * 500} for n in range(40)], seal=True)
     monkeypatch.setattr(list_reads, "BATCH_BYTES_MAX", 50_000)
