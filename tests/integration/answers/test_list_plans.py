@@ -95,7 +95,7 @@ def explained(server, sql):
     "sql",
     [
         f"SELECT count(*) FROM {ITEMS}",
-        f"SELECT count(*) FROM {ITEMS} WHERE id IN (1, 2, 3, 4, 5, 6, 9)",
+        f"SELECT count(*) FROM {ITEMS} WHERE _id IN ('log/0/0', 'log/0/9', 'log/0/3001')",
         f"SELECT count(*) FROM {ITEMS} WHERE i.sku IS NULL",
         f"SELECT count(i), count(i.odd) FROM {ITEMS} WHERE i.size IS NOT NULL",
         f"SELECT shop, sum(i.qty * i.price), count(DISTINCT _id) FROM {ITEMS} GROUP BY shop",
