@@ -42,6 +42,7 @@ class Tables:
 
     ``indexes`` has Alder's index settings by table, and ``sort_keys`` has ClickHouse's sort keys,
     which are the order of the files. Alder loads a table from ``json_files`` if it is there.
+    ``for_duckdb`` rewrites a statement to the form that DuckDB runs fastest.
     """
 
     folder: Path
@@ -49,6 +50,7 @@ class Tables:
     indexes: Mapping[str, Sequence[str]]
     sort_keys: Mapping[str, str]
     json_files: Mapping[str, Path] = field(default_factory=dict)
+    for_duckdb: Callable[[str], str] = str
 
 
 @contextmanager

@@ -1,6 +1,7 @@
 """What an analyst asks of carts and an engineer of traces, with literals drawn from a seed."""
 
 import random
+import re
 from typing import Final
 
 from bench.generators import lists
@@ -71,6 +72,16 @@ def statements(documents: int, seed: int) -> dict[str, str]:
         + int(documents * chance.uniform(0.85, 0.95)) * lists.TRACE_STEP_NS,
     }
     return {name: sql.format(**literals) for name, sql in _STATEMENTS.items()}
+
+
+def without_lateral_joins(sql: str) -> str:
+    """The same statement for DuckDB, which takes seconds for a lateral unnest with a condition."""
+    sql = sql.replace(_ATTRIBUTES, f"FROM (SELECT *, unnest(s.attributes) AS a {_SPANS})")
+    sql = re.sub(
+        r"FROM (\w+), (unnest\(\w+\)) t\((\w)\)", r"FROM (SELECT *, \2 AS \3 FROM \1)", sql
+    )
+    exists = r"EXISTS \(SELECT 1 FROM unnest\(items\) t\(i\) WHERE ([^()]*)\)"
+    return re.sub(exists, r"len(list_filter(items, lambda i: \1)) > 0", sql)
 
 
 def rare_values(count: int, seed: int) -> str:

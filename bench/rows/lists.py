@@ -31,6 +31,9 @@ def statements(world: World) -> Row:
     chosen = queries.statements(documents, world.options.literal_seed)
     limits = {(HOT, "duckdb"): 2.0, (FIRST, "duckdb"): 3.0}
     scans.compare(world, row, loaded, chosen, limits, chdb=False)
+    row.notes.append(
+        "DuckDB runs unnest in a select list and EXISTS as list_filter, its fast forms"
+    )
     if not world.options.statements:
         _lookups(world, row, loaded)
     return row
@@ -64,7 +67,7 @@ def _tables(world: World) -> Tables:
     documents, seed = world.options.list_documents, world.options.data_seed
     folder = world.files / f"lists-{documents}-seed{seed}"
     files = data.write(folder / "parquet", documents, seed)
-    return Tables(folder, files, {}, {}, data.as_json(files))
+    return Tables(folder, files, {}, {}, data.as_json(files), queries.without_lateral_joins)
 
 
 def _load(

@@ -259,7 +259,8 @@ def started(
     world.release_all()
     arguments = shlex.split(world.options.serve_arguments)
     with ExitStack() as stack:
-        systems = {"duckdb": stack.enter_context(tables.duck(loaded))}
+        duck = stack.enter_context(tables.duck(loaded))
+        systems: dict[str, Run] = {"duckdb": lambda sql: duck(loaded.for_duckdb(sql))}
         if chdb and "chdb" not in world.missing:
             try:
                 systems["chdb"] = stack.enter_context(tables.clickhouse(loaded))
