@@ -84,7 +84,9 @@ def _inside(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Ite
 def _fields(known: Type, item: tree.Node) -> Mapping[str, Type]:
     """The members of a struct or object that a `*` or an UNNEST expands."""
     schema = known.schema
-    if schema and schema.sources and schema.is_member and LIST not in known.tags:
+    if schema and schema.sources and schema.is_member:
+        if LIST in known.tags and item["type"] != "STAR":
+            return {}  # UNNEST takes the lists among mixed values.
         keys = schema.expanded(item.get(published.MEMBERS))
         return {key: member_type(schema.member(key)[1]) for key in keys}
     return known.fields() if known.kind is Kind.STRUCT or known.is_dynamic else {}

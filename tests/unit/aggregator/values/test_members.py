@@ -121,6 +121,7 @@ def test_describe_lists_members_by_names_that_can_be_selected(cluster):
         (f"SELECT sum(i.qty) {EACH}", [{"qty": "8"}], 40),
         (f"SELECT sum(i.qty) {EACH}", [{"qty": WIDE}], WIDE + 32),
         (f"SELECT sum(i.later) {EACH}", [{"Later": 1}], 1),
+        (f"SELECT count(qty) FROM (SELECT i.* {EACH})", [[1], "x", {"qty": 1}], 3),
         (f"SELECT count(*) {EACH}", [1, 2], 6),
         (f"SELECT count(hour(i.sku)) {EACH}", [{"sku": "2026-01-01T08:00:00Z"}], 1),
         ("SELECT count(hour(items[1].qty)) FROM c", [{"qty": "2026-01-01T08:00:00Z"}], 1),
