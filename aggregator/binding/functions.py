@@ -241,7 +241,15 @@ def _with_lambda(expressions: "Expressions", name: str, node: tree.Node, scope: 
         return Value(made, result)
 
     def read(element: tree.Node) -> Value:
-        return body.moved(lambda part: tree.replaced(part, "COLUMN_REF", lambda _: element))
+        # A subscript or an outer join may find no element. Only a member is then NULL by itself.
+        is_parameter = len(element.get("column_names", ())) == 1
+        exists = tree.operation("OPERATOR_IS_NOT_NULL", element)
+
+        def move(part: tree.Node) -> tree.Node:
+            part = tree.replaced(part, "COLUMN_REF", lambda _: element)
+            return part if is_parameter or body.elements else tree.when(exists, part)
+
+        return body.moved(move)
 
     return Value(made, result, elements=lambda: Elements(listed, read))
 

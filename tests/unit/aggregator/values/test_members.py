@@ -38,6 +38,14 @@ FROM_COLUMNS = {
     "SELECT sum(len(items)), sum(grid[1][2]), sum(items[2:][1].qty) FROM c": [(4, 2, 23)],
     "SELECT count(items), sum(list_sum([i.qty FOR i IN items IF i.qty > 9])) FROM c": [(3, 23)],
     "SELECT id FROM c WHERE items IS NULL": [(4,)],
+    "SELECT count([coalesce(i.qty, 0) FOR i IN items][2]), count([{'a': 1} FOR i IN items][1].a) "
+    "FROM c": [(2, 2)],
+    "SELECT count(*), count(x) FROM c LEFT JOIN unnest([coalesce(i.qty, 0) FOR i IN items]) t(x) "
+    "ON true": [(6, 4)],
+    "SELECT sum(x) FROM c, unnest([coalesce(i.qty, 1) FOR i IN items]) t(x)": [(34,)],
+    "SELECT sum(x), count(*) FROM (SELECT unnest([{'a': 1} FOR i IN items]).a AS x FROM c)": [
+        (4, 4)
+    ],
     "SELECT max(list_sum(list_transform(items, lambda i: i.qty))) FROM c": [(32,)],
     "SELECT sum(list_filter(items, lambda i: len(list_filter(i.tags, lambda g: g.k > i.sku)) > 0)"
     "[1].qty) FROM c": [(9,)],
