@@ -16,6 +16,7 @@ from aggregator.statement.table_name import is_default_schema
 from aggregator.values import casts, coercions, comparisons, nested, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog import paths
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql import text_times
@@ -268,15 +269,21 @@ class Expressions:
                 if key is not None:
                     found = Column("", key), parts[end:]
                     break
-        field, step, inside = parts[-1].partition("[]")
-        if found is None and step and (outer := self._resolved([*parts[:-1], field], scope)):
-            return Column(
-                parts[-1], nested.listed_members(self.context, self._members(outer).value, inside)
-            )
+        found = found or self._inside_list(parts, scope)
         if found is None:
             tables = [table for level in scope.chain() for table in level.tables]
             raise unknown_column(tables, parts)
         return self._members(found)
+
+    def _inside_list(self, parts: Sequence[str], scope: Scope) -> Found | None:
+        """Resolves a member as DESCRIBE names it: ``"items[].sku"`` or ``"items[]".sku``."""
+        for at, part in enumerate(parts):
+            field, step, inside = part.partition("[]")
+            if step and (outer := self._resolved([*parts[:at], field], scope)):
+                path = ".".join([inside, *map(paths.escape, parts[at + 1 :])])
+                value = nested.listed_members(self.context, self._members(outer).value, path)
+                return Column(parts[-1], value), ()
+        return None
 
     def _members(self, found: Found) -> Column:
         column, keys = found

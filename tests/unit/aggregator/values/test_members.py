@@ -119,7 +119,7 @@ def test_describe_lists_members_by_names_that_can_be_selected(cluster):
         ("items[].qty", "BIGINT"), ("items[].ns", "BIGINT"), ("items[].size.w", "BIGINT"),
         ("items[].tags[].k", "VARCHAR"),
     ]  # fmt: skip
-    sql = 'SELECT "grid[][]", "items[].tags[].k" FROM c WHERE id = 1'
+    sql = 'SELECT "grid[][]", c."items[]"."tags[]".k FROM c WHERE id = 1'
     assert cluster.rows(sql) == [([["1", "2"], ["3"]], [['"a"'], []])]
 
 
