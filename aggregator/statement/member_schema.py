@@ -165,7 +165,7 @@ class MemberSchema:
             if not self._is_closed() or members.split_key(meant)[1] in self._known_keys():
                 raise AlderError(
                     Reason.UNKNOWN_COLUMN,
-                    f"a view or saved query spells {members.shown(meant)} in another letter case, "
+                    f"a view or saved query names {members.shown(meant)} in another letter case, "
                     "which has become ambiguous; publish it again with the exact name",
                 )
 

@@ -52,6 +52,27 @@ class Call:
         return replace(self, arguments=[*first, *self.arguments[len(first) :]])
 
 
+Rule = Callable[[Context, Call], Value]
+
+
+class Rules(dict[str, tuple[Rule, int]]):
+    """Maps the name of a function to its rule, and to the fewest arguments that the rule needs."""
+
+    def register(self, names: str, arguments_min: int = 1) -> Callable[[Rule], Rule]:
+        """A decorator that adds a rule for the space-separated function names."""
+
+        def add(rule: Rule) -> Rule:
+            self.update(dict.fromkeys(names.split(), (rule, arguments_min)))
+            return rule
+
+        return add
+
+
+def finished(context: Context, call: Call, result: Type | None) -> Value:
+    """Coerces the arguments that are not generic. ``result`` is None if the catalog has it."""
+    return by_signature(context, call, result, checked=True)
+
+
 def refusal(call: Call) -> AlderError:
     """The error for a call that could give a wrong result over a dynamic value."""
     return AlderError(

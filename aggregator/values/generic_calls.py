@@ -1,11 +1,12 @@
 """Rules for the functions that take values of any type.
 
 DuckDB's catalog does not say what such a function does with a value. Each rule here does: the
-function passes the value on, prints it, tests it for equality, or depends on its order.
+function passes the value on, prints it, tests it for equality, or depends on its order. The rules
+for lists and structs are in :mod:`aggregator.values.nested_calls`.
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -13,24 +14,21 @@ from aggregator.statement import instants, tree
 from aggregator.statement.templates import filled
 from aggregator.values import (
     coercions,
-    comparisons,
     nested,
+    nested_calls,
     ordering,
     time_calls,
     time_zones,
     types,
 )
-from aggregator.values.calls import Call, by_signature, refusal, unless_null
+from aggregator.values.calls import Call, Rules, by_signature, finished, unless_null
 from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
-from alder.catalog import members
-from alder.catalog.paths import matching
 from alder.sql import text_times
 
-Rule = Callable[[Context, Call], Value]
-_RULES: Final[dict[str, tuple[Rule, int]]] = {}
+_RULES: Final = Rules(nested_calls.RULES)
 _PLACEHOLDER: Final = re.compile(r"%%|\{\{|%[-+ #0-9.]*l*(\w)|\{[^{}]*?(\w?)\}")
 _BETWEEN: Final = (
     "CASE WHEN a3 IS NULL AND a1 <> a2 THEN strftime(a2, '%Y-%m-%dT%H:%M:%S.%fZ') ELSE a0 END"
@@ -50,38 +48,25 @@ def called(context: Context, call: Call) -> Value:
     return (rule if len(call.arguments) >= arguments_min else by_signature)(context, call)
 
 
-def _rule(names: str, arguments_min: int = 1) -> Callable[[Rule], Rule]:
-    def register(rule: Rule) -> Rule:
-        _RULES.update(dict.fromkeys(names.split(), (rule, arguments_min)))
-        return rule
-
-    return register
-
-
-def _finished(context: Context, call: Call, result: Type | None) -> Value:
-    """Coerces the arguments that are not generic. ``result`` is None if the catalog has it."""
-    return by_signature(context, call, result, checked=True)
-
-
 def _first(context: Context, call: Call) -> Value:
     """The first argument, as its group key if the call has DISTINCT."""
     value = call.arguments[0]
     return ordering.group_key(context, value, True) if call.distinct else value
 
 
-@_rule("any_value first last first_value last_value nth_value")
+@_RULES.register("any_value first last first_value last_value nth_value")
 def _passes_on(context: Context, call: Call) -> Value:
     value = _first(context, call)
-    return _finished(context, call.having(value), value.type)
+    return finished(context, call.having(value), value.type)
 
 
-@_rule("list")
+@_RULES.register("list")
 def _collects(context: Context, call: Call) -> Value:
     value = _first(context, call)
-    return _finished(context, call.having(value), types.list_of(value.type))
+    return finished(context, call.having(value), types.list_of(value.type))
 
 
-@_rule("lag lead")
+@_RULES.register("lag lead")
 def _shifts(context: Context, call: Call) -> Value:
     value, *others = call.arguments
     result = value.type
@@ -98,7 +83,7 @@ def _shifts(context: Context, call: Call) -> Value:
     return Value(call.build([value, *others]), result)
 
 
-@_rule("count approx_count_distinct entropy hash histogram mode approx_top_k")
+@_RULES.register("count approx_count_distinct entropy hash histogram mode approx_top_k")
 def _groups(context: Context, call: Call) -> Value:
     value = call.arguments[0]
     if call.name == "count" and not call.distinct:
@@ -107,26 +92,26 @@ def _groups(context: Context, call: Call) -> Value:
     if call.name == "histogram" and len(call.arguments) > 1:
         return by_signature(context, call.having(_number_if_mixed(context, value)))
     if call.name == "count":
-        return _finished(context, call.having(ordering.distinct_key(context, value)), None)
+        return finished(context, call.having(ordering.distinct_key(context, value)), None)
     if call.name in _KEY_COUNTS:
         keys = [ordering.group_key(context, one) for one in call.arguments]
-        return _finished(context, call.having(*keys), None)
+        return finished(context, call.having(*keys), None)
     value = coercions.typed(value) if call.name == "histogram" else value
     key = ordering.group_key(context, value, True)
     results = {"mode": key.type, "approx_top_k": types.list_of(key.type)}
-    return _finished(context, call.having(key), results.get(call.name))
+    return finished(context, call.having(key), results.get(call.name))
 
 
 def _number_if_mixed(context: Context, value: Value) -> Value:
     return coercions.to(context, value, types.NUMBER) if value.kind is Kind.MIXED else value
 
 
-@_rule("min max")
+@_RULES.register("min max")
 def _extreme(context: Context, call: Call) -> Value:
     value = call.arguments[0]
     if len(call.arguments) > 1:
         key, unpack = ordering.packed(context, value, call.name == "max")
-        found = _finished(context, call.having(key), types.list_of(key.type))
+        found = finished(context, call.having(key), types.list_of(key.type))
         return context.mapped(found, unpack)
     if value.kind is Kind.MIXED:
         return ordering.extreme(context, value, lambda one: Value(call.build([one]), one.type))
@@ -135,7 +120,9 @@ def _extreme(context: Context, call: Call) -> Value:
     return unpack(Value(node, key.type))
 
 
-@_rule("arg_min arg_min_null arg_min_nulls_last arg_max arg_max_null arg_max_nulls_last", 2)
+@_RULES.register(
+    "arg_min arg_min_null arg_min_nulls_last arg_max arg_max_null arg_max_nulls_last", 2
+)
 def _by_extreme(context: Context, call: Call) -> Value:
     value, order, *count = call.arguments
     key = ordering.sort_key(context, order, "max" in call.name)
@@ -145,7 +132,7 @@ def _by_extreme(context: Context, call: Call) -> Value:
     )
 
 
-@_rule("median quantile_disc")
+@_RULES.register("median quantile_disc")
 def _quantile(context: Context, call: Call) -> Value:
     call = call.having(*_unless_numbers(call.arguments[:1]))
     value = _number_if_mixed(context, call.arguments[0])
@@ -200,7 +187,7 @@ def _unless_only_strings(call: Call, result: tree.Node, any_value: tree.Node) ->
     return unless_null(result, any_value, message)
 
 
-@_rule("sum")
+@_RULES.register("sum")
 def _sums(context: Context, call: Call) -> Value:
     """As in DuckDB, the sum of booleans counts those that are true."""
     value = call.arguments[0]
@@ -215,25 +202,25 @@ def _sums(context: Context, call: Call) -> Value:
     )
 
 
-@_rule("geomean geometric_mean wavg weighted_avg")
+@_RULES.register("geomean geometric_mean wavg weighted_avg")
 def _of_numbers(context: Context, call: Call) -> Value:
     """Macros with OVER, which are not bound by their definition."""
     numbers = [coercions.to(context, one, types.NUMBER) for one in call.arguments]
     return Value(call.build(numbers), types.NUMBER)
 
 
-@_rule("json_group_array json_group_object json_group_structure json")
+@_RULES.register("json_group_array json_group_object json_group_structure json")
 def _makes_json(context: Context, call: Call) -> Value:
     return Value(call.build(call.arguments), types.EXPLICIT_JSON)
 
 
-@_rule("fill")
+@_RULES.register("fill")
 def _interpolates(context: Context, call: Call) -> Value:
     value = _number_if_mixed(context, call.arguments[0])
     return by_signature(context, call.having(value), value.type)
 
 
-@_rule("greatest least")
+@_RULES.register("greatest least")
 def _one_of(context: Context, call: Call) -> Value:
     values = _unless_numbers(call.arguments)
     kinds = {one.kind for one in values} - {Kind.NULL, Kind.MIXED}
@@ -265,13 +252,13 @@ def _printed(context: Context, value: Value) -> Value:
     return coercions.to(context, value, types.TEXT) if is_mixed else value
 
 
-@_rule("concat_ws string_agg hive_partition_component")
+@_RULES.register("concat_ws string_agg hive_partition_component")
 def _joins_strings(context: Context, call: Call) -> Value:
     values = [_printed(context, one) for one in call.arguments]
-    return _finished(context, call.having(*values), types.TEXT)
+    return finished(context, call.having(*values), types.TEXT)
 
 
-@_rule("printf format")
+@_RULES.register("printf format")
 def _formats(context: Context, call: Call) -> Value:
     pattern, *values = call.arguments
     found = _PLACEHOLDER.finditer(pattern.literal or "")
@@ -287,7 +274,7 @@ def _formats(context: Context, call: Call) -> Value:
     return Value(call.build(made), types.TEXT)
 
 
-@_rule("|| concat list_concat +")
+@_RULES.register("|| concat list_concat +")
 def _concatenates(context: Context, call: Call) -> Value:
     values = [one for one in call.arguments if one.kind is not Kind.NULL]
     are_lists = any(one.kind is Kind.LIST for one in values) or (
@@ -301,10 +288,10 @@ def _concatenates(context: Context, call: Call) -> Value:
         return by_signature(context, call)
     is_text = call.name == "concat" or any(one.kind is not Kind.OTHER for one in values)
     printed = [_printed(context, one) for one in call.arguments]
-    return _finished(context, call.having(*printed), types.TEXT if is_text else None)
+    return finished(context, call.having(*printed), types.TEXT if is_text else None)
 
 
-@_rule("//", 2)
+@_RULES.register("//", 2)
 def _divides(context: Context, call: Call) -> Value:
     """Coerced numbers are DOUBLE, but those that were sent as integers divide as integers."""
     found = by_signature(context, call)
@@ -318,167 +305,7 @@ def _divides(context: Context, call: Call) -> Value:
     return Value(filled(whole, *(one.node for one in numbers)), found.type)
 
 
-@_rule("list_value array_value")
-def _makes_list(context: Context, call: Call) -> Value:
-    nodes, common = nested.unified(context, call.arguments)
-    if any(one.type.sql == "VARIANT" for one in call.arguments):
-        nodes, common = [tree.cast(one, "VARIANT") for one in nodes], types.VARIANT
-    listed = Type(Kind.LIST, element=common)
-    return Value(call.build([Value(one, common) for one in nodes]), listed)
-
-
-@_rule("row struct_pack")
-def _makes_struct(context: Context, call: Call) -> Value:
-    positions = types.tuple_of(one.type for one in call.arguments).fields()
-    names = call.labels if call.name == "struct_pack" else positions
-    struct = coercions.packed(dict(zip(names, call.arguments, strict=True)))
-    return replace(struct, node=call.build(call.arguments))
-
-
-@_rule("struct_insert struct_update struct_concat struct_keys")
-def _edits_struct(context: Context, call: Call) -> Value:
-    count = len(call.arguments) if call.name == "struct_concat" else 1
-    structs = [nested.as_struct(context, one) for one in call.arguments[:count]]
-    if any(one.kind is Kind.MIXED for one in structs):
-        raise refusal(call)
-    call = call.having(*structs)
-    if call.name == "struct_keys":
-        return by_signature(context, call)
-    fields = {name: one for struct in structs for name, one in struct.type.fields().items()}
-    for name, value in list(zip(call.labels, call.arguments, strict=True))[count:]:
-        fields[matching(name, fields) or name] = value.type
-    return Value(call.build(call.arguments), types.struct_of(fields))
-
-
-@_rule("struct_extract array_extract list_extract struct_extract_at", 2)
-def _extracts(context: Context, call: Call) -> Value:
-    value, key = call.arguments[:2]
-    if key.literal is not None:
-        return nested.member(context, value, key.literal)
-    return nested.element(context, nested.as_struct(context, value), key)
-
-
-@_rule("list_slice", 3)
-def _slices(context: Context, call: Call) -> Value:
-    return nested.sliced(context, call.arguments[0], call.arguments[1:])
-
-
-@_rule("unnest")
-def _unnests(context: Context, call: Call) -> Value:
-    listed = coercions.as_list(call.arguments[0])
-    if len(call.arguments) > 1:
-        node = call.build(call.having(listed).arguments)
-        return Value(node, context.engine_type(node).made_from([listed.type]))
-    elements = Elements.of(listed)
-    return elements.read(call.build([elements.source]))
-
-
-@_rule("flatten")
-def _flattens(context: Context, call: Call) -> Value:
-    outer = Elements.of(coercions.as_list(call.arguments[0]))
-    with context.variables([element_example(outer.source)]) as (variable,):
-        listed = coercions.as_list(outer.read(variable.node))
-    if listed.kind is not Kind.LIST or not listed.type.has_dynamic or len(call.arguments) > 1:
-        return by_signature(context, call)
-    inner = Elements.of(listed)
-    return context.listed(
-        inner.over(call.build([transformed(outer.source, variable, inner.source)]))
-    )
-
-
-@_rule("list_select list_where", 2)
-def _picks(context: Context, call: Call) -> Value:
-    listed = coercions.as_list(call.arguments[0])
-    return by_signature(
-        context, call.having(listed), listed.type if listed.type.has_dynamic else None
-    )
-
-
-@_rule("array_length")
-def _counts_elements(context: Context, call: Call) -> Value:
-    elements = Elements.of(coercions.as_list(call.arguments[0]))
-    return by_signature(context, call.having(elements.source))
-
-
-@_rule("length contains")
-def _string_or_list(context: Context, call: Call) -> Value:
-    """A mixed value is a list in the rows where it is one, and a string in the others."""
-    value = call.arguments[0]
-    if value.kind is Kind.LIST or value.type.tags == {members.LIST}:
-        return (_searches if call.name == "contains" else _counts_elements)(context, call)
-    if value.kind is not Kind.MIXED:
-        return by_signature(context, call)
-    as_text = by_signature(context, call.having(coercions.to(context, value, types.TEXT)))
-    if value.type.made or value.type.scalar or (value.parts and "JSON" not in value.parts):
-        return as_text
-    listed = _string_or_list(context, call.having(coercions.as_list(value)))
-    either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 ELSE a2 END"
-    node = filled(either, coercions.json(value), listed.node, as_text.node)
-    return Value(node, as_text.type)
-
-
-@_rule("list_contains list_position list_has_any && list_has_all <@", 2)
-def _searches(context: Context, call: Call) -> Value:
-    if len(call.arguments) != 2:
-        return by_signature(context, call)
-    listed, other = coercions.as_list(call.arguments[0]), call.arguments[1]
-    takes_list = call.name not in {"list_contains", "list_position", "contains"}
-    wanted = other.type if takes_list else types.list_of(other.type)
-    target = comparisons.comparison_type(context, listed.type, wanted, True)
-    inner = target if takes_list else target.element or types.NULL
-    keys = [comparisons.key(context, *one, True) for one in ((listed, target), (other, inner))]
-    return Value(call.build(keys), types.NUMBER if call.name == "list_position" else types.BOOLEAN)
-
-
-@_rule("list_distinct list_unique list_intersect")
-def _deduplicates(context: Context, call: Call) -> Value:
-    lists = [coercions.as_list(one) for one in call.arguments]
-    nodes, common = (
-        nested.unified(context, lists) if len(lists) > 1 else ([lists[0].node], lists[0].type)
-    )
-    keys = [ordering.group_key(context, Value(one, common)) for one in nodes]
-    return Value(call.build(keys), types.NUMBER if call.name == "list_unique" else keys[0].type)
-
-
-@_rule("list_sort list_reverse_sort list_grade_up")
-def _sorts(context: Context, call: Call) -> Value:
-    listed, *options = call.arguments
-    listed = coercions.as_list(listed)
-    descending = call.name == "list_reverse_sort" or any(
-        str(one.literal).upper().startswith("DESC") for one in options
-    )
-    if call.name == "list_grade_up":
-        keys = context.mapped(listed, lambda one: ordering.sort_key(context, one, descending))
-        return _finished(context, call.having(keys), None)
-    keys = context.mapped(listed, lambda one: ordering.packed(context, one, descending)[0])
-    _, unpack = ordering.packed(context, element_example(listed), descending)
-    return context.mapped(_finished(context, call.having(keys), keys.type), unpack)
-
-
-@_rule("list_resize", 2)
-def _resizes(context: Context, call: Call) -> Value:
-    listed, size, *padding = call.arguments
-    listed = coercions.as_list(listed)
-    if padding and (listed.type.has_dynamic or padding[0].type.has_dynamic):
-        listed = context.mapped(listed, lambda one: Value(coercions.json(one), types.JSON))
-        padding = [Value(coercions.json(one), types.JSON) for one in padding]
-    size = coercions.to(context, size, types.BIGINT)
-    result = listed.type.made_from([listed.type]) if padding else listed.type
-    return Value(call.build([listed, size, *padding]), result)
-
-
-@_rule("list_zip")
-def _zips(context: Context, call: Call) -> Value:
-    lists = [coercions.as_list(one) for one in call.arguments]
-    row = types.tuple_of(
-        one.type.element or types.NULL for one in lists if one.kind is not Kind.BOOLEAN
-    )
-    return by_signature(
-        context, call.having(*lists), types.list_of(row) if row.has_dynamic else None
-    )
-
-
-@_rule("list_aggregate", 2)
+@_RULES.register("list_aggregate", 2)
 def _aggregates_list(context: Context, call: Call) -> Value:
     """Applies the aggregate's own rule to the list's elements."""
     listed, name, *others = call.arguments

@@ -22,7 +22,7 @@ from leaf.engine.input_tables import filtered_sql
 from leaf.engine.projection import Projection, projection
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query import handover
-from leaf.query.index_filter import conditions
+from leaf.query.conditions import conditions
 from leaf.query.kernel_choice import is_selective
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import accepts_any_rows

@@ -12,7 +12,8 @@ import pyarrow as pa
 from alder.catalog.field_types import column_name
 from alder.v1 import leaf_pb2
 from leaf.format.dictionary import TERMS_MAX
-from leaf.query.index_filter import Condition, IndexScope, filter_by_indexes
+from leaf.query.conditions import Condition
+from leaf.query.index_filter import IndexScope, filter_by_indexes
 from leaf.query.model import FragmentResult
 from leaf.query.shard_read import ShardAtCut
 from leaf.segment.reader import Segment

@@ -31,11 +31,11 @@ from leaf.kernels.row_values import ReadContext
 from leaf.kernels.runner import KernelJob
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
+from leaf.query.conditions import conditions
 from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
 from leaf.query.estimate import estimated
 from leaf.query.first_rows import keep_first_rows
 from leaf.query.handover import PICKED_SHARE, WHOLE_ROWS_MAX
-from leaf.query.index_filter import conditions
 from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import ROWS_MAX, LookupShard, accepts_any_rows, narrows, point_lookup

@@ -8,56 +8,34 @@ Zone maps come first, because they need no read. Then each index tells how many 
 which costs little. Its rows are read, the fewest first, only if scanning would cost more.
 """
 
-import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial, reduce
 from typing import Final
 
 import numpy as np
-import orjson
 import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog import members
-from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name
+from alder.catalog.field_types import arrow_type, column_name
 from alder.catalog.index_settings import ACCESS_KINDS
-from alder.common_errors import invalid
-from alder.contract.flat_rows import ORDINALITY
-from alder.sql import geo_points, text_search
-from alder.v1 import leaf_pb2
-from leaf.engine.projection import with_members
 from leaf.format.pages import PAGE_ROWS
-from leaf.indexes import ngrams, zones
+from leaf.indexes import zones
 from leaf.indexes.base import Candidates, ColumnIndex
 from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, of_ranges, union
 from leaf.indexes.search_values import SearchValues
+from leaf.query.conditions import (
+    EQUAL_OR_IN,
+    NULL_TESTS,
+    Condition,
+    Scalar,
+    microseconds,
+    stored_values,
+)
 from leaf.rows.row_ids import Streams, is_id, parse_ids
 from leaf.segment.members import Members
 from leaf.segment.reader import Segment
-
-Scalar = str | int | float | bool
-EXACT_INT_MAX: Final = 1 << 53
-"""Beyond it an integer compared as DOUBLE may equal its neighbours."""
-_SEVERAL: Final = frozenset(
-    {"in", "has any", text_search.OPERATOR, geo_points.OPERATOR, ngrams.OPERATOR}
-)
-_WITHOUT_VALUE: Final = frozenset({"null", "not null"})
-_ELEMENTS: Final = frozenset({"has", "has any"})
-_EQUALITY: Final = frozenset({"=", "in", "<>"})
-"""Operators that need no order of values."""
-_OPERATORS: Final = _EQUALITY | {"<", "<=", ">", ">=", "prefix"} | _ELEMENTS | _SEVERAL
-_COMPARED_WITH: Final[Mapping[type, tuple[str, ...]]] = {
-    str: ("string",),
-    bool: ("bool", members.OBJECT),
-    int: ("int", "float", ORDINALITY),
-    float: ("int", "float"),
-}
-_DAY_US: Final = 86_400_000_000
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d([ T]\d\d:\d\d:\d\d(\.\d{1,6})?)?\Z")
-
 
 ABSENT: Final = "absence"
 """The access path where no row of the segment has the field, or such a value."""
@@ -69,21 +47,7 @@ ENTRIES_FEW: Final = 1 << 13
 """Up to this many entries of an index are always read."""
 _ROWS_PER_ENTRY: Final = 16
 """Reading and sorting one index entry costs as much as checking this many rows in a scan."""
-_IN: Final = frozenset({"=", "in"})
 _STORED_INDEXES: Final = frozenset(ACCESS_KINDS) - {zones.KIND}
-
-
-@dataclass(frozen=True, slots=True)
-class Condition:
-    """One of the conditions that all rows of the answer meet; values hold no null.
-
-    On a member path, some element must meet it, in a column of one of the types ``tags``.
-    """
-
-    path: str
-    operator: str
-    values: tuple[Scalar, ...]
-    tags: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -114,53 +78,6 @@ class IndexScope:
         if condition not in self._row_ids:
             self._row_ids[condition] = _row_ids(condition.values, self.streams)
         return self._row_ids[condition]
-
-
-def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
-    """The conditions of a fragment that indexes can use.
-
-    Raises AlderError(INVALID_ARGUMENT) for values that are no JSON.
-    """
-    comparable = {
-        binding.path
-        for binding in fragment.columns
-        if binding.path in {"_id", "_time"} or binding.types
-    }
-    comparable -= {
-        binding.path
-        for binding in fragment.columns
-        if binding.sql_type in {"VARIANT", "JSON"} or members.LIST in binding.types
-    }
-    found = []
-    for term in fragment.terms:
-        try:
-            values = tuple(map(orjson.loads, term.values_json))
-        except orjson.JSONDecodeError as error:
-            raise invalid(f"a condition on {term.path!r} has a value that is no JSON") from error
-        if term.operator in _SEVERAL and None in values:
-            values = tuple(value for value in values if value is not None)
-        scalars = set(map(type, values)) <= {str, int, float, bool}
-        if term.operator in _OPERATORS:
-            fits = values and (term.operator in _SEVERAL or len(values) == 1)
-        else:
-            fits = term.operator in _WITHOUT_VALUE and not values
-        is_member = members.is_member(term.path)
-        tags = _member_tags(fragment, term, values) if is_member else ()
-        if (tags if is_member else term.path in comparable) and fits and scalars:
-            found.append(Condition(term.path, term.operator, values, tags))
-    return tuple(found)
-
-
-def _member_tags(
-    fragment: leaf_pb2.Fragment, term: leaf_pb2.Term, values: Sequence[Scalar]
-) -> tuple[str, ...]:
-    """The types of the member columns that a term may be about; none if some have no index."""
-    columns = (one for one in with_members(fragment.columns) if one.path == term.path)
-    read = {tag for one in columns for tag in one.types}
-    if values:
-        kinds = set(map(type, values))
-        read &= {tag for kind, tags in _COMPARED_WITH.items() if kind in kinds for tag in tags}
-    return tuple(sorted(read)) if read <= members.SCALARS.keys() and term.operator != "null" else ()
 
 
 @dataclass(frozen=True)
@@ -212,7 +129,9 @@ def filter_by_indexes(
     rows = reduce(RowSet.intersected, (one.rows() for one in found)) if found else None
     if rows is not None and not rows.count:
         return CandidateRows(_paths(found), 0, True, no_rows)
-    pairs = sorted(zip(wanted, in_zones, strict=True), key=lambda one: one[0].operator not in _IN)
+    pairs = sorted(
+        zip(wanted, in_zones, strict=True), key=lambda one: one[0].operator not in EQUAL_OR_IN
+    )
     exact = True
     indexed: list[_ConditionMatch] = []
     # Equality comes first: where it leaves nothing, no other index is read.
@@ -284,9 +203,9 @@ def _match_condition(
     if condition.tags:
         return _match_member(segment, condition, scope)
     if path == "_time":
-        if condition.operator in _WITHOUT_VALUE:
+        if condition.operator in NULL_TESTS:
             return None
-        micros = given.converted("_time", partial(_micros, given))
+        micros = given.converted("_time", partial(microseconds, given))
         if micros is None:
             return None
         return _match_any_column(
@@ -303,7 +222,7 @@ def _match_condition(
     columns = _columns(path, scope)
     if not columns:
         return None
-    if condition.operator in _WITHOUT_VALUE:
+    if condition.operator in NULL_TESTS:
         return _match_null(segment, condition, columns, scope)
     found, mixed = [], len(columns) > 1
     for name, tag in columns.items():
@@ -423,90 +342,6 @@ def _match_column(
     return in_zones
 
 
-def stored_values(
-    condition: Condition, tag: str, mixed: bool
-) -> tuple[str | int | float, ...] | None:
-    """The values in the type of a stored column; None if they can't be compared with it.
-
-    For an equality, values that the column can't have are left out.
-    """
-    if condition.operator in _ELEMENTS:
-        return _elements(condition.values, tag)
-    if condition.operator == geo_points.OPERATOR:
-        return _box(condition.values, tag)
-    if tag in {"timestamp", "date"}:
-        return None if mixed else _times(condition, tag)
-    # A join may send thousands of keys. Of values of one type, the extremes stand for all.
-    values = condition.values
-    kinds = set(map(type, values))
-    tested = (min(values), max(values)) if len(kinds) == 1 else values
-    if not all(_comparable(value, tag, mixed) for value in tested):
-        return None
-    if tag == "bool" and condition.operator not in _EQUALITY:
-        return None
-    if tag == "bool":
-        return tuple(int(value) for value in condition.values)
-    if tag != "int" or condition.operator not in _IN or kinds == {int}:
-        return values
-    return tuple(int(value) for value in condition.values if int(value) == value)
-
-
-def _times(condition: Condition, tag: str) -> tuple[int, ...] | None:
-    """The values as microseconds or, for a column of dates, as days since 1970."""
-    micros = _micros(condition.values)
-    unit = _DAY_US if tag == "date" else 1
-    if micros is None or any(one % unit for one in micros):
-        return None
-    return tuple(one // unit for one in micros)
-
-
-def _elements(values: Sequence[Scalar], tag: str) -> tuple[str | int | float, ...] | None:
-    """The values in the type of a list's elements; empty for a list type without elements."""
-    if tag == EMPTY_LIST:
-        return ()
-    element = tag.removeprefix("list<").removesuffix(">")
-    if element not in {"string", "int", "bool"}:
-        return None
-    if not all(_comparable(value, element, False) for value in values):
-        return None
-    return tuple(int(value) if isinstance(value, bool) else value for value in values)
-
-
-def _box(values: Sequence[Scalar], tag: str) -> tuple[str | int | float, ...] | None:
-    """The bounds of a box, for columns of points; empty for a list type without elements."""
-    if tag == EMPTY_LIST:
-        return ()
-    numbers = [value for value in values if not isinstance(value, (str, bool))]
-    fits = len(numbers) == len(values) and tag in {"list<float>", "list<int>"}
-    return tuple(numbers) if fits else None
-
-
-def _comparable(value: Scalar, tag: str, mixed: bool) -> bool:
-    if tag == "string":
-        return isinstance(value, str)
-    if tag == "bool":
-        return isinstance(value, bool)
-    if isinstance(value, (bool, str)) or tag not in {"int", "float"}:
-        return False
-    if isinstance(value, int) and tag == "int" and not mixed:
-        return abs(value) < 1 << 63
-    return abs(value) < EXACT_INT_MAX
-
-
 def _row_ids(values: Sequence[Scalar], streams: Streams) -> NDArray[np.int64] | None:
     ids = [value for value in values if isinstance(value, str) and is_id(value)]
     return parse_ids(ids, streams) if len(ids) == len(values) else None
-
-
-def _micros(values: Sequence[Scalar]) -> list[int] | None:
-    """Times as microseconds since 1970; None where one is no time."""
-    found = []
-    for value in values:
-        if not isinstance(value, str) or not _TIME.match(value):
-            return None
-        try:
-            moment = datetime.fromisoformat(value).replace(tzinfo=UTC)
-        except ValueError:
-            return None
-        found.append((moment - _EPOCH) // timedelta(microseconds=1))
-    return found

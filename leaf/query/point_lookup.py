@@ -12,7 +12,7 @@ many rows. DuckDB then runs the fragment.
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog import members
-from alder.catalog.field_types import ROW_COLUMN, column_name
+from alder.catalog.field_types import ROW_COLUMN
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import (
@@ -34,29 +34,20 @@ from leaf.engine.projection import (
 from leaf.kernels.grouping import Unsupported
 from leaf.kernels.row_values import ReadContext
 from leaf.kernels.tail_partials import ScanTask
-from leaf.query import list_reads
+from leaf.query.conditions import Condition
 from leaf.query.document_objects import is_object, objects_at
-from leaf.query.index_filter import CandidateRows, Condition, IndexScope, stored_values
+from leaf.query.index_filter import CandidateRows, IndexScope
+from leaf.query.lookup_checks import TIME_TAGS, AnyElementCheck, Check, IdCheck, ValueCheck
 from leaf.query.lookup_values import BoundColumn, flat_rows
 from leaf.query.shard_filter import ShardFilter
-from leaf.rows.row_ids import Streams, is_id, parse_ids
+from leaf.rows.row_ids import Streams
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
-from leaf.snapshot.selection import SelectedRows, list_paths, row_ids_of
+from leaf.snapshot.selection import SelectedRows
 
 ROWS_MAX: Final = 1 << 15
 """Rows of sealed segments that are read; for more, an engine costs little beside reading them."""
-_COMPARED_ELEMENTS_MAX: Final = 1 << 18
-_COMPARE: Final = {
-    "=": pc.equal,
-    "<>": pc.not_equal,
-    "<": pc.less,
-    "<=": pc.less_equal,
-    ">": pc.greater,
-    ">=": pc.greater_equal,
-}
-_TIMES: Final = {pa.timestamp("us"): "timestamp", pa.date32(): "date"}
-_ORDERED: Final = frozenset({pa.string(), pa.int32(), pa.int64(), pa.float64(), *_TIMES})
+_ORDERED: Final = frozenset({pa.string(), pa.int32(), pa.int64(), pa.float64(), *TIME_TAGS})
 
 
 @dataclass(slots=True)
@@ -81,12 +72,6 @@ class _MatchedRows:
 
     selected: SelectedRows
     streams: Streams
-
-
-class _Check(Protocol):
-    """Decides which rows meet one condition."""
-
-    def mask(self, selected: SelectedRows, streams: Streams) -> NDArray[np.bool_]: ...
 
 
 def point_lookup(
@@ -121,94 +106,6 @@ def accepts_any_rows(fragment: leaf_pb2.Fragment) -> bool:
     return selection.HasField("limit") and not selection.orders
 
 
-class _ValueCheck:
-    """Compares the values of a column with constants."""
-
-    def __init__(self, condition: Condition, values: BoundColumn) -> None:
-        """Raises Unsupported where comparing isn't surely what SQL says."""
-        kind, constants = values.kind, condition.values
-        if kind in _TIMES:
-            constants = stored_values(condition, _TIMES[kind], mixed=False) or ()
-            fits = bool(constants)
-        elif kind == pa.bool_():
-            fits = condition.operator in {"=", "in", "<>"}
-            fits = fits and all(isinstance(one, bool) for one in constants)
-        elif kind == pa.string():
-            fits = all(isinstance(one, str) for one in constants)
-        else:
-            allowed = (int, float) if kind == pa.float64() else int
-            fits = kind in {pa.int32(), pa.int64(), pa.float64()}
-            fits = fits and all(
-                isinstance(one, allowed) and not isinstance(one, bool) for one in constants
-            )
-        if not fits or condition.operator not in {"in", *_COMPARE}:
-            raise Unsupported
-        self._values = values
-        self._operator = condition.operator
-        self._constants = _one_zero(pa.array(constants, pa.int64() if kind == pa.int32() else kind))
-
-    def mask(self, selected: SelectedRows, streams: Streams) -> NDArray[np.bool_]:
-        """True where the condition holds. Raises Unsupported for NaN, and AlderError(CORRUPT)."""
-        return self._met(self._values.of(selected, streams))
-
-    def _met(self, values: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
-        kind = self._constants.type
-        column = _one_zero(values.cast(kind))
-        if kind == pa.float64() and pc.any(pc.is_nan(column)).as_py():
-            raise Unsupported
-        if self._operator == "in":
-            met = pc.is_in(column, value_set=self._constants)
-        else:
-            met = _COMPARE[self._operator](column, self._constants[0])
-        return np.asarray(pc.fill_null(met, False))
-
-
-class _AnyElementCheck(_ValueCheck):
-    """Compares a member of all elements of a document with constants."""
-
-    def __init__(self, condition: Condition, values: BoundColumn) -> None:
-        super().__init__(condition, values)
-        self._name = column_name(condition.tags[0], condition.path)
-        self._lists = list_paths(members.list_path(condition.path))
-
-    def mask(self, selected: SelectedRows, streams: Streams) -> NDArray[np.bool_]:
-        """True where the condition holds for some element."""
-        batch = list_reads.whole_batch(selected, streams)
-        found, owners = np.zeros(len(batch), dtype=bool), np.arange(len(batch))
-        for path in self._lists:
-            batch, counts = batch.elements(path)
-            if len(batch) > _COMPARED_ELEMENTS_MAX:
-                raise Unsupported
-            owners = owners.repeat(counts)
-        if len(batch):
-            found[owners[self._met(batch.column(self._name, self._values.kind))]] = True
-        return found
-
-
-def _one_zero(values: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
-    """The values with 0.0 for -0.0, which Arrow takes for another value in a set."""
-    return pc.add(values, 0.0) if values.type == pa.float64() else values
-
-
-class _IdCheck:
-    """Compares the ids of rows without a key, which say where the rows stand in the log."""
-
-    def __init__(self, condition: Condition) -> None:
-        """Raises Unsupported for a comparison of their order."""
-        if condition.operator not in {"=", "in"}:
-            raise Unsupported
-        self.condition: Final = condition
-        self._known: dict[Streams, NDArray[np.int64]] = {}
-
-    def mask(self, selected: SelectedRows, streams: Streams) -> NDArray[np.bool_]:
-        """True for the rows with these ids. Raises AlderError(CORRUPT)."""
-        known = self._known.get(streams)
-        if known is None:
-            ids = [one for one in self.condition.values if isinstance(one, str)]
-            known = self._known[streams] = parse_ids(filter(is_id, ids), streams)
-        return np.isin(row_ids_of(selected), known)
-
-
 class _Lookup:
     """A fragment that point lookup can run."""
 
@@ -241,10 +138,10 @@ class _Lookup:
                 raise Unsupported
             return BoundColumn(binding, tags, keyed)
 
-        self._checks: list[_Check] = [
-            _IdCheck(one)
+        self._checks: list[Check] = [
+            IdCheck(one)
             if one.path == "_id" and not keyed
-            else _ValueCheck(one, values(by_path.get(one.path)))
+            else ValueCheck(one, values(by_path.get(one.path)))
             for one in wanted
             if not one.tags
         ]
@@ -252,8 +149,8 @@ class _Lookup:
         on_members = [
             (one, values(by_member.get((one.path, one.tags)))) for one in wanted if one.tags
         ]
-        self._checks += [_AnyElementCheck(*one) for one in on_members]
-        self._flat_checks = [_ValueCheck(*one) for one in on_members if self._flat]
+        self._checks += [AnyElementCheck(*one) for one in on_members]
+        self._flat_checks = [ValueCheck(*one) for one in on_members if self._flat]
         selection = fragment.selection
         self._objects = {
             one.name: one.path
@@ -363,7 +260,7 @@ class _Lookup:
         return SelectedRows(selected.part, np.concatenate(parts)[:limit])
 
     def _checked(
-        self, selected: SelectedRows, shard: LookupShard, checks: Sequence[_Check]
+        self, selected: SelectedRows, shard: LookupShard, checks: Sequence[Check]
     ) -> SelectedRows:
         shard.rows_read += selected.rows_count
         if isinstance(selected.part, Segment) and shard.rows_read > shard.rows_max:
@@ -429,16 +326,16 @@ class _Lookup:
         return places[: selection.limit] if selection.HasField("limit") else places
 
 
-def _passing(selected: SelectedRows, streams: Streams, checks: Sequence[_Check]) -> SelectedRows:
+def _passing(selected: SelectedRows, streams: Streams, checks: Sequence[Check]) -> SelectedRows:
     for check in checks:
         if selected.rows_count:
             selected = selected.taken(np.flatnonzero(check.mask(selected, streams)))
     return selected
 
 
-def _is_decided(check: _Check, scope: IndexScope) -> bool:
+def _is_decided(check: Check, scope: IndexScope) -> bool:
     """True for a condition on ids, if the segment found its rows by exactly these ids."""
-    return isinstance(check, _IdCheck) and scope.row_ids_of(check.condition) is not None
+    return isinstance(check, IdCheck) and scope.row_ids_of(check.condition) is not None
 
 
 def _only_counts(aggregation: leaf_pb2.Aggregation) -> bool:

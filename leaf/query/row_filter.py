@@ -32,7 +32,7 @@ from leaf.format.pages import is_integral
 from leaf.kernels.grouping import Unsupported
 from leaf.kernels.row_values import ReadContext, RowValue, ValueReader
 from leaf.query.batches import Batch, Part, row_bytes
-from leaf.query.index_filter import conditions, stored_values
+from leaf.query.conditions import conditions, stored_values
 from leaf.query.list_reads import record_batch
 from leaf.rows.pushed_rows import column_type
 from leaf.segment.builder import tag_of

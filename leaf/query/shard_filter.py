@@ -15,13 +15,8 @@ import pyarrow.compute as pc
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.format.segment_meta import Index
 from leaf.indexes.search_values import SearchValues
-from leaf.query.index_filter import (
-    CandidateRows,
-    Condition,
-    IndexScope,
-    filter_by_indexes,
-    stored_equality,
-)
+from leaf.query.conditions import Condition
+from leaf.query.index_filter import CandidateRows, IndexScope, filter_by_indexes, stored_equality
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import Rows, SelectedRows

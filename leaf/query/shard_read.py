@@ -16,8 +16,9 @@ from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.kernels.row_values import ShardPart
 from leaf.kernels.tail_partials import ScanTask
+from leaf.query.conditions import Condition
 from leaf.query.diff import Changes
-from leaf.query.index_filter import Condition, IndexScope
+from leaf.query.index_filter import IndexScope
 from leaf.query.shard_filter import ShardFilter
 from leaf.rows.row_ids import cut_ends
 from leaf.rows.tombstones import Horizon, horizon

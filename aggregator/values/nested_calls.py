@@ -1,0 +1,182 @@
+"""Rules for the functions that build, read and edit lists and structs of any type."""
+
+from dataclasses import replace
+from typing import Final
+
+from aggregator.statement import tree
+from aggregator.statement.templates import filled
+from aggregator.values import (
+    coercions,
+    comparisons,
+    nested,
+    ordering,
+    types,
+)
+from aggregator.values.calls import Call, Rules, by_signature, finished, refusal
+from aggregator.values.context import Context, element_example, transformed
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Elements, Value
+from alder.catalog import members
+from alder.catalog.paths import matching
+
+RULES: Final = Rules()
+
+
+@RULES.register("list_value array_value")
+def _makes_list(context: Context, call: Call) -> Value:
+    nodes, common = nested.unified(context, call.arguments)
+    if any(one.type.sql == "VARIANT" for one in call.arguments):
+        nodes, common = [tree.cast(one, "VARIANT") for one in nodes], types.VARIANT
+    listed = Type(Kind.LIST, element=common)
+    return Value(call.build([Value(one, common) for one in nodes]), listed)
+
+
+@RULES.register("row struct_pack")
+def _makes_struct(context: Context, call: Call) -> Value:
+    positions = types.tuple_of(one.type for one in call.arguments).fields()
+    names = call.labels if call.name == "struct_pack" else positions
+    struct = coercions.packed(dict(zip(names, call.arguments, strict=True)))
+    return replace(struct, node=call.build(call.arguments))
+
+
+@RULES.register("struct_insert struct_update struct_concat struct_keys")
+def _edits_struct(context: Context, call: Call) -> Value:
+    count = len(call.arguments) if call.name == "struct_concat" else 1
+    structs = [nested.as_struct(context, one) for one in call.arguments[:count]]
+    if any(one.kind is Kind.MIXED for one in structs):
+        raise refusal(call)
+    call = call.having(*structs)
+    if call.name == "struct_keys":
+        return by_signature(context, call)
+    fields = {name: one for struct in structs for name, one in struct.type.fields().items()}
+    for name, value in list(zip(call.labels, call.arguments, strict=True))[count:]:
+        fields[matching(name, fields) or name] = value.type
+    return Value(call.build(call.arguments), types.struct_of(fields))
+
+
+@RULES.register("struct_extract array_extract list_extract struct_extract_at", 2)
+def _extracts(context: Context, call: Call) -> Value:
+    value, key = call.arguments[:2]
+    if key.literal is not None:
+        return nested.member(context, value, key.literal)
+    return nested.element(context, nested.as_struct(context, value), key)
+
+
+@RULES.register("list_slice", 3)
+def _slices(context: Context, call: Call) -> Value:
+    return nested.sliced(context, call.arguments[0], call.arguments[1:])
+
+
+@RULES.register("unnest")
+def _unnests(context: Context, call: Call) -> Value:
+    listed = coercions.as_list(call.arguments[0])
+    if len(call.arguments) > 1:
+        node = call.build(call.having(listed).arguments)
+        return Value(node, context.engine_type(node).made_from([listed.type]))
+    elements = Elements.of(listed)
+    return elements.read(call.build([elements.source]))
+
+
+@RULES.register("flatten")
+def _flattens(context: Context, call: Call) -> Value:
+    outer = Elements.of(coercions.as_list(call.arguments[0]))
+    with context.variables([element_example(outer.source)]) as (variable,):
+        listed = coercions.as_list(outer.read(variable.node))
+    if listed.kind is not Kind.LIST or not listed.type.has_dynamic or len(call.arguments) > 1:
+        return by_signature(context, call)
+    inner = Elements.of(listed)
+    return context.listed(
+        inner.over(call.build([transformed(outer.source, variable, inner.source)]))
+    )
+
+
+@RULES.register("list_select list_where", 2)
+def _picks(context: Context, call: Call) -> Value:
+    listed = coercions.as_list(call.arguments[0])
+    return by_signature(
+        context, call.having(listed), listed.type if listed.type.has_dynamic else None
+    )
+
+
+@RULES.register("array_length")
+def _counts_elements(context: Context, call: Call) -> Value:
+    elements = Elements.of(coercions.as_list(call.arguments[0]))
+    return by_signature(context, call.having(elements.source))
+
+
+@RULES.register("length contains")
+def _string_or_list(context: Context, call: Call) -> Value:
+    """A mixed value is a list in the rows where it is one, and a string in the others."""
+    value = call.arguments[0]
+    if value.kind is Kind.LIST or value.type.tags == {members.LIST}:
+        return (_searches if call.name == "contains" else _counts_elements)(context, call)
+    if value.kind is not Kind.MIXED:
+        return by_signature(context, call)
+    as_text = by_signature(context, call.having(coercions.to(context, value, types.TEXT)))
+    if value.type.made or value.type.scalar or (value.parts and "JSON" not in value.parts):
+        return as_text
+    listed = _string_or_list(context, call.having(coercions.as_list(value)))
+    either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 ELSE a2 END"
+    node = filled(either, coercions.json(value), listed.node, as_text.node)
+    return Value(node, as_text.type)
+
+
+@RULES.register("list_contains list_position list_has_any && list_has_all <@", 2)
+def _searches(context: Context, call: Call) -> Value:
+    if len(call.arguments) != 2:
+        return by_signature(context, call)
+    listed, other = coercions.as_list(call.arguments[0]), call.arguments[1]
+    takes_list = call.name not in {"list_contains", "list_position", "contains"}
+    wanted = other.type if takes_list else types.list_of(other.type)
+    target = comparisons.comparison_type(context, listed.type, wanted, True)
+    inner = target if takes_list else target.element or types.NULL
+    keys = [comparisons.key(context, *one, True) for one in ((listed, target), (other, inner))]
+    return Value(call.build(keys), types.NUMBER if call.name == "list_position" else types.BOOLEAN)
+
+
+@RULES.register("list_distinct list_unique list_intersect")
+def _deduplicates(context: Context, call: Call) -> Value:
+    lists = [coercions.as_list(one) for one in call.arguments]
+    nodes, common = (
+        nested.unified(context, lists) if len(lists) > 1 else ([lists[0].node], lists[0].type)
+    )
+    keys = [ordering.group_key(context, Value(one, common)) for one in nodes]
+    return Value(call.build(keys), types.NUMBER if call.name == "list_unique" else keys[0].type)
+
+
+@RULES.register("list_sort list_reverse_sort list_grade_up")
+def _sorts(context: Context, call: Call) -> Value:
+    listed, *options = call.arguments
+    listed = coercions.as_list(listed)
+    descending = call.name == "list_reverse_sort" or any(
+        str(one.literal).upper().startswith("DESC") for one in options
+    )
+    if call.name == "list_grade_up":
+        keys = context.mapped(listed, lambda one: ordering.sort_key(context, one, descending))
+        return finished(context, call.having(keys), None)
+    keys = context.mapped(listed, lambda one: ordering.packed(context, one, descending)[0])
+    _, unpack = ordering.packed(context, element_example(listed), descending)
+    return context.mapped(finished(context, call.having(keys), keys.type), unpack)
+
+
+@RULES.register("list_resize", 2)
+def _resizes(context: Context, call: Call) -> Value:
+    listed, size, *padding = call.arguments
+    listed = coercions.as_list(listed)
+    if padding and (listed.type.has_dynamic or padding[0].type.has_dynamic):
+        listed = context.mapped(listed, lambda one: Value(coercions.json(one), types.JSON))
+        padding = [Value(coercions.json(one), types.JSON) for one in padding]
+    size = coercions.to(context, size, types.BIGINT)
+    result = listed.type.made_from([listed.type]) if padding else listed.type
+    return Value(call.build([listed, size, *padding]), result)
+
+
+@RULES.register("list_zip")
+def _zips(context: Context, call: Call) -> Value:
+    lists = [coercions.as_list(one) for one in call.arguments]
+    row = types.tuple_of(
+        one.type.element or types.NULL for one in lists if one.kind is not Kind.BOOLEAN
+    )
+    return by_signature(
+        context, call.having(*lists), types.list_of(row) if row.has_dynamic else None
+    )

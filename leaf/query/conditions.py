@@ -1,0 +1,187 @@
+"""The simple conditions of a fragment, and their constants in the types of stored columns.
+
+A constant is converted only if comparing it with stored values means the same as in SQL.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+import orjson
+
+from alder.catalog import members
+from alder.catalog.field_types import EMPTY_LIST
+from alder.common_errors import invalid
+from alder.contract.flat_rows import ORDINALITY
+from alder.sql import geo_points, text_search
+from alder.v1 import leaf_pb2
+from leaf.engine.projection import with_members
+from leaf.indexes import ngrams
+
+Scalar = str | int | float | bool
+EXACT_INT_MAX: Final = 1 << 53
+"""Beyond it an integer compared as DOUBLE may equal its neighbours."""
+_SEVERAL: Final = frozenset(
+    {"in", "has any", text_search.OPERATOR, geo_points.OPERATOR, ngrams.OPERATOR}
+)
+NULL_TESTS: Final = frozenset({"null", "not null"})
+_ELEMENTS: Final = frozenset({"has", "has any"})
+_EQUALITY: Final = frozenset({"=", "in", "<>"})
+"""Operators that need no order of values."""
+_OPERATORS: Final = _EQUALITY | {"<", "<=", ">", ">=", "prefix"} | _ELEMENTS | _SEVERAL
+_COMPARED_WITH: Final[Mapping[type, tuple[str, ...]]] = {
+    str: ("string",),
+    bool: ("bool", members.OBJECT),
+    int: ("int", "float", ORDINALITY),
+    float: ("int", "float"),
+}
+_DAY_US: Final = 86_400_000_000
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d([ T]\d\d:\d\d:\d\d(\.\d{1,6})?)?\Z")
+EQUAL_OR_IN: Final = frozenset({"=", "in"})
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """One of the conditions that all rows of the answer meet; values hold no null.
+
+    On a member path, some element must meet it, in a column of one of the types ``tags``.
+    """
+
+    path: str
+    operator: str
+    values: tuple[Scalar, ...]
+    tags: tuple[str, ...] = ()
+
+
+def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
+    """The conditions of a fragment that indexes can use.
+
+    Raises AlderError(INVALID_ARGUMENT) for values that are no JSON.
+    """
+    comparable = {
+        binding.path
+        for binding in fragment.columns
+        if binding.path in {"_id", "_time"} or binding.types
+    }
+    comparable -= {
+        binding.path
+        for binding in fragment.columns
+        if binding.sql_type in {"VARIANT", "JSON"} or members.LIST in binding.types
+    }
+    found = []
+    for term in fragment.terms:
+        try:
+            values = tuple(map(orjson.loads, term.values_json))
+        except orjson.JSONDecodeError as error:
+            raise invalid(f"a condition on {term.path!r} has a value that is no JSON") from error
+        if term.operator in _SEVERAL and None in values:
+            values = tuple(value for value in values if value is not None)
+        scalars = set(map(type, values)) <= {str, int, float, bool}
+        if term.operator in _OPERATORS:
+            fits = values and (term.operator in _SEVERAL or len(values) == 1)
+        else:
+            fits = term.operator in NULL_TESTS and not values
+        is_member = members.is_member(term.path)
+        tags = _member_tags(fragment, term, values) if is_member else ()
+        if (tags if is_member else term.path in comparable) and fits and scalars:
+            found.append(Condition(term.path, term.operator, values, tags))
+    return tuple(found)
+
+
+def _member_tags(
+    fragment: leaf_pb2.Fragment, term: leaf_pb2.Term, values: Sequence[Scalar]
+) -> tuple[str, ...]:
+    """The types of the member columns that a term may be about; none if some have no index."""
+    columns = (one for one in with_members(fragment.columns) if one.path == term.path)
+    read = {tag for one in columns for tag in one.types}
+    if values:
+        kinds = set(map(type, values))
+        read &= {tag for kind, tags in _COMPARED_WITH.items() if kind in kinds for tag in tags}
+    return tuple(sorted(read)) if read <= members.SCALARS.keys() and term.operator != "null" else ()
+
+
+def stored_values(
+    condition: Condition, tag: str, mixed: bool
+) -> tuple[str | int | float, ...] | None:
+    """The values in the type of a stored column; None if they can't be compared with it.
+
+    For an equality, values that the column can't have are left out.
+    """
+    if condition.operator in _ELEMENTS:
+        return _elements(condition.values, tag)
+    if condition.operator == geo_points.OPERATOR:
+        return _box(condition.values, tag)
+    if tag in {"timestamp", "date"}:
+        return None if mixed else _times(condition, tag)
+    # A join may send thousands of keys. Of values of one type, the extremes stand for all.
+    values = condition.values
+    kinds = set(map(type, values))
+    tested = (min(values), max(values)) if len(kinds) == 1 else values
+    if not all(_comparable(value, tag, mixed) for value in tested):
+        return None
+    if tag == "bool" and condition.operator not in _EQUALITY:
+        return None
+    if tag == "bool":
+        return tuple(int(value) for value in condition.values)
+    if tag != "int" or condition.operator not in EQUAL_OR_IN or kinds == {int}:
+        return values
+    return tuple(int(value) for value in condition.values if int(value) == value)
+
+
+def _times(condition: Condition, tag: str) -> tuple[int, ...] | None:
+    """The values as microseconds or, for a column of dates, as days since 1970."""
+    micros = microseconds(condition.values)
+    unit = _DAY_US if tag == "date" else 1
+    if micros is None or any(one % unit for one in micros):
+        return None
+    return tuple(one // unit for one in micros)
+
+
+def _elements(values: Sequence[Scalar], tag: str) -> tuple[str | int | float, ...] | None:
+    """The values in the type of a list's elements; empty for a list type without elements."""
+    if tag == EMPTY_LIST:
+        return ()
+    element = tag.removeprefix("list<").removesuffix(">")
+    if element not in {"string", "int", "bool"}:
+        return None
+    if not all(_comparable(value, element, False) for value in values):
+        return None
+    return tuple(int(value) if isinstance(value, bool) else value for value in values)
+
+
+def _box(values: Sequence[Scalar], tag: str) -> tuple[str | int | float, ...] | None:
+    """The bounds of a box, for columns of points; empty for a list type without elements."""
+    if tag == EMPTY_LIST:
+        return ()
+    numbers = [value for value in values if not isinstance(value, (str, bool))]
+    fits = len(numbers) == len(values) and tag in {"list<float>", "list<int>"}
+    return tuple(numbers) if fits else None
+
+
+def _comparable(value: Scalar, tag: str, mixed: bool) -> bool:
+    if tag == "string":
+        return isinstance(value, str)
+    if tag == "bool":
+        return isinstance(value, bool)
+    if isinstance(value, (bool, str)) or tag not in {"int", "float"}:
+        return False
+    if isinstance(value, int) and tag == "int" and not mixed:
+        return abs(value) < 1 << 63
+    return abs(value) < EXACT_INT_MAX
+
+
+def microseconds(values: Sequence[Scalar]) -> list[int] | None:
+    """Times as microseconds since 1970; None where one is no time."""
+    found = []
+    for value in values:
+        if not isinstance(value, str) or not _TIME.match(value):
+            return None
+        try:
+            moment = datetime.fromisoformat(value).replace(tzinfo=UTC)
+        except ValueError:
+            return None
+        found.append((moment - _EPOCH) // timedelta(microseconds=1))
+    return found
