@@ -5,13 +5,13 @@ a call to numpy or Arrow takes some microseconds even for short arrays, while sl
 tenth of a microsecond. If many rows of a page are needed, the whole page is decoded instead.
 """
 
-import struct
 from collections.abc import Sequence
 from typing import Final, Protocol
 
 import numpy as np
 import pyarrow as pa
 
+from leaf.format.floats import FloatLookup
 from leaf.format.integers import ARRAY_VALUES_MIN, IntegerLookup
 from leaf.format.pages import (
     HEADER,
@@ -26,7 +26,6 @@ from leaf.format.strings import StringLookup
 
 _CHOSEN_SHARE: Final = 16
 """If more than 1/N of a page's rows are needed, decoding the whole page is faster."""
-_FLOAT: Final = struct.Struct("<d")
 Value = object
 """A value in plain Python: strings are bytes; integers, times, dates and codes are int; floats are
 float and booleans bool. Lists and other types are as in Arrow's ``to_pylist``. A null is None."""
@@ -123,7 +122,7 @@ class PageLookup:
         elif is_integral(kind):
             values = IntegerLookup(payload, begin, count)
         elif pa.types.is_float64(kind):
-            values = _Floats(payload, begin, count)
+            values = FloatLookup(payload, begin, count)
         else:
             values = _Bits(payload, begin, count)
         self._rows, self._bitmap = rows, bitmap
@@ -151,24 +150,6 @@ class _Decoded:
 
     def one(self, number: int) -> Value:
         return self._values[number].as_py()
-
-
-class _Floats:
-    """Reads single floats from a page that stores them in byte planes.
-
-    Such a page has the first byte of every value, then the second byte of every value, and so on.
-    """
-
-    def __init__(self, body: bytes, begin: int, count: int) -> None:
-        if len(body) != begin + 8 * count:
-            raise ValueError("the float data has the wrong length")
-        self._body, self._begin, self._count = body, begin, count
-
-    def at(self, numbers: Sequence[int]) -> Sequence[Value]:
-        return [self.one(number) for number in numbers]
-
-    def one(self, number: int) -> Value:
-        return _FLOAT.unpack(self._body[self._begin + number :: self._count])[0]
 
 
 class _Bits:

@@ -15,6 +15,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from leaf.format.buffers import offsets_buffer
+from leaf.format.floats import FLOAT_BYTES, scale_of
 from leaf.format.frame import all_unframed
 from leaf.format.integers import HEADER as INTEGER_HEADER
 from leaf.format.integers import integer_header
@@ -29,7 +30,6 @@ from leaf.format.pages import (
 )
 from leaf.format.strings import decode_parts
 
-_FLOAT_BYTES: Final = 8
 _DECIMAL_BYTES: Final = 16
 _IPC_END_BYTES: Final = 8
 _ALL_BITS: Final = (1 << 64) - 1
@@ -174,13 +174,15 @@ def _floats(pages: Sequence[_Page]) -> NDArray[np.integer]:
     """The bits of all floats."""
     values = np.empty(sum(page.count for page in pages), dtype="<u8")
     begin = 0
-    for count, same in groupby(pages, lambda page: page.count):
+    for (count, scale), same in groupby(pages, lambda p: (p.count, scale_of(p.body, p.count))):
         bodies = [page.body for page in same]
-        if any(len(body) != count * _FLOAT_BYTES for body in bodies):
-            raise ValueError("the float data has the wrong length")
-        matrix = values[begin : begin + count * len(bodies)].reshape(len(bodies), count)
-        _fill_from_planes(matrix, 0, b"".join(bodies), _FLOAT_BYTES)
-        begin += matrix.size
+        run = values[begin : begin + count * len(bodies)]
+        if scale:
+            digits = _integers([_Page(body[1:], count, None) for body in bodies], 64)
+            np.divide(digits.view(np.int64), scale, out=run.view(np.float64))
+        else:
+            _fill_from_planes(run.reshape(-1, count), 0, b"".join(bodies), FLOAT_BYTES)
+        begin += len(run)
     return values
 
 

@@ -19,12 +19,9 @@ from alder.common_errors import corrupt
 from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.errors import AlderError
 from leaf.format.buffers import list_offsets, offsets_buffer, string_array, validity
+from leaf.format.floats import decode_floats, encode_floats
 from leaf.format.frame import framed, unframed
-from leaf.format.integers import (
-    decode_integers,
-    encode_integers,
-    from_planes,
-)
+from leaf.format.integers import decode_integers, encode_integers
 from leaf.format.strings import decode_parts, encode_strings, placed
 
 PAGE_ROWS: Final = 8192
@@ -41,23 +38,26 @@ SOME: Final = 1
 NONE: Final = 2
 
 
-def encode_page(values: pa.Array) -> bytes:
+def encode_page(values: pa.Array, may_scale: bool = False) -> bytes:
     """Encodes values as one page that is ready to store, with compression and a checksum."""
-    return framed(encode_values(values))
+    return framed(encode_values(values, may_scale))
 
 
-def encode_pages(values: pa.Array, page_rows: int) -> list[bytes]:
-    """Encodes values as pages of ``page_rows`` rows each; the last page may have fewer."""
+def encode_pages(values: pa.Array, page_rows: int, may_scale: bool = False) -> list[bytes]:
+    """Encodes values as pages of ``page_rows`` rows each; the last page may have fewer.
+
+    ``may_scale`` allows the scaled form of floats (:mod:`leaf.format.floats`).
+    """
     if not values.null_count or len(values) <= page_rows:
         begins = range(0, len(values), page_rows)
-        return [encode_page(values.slice(begin, page_rows)) for begin in begins]
+        return [encode_page(values.slice(begin, page_rows), may_scale) for begin in begins]
     valid, present = validity(values), values.drop_null()
     counts = np.concatenate([[0], np.cumsum(valid)])
     pages = []
     for begin in range(0, len(values), page_rows):
         mask = valid[begin : begin + page_rows]
         first, end = int(counts[begin]), int(counts[begin + len(mask)])
-        pages.append(framed(_encode(mask, present.slice(first, end - first))))
+        pages.append(framed(_encode(mask, present.slice(first, end - first), may_scale)))
     return pages
 
 
@@ -86,11 +86,11 @@ def undecodable(what: str, error: Exception) -> AlderError:
     return corrupt(f"{what} can't be decoded: {error}")
 
 
-def encode_values(values: pa.Array) -> bytes:
+def encode_values(values: pa.Array, may_scale: bool = False) -> bytes:
     """Encodes the values of a page, without compression and without a checksum."""
     if values.null_count:
-        return _encode(validity(values), values.drop_null())
-    return _encode(np.ones(len(values), dtype=bool), values)
+        return _encode(validity(values), values.drop_null(), may_scale)
+    return _encode(np.ones(len(values), dtype=bool), values, may_scale)
 
 
 def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.Array:
@@ -144,25 +144,24 @@ def integers_of(values: pa.Array) -> NDArray[np.int64]:
     return np.asarray(filled).astype(np.int64)
 
 
-def _encode(mask: NDArray[np.bool_], present: pa.Array) -> bytes:
+def _encode(mask: NDArray[np.bool_], present: pa.Array, may_scale: bool) -> bytes:
     """Encodes a page, given the mask of its non-null rows and the values of these rows."""
     if not len(present):
         return HEADER.pack(NONE, len(mask))
     if len(present) == len(mask):
-        return HEADER.pack(ALL, len(mask)) + _encode_present(present)
+        return HEADER.pack(ALL, len(mask)) + _encode_present(present, may_scale)
     bitmap = np.packbits(mask, bitorder="little").tobytes()
-    return HEADER.pack(SOME, len(mask)) + bitmap + _encode_present(present)
+    return HEADER.pack(SOME, len(mask)) + bitmap + _encode_present(present, may_scale)
 
 
-def _encode_present(values: pa.Array) -> bytes:
+def _encode_present(values: pa.Array, may_scale: bool) -> bytes:
     kind = values.type
     if is_integral(kind):
         return encode_integers(integers_of(values))
     if is_text(kind):
         return encode_strings(values)
     if pa.types.is_float64(kind):
-        planes = np.asarray(values).astype("<f8").view(np.uint8).reshape(len(values), 8).T
-        return np.ascontiguousarray(planes).tobytes()
+        return encode_floats(np.asarray(values), may_scale)
     if pa.types.is_boolean(kind):
         return np.packbits(values.to_numpy(zero_copy_only=False), bitorder="little").tobytes()
     if pa.types.is_list(kind):
@@ -193,7 +192,7 @@ def decode_present(
             moments.validate(full=True)
         return moments
     if pa.types.is_float64(kind):
-        return _fixed(from_planes(body, count, 8).view("<f8"), kind, present)
+        return _fixed(decode_floats(body, count), kind, present)
     if pa.types.is_boolean(kind):
         bits = np.unpackbits(np.frombuffer(body, np.uint8), bitorder="little")
         if not count <= len(bits) < count + 8:

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
 from alder.catalog.index_settings import AUTO, NONE, IndexSetting, wanted_kind
+from alder.catalog.members import is_member
 from alder.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
 from leaf.format.buffers import single_array, string_parts, validity
@@ -148,17 +149,19 @@ def seal_lists(
     zones, blocks = plain_pages(number, "json", split.skeletons, page_rows)
     columns = {f"json:{field}": ColumnMeta(number, page_rows, PAGE_ROWS, False, (), zones)}
     for name, values in split.columns():
-        columns[name], own = seal_column(number + len(columns), tag_of(name), values, wanted)
+        columns[name], own = seal_column(
+            number + len(columns), tag_of(name), values, wanted, may_scale(name)
+        )
         blocks += own
     return split.meta, columns, blocks
 
 
 def seal_column(
-    number: int, tag: str, values: pa.Array, wanted: str
+    number: int, tag: str, values: pa.Array, wanted: str, scaled: bool = False
 ) -> tuple[ColumnMeta, tuple[Block, ...]]:
     """Encodes and indexes a column that has at least one value; ``wanted`` is the index kind."""
     if tag != "string":
-        return plain_column(number, tag, values, wanted)
+        return plain_column(number, tag, values, wanted, scaled=scaled)
     pairs = _hashes_if_distinct(values)
     encoded = None if pairs is not None else dictionary.encode_if_it_pays(values)
     return (
@@ -215,13 +218,14 @@ def plain_column(
     values: pa.Array,
     wanted: str,
     hashes: postings.HashedRows | None = None,
+    scaled: bool = False,
 ) -> tuple[ColumnMeta, tuple[Block, ...]]:
     """Builds the metadata and blocks of a column that is not dictionary-encoded.
 
     ``hashes`` are the column's (hash, row) pairs, if the caller has already computed them.
     """
     page_rows = page_rows_of(values)
-    zones, pages = plain_pages(number, tag, values, page_rows)
+    zones, pages = plain_pages(number, tag, values, page_rows, scaled=scaled)
     indexes, blocks = indexed(Column(number, tag, values, hashes), wanted)
     spellings = _spellings(values) if tag == "string" else None
     meta = ColumnMeta(number, page_rows, PAGE_ROWS, False, indexes, zones, spellings)
@@ -236,14 +240,20 @@ def _spellings(strings: pa.Array) -> tuple[str, ...] | None:
 
 
 def plain_pages(
-    number: int, tag: str, values: pa.Array, page_rows: int, first_row: int = 0
+    number: int,
+    tag: str,
+    values: pa.Array,
+    page_rows: int,
+    first_row: int = 0,
+    scaled: bool = False,
 ) -> Pages:
     """Encodes values as pages without a dictionary, and computes their zone map entries.
 
     ``first_row`` is the segment row of the first value. It must be a multiple of PAGE_ROWS.
+    ``scaled`` is the result of :func:`may_scale`.
     """
     zone_of_rows = _zone_without_bounds if tag == "json" else zone_of
-    return _pages(number, values, page_rows, first_row, zone_of_rows)
+    return _pages(number, values, page_rows, first_row, zone_of_rows, scaled)
 
 
 def _terms_block(number: int, terms: bytes) -> Block:
@@ -260,6 +270,14 @@ def index_of(name: str, indexes: Iterable[IndexSetting]) -> str:
 def member_index_of(field: str, indexes: Iterable[IndexSetting]) -> str:
     """The kind of index for the members of a field."""
     return NONE if wanted_kind(indexes, field) == NONE else SELECTIVE
+
+
+def may_scale(name: str) -> bool:
+    """True if a column's floats may be stored as scaled integers.
+
+    Only those of members may, so that earlier releases can still read a segment without members.
+    """
+    return is_member(path_of(name))
 
 
 def tag_of(name: str, clustered: bool = False) -> str:
@@ -282,6 +300,7 @@ def _pages(
     page_rows: int,
     first_row: int,
     zone_of_rows: Callable[[pa.Array], Zone],
+    scaled: bool = False,
 ) -> Pages:
     zones, blocks = [], []
     for begin in range(0, len(stored), PAGE_ROWS):
@@ -291,7 +310,7 @@ def _pages(
         if zone.empty:
             continue
         first_page = (first_row + begin) // page_rows
-        for page, data in enumerate(encode_pages(rows, page_rows), first_page):
+        for page, data in enumerate(encode_pages(rows, page_rows, scaled), first_page):
             blocks.append(Block(keyspace.COLUMNS, suffix(number, PAGE, page), data))
     return tuple(zones), tuple(blocks)
 

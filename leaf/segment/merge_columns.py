@@ -27,6 +27,7 @@ from leaf.rows.row_ids import last_row_ids
 from leaf.segment.builder import (
     Pages,
     coded_column,
+    may_scale,
     plain_column,
     plain_pages,
     seal_column,
@@ -177,7 +178,7 @@ def merge_column(
         values = _values(name, parts, order, what)
         if values.null_count == len(values):
             return None
-        return seal_column(number, tag_of(name), values, wanted)
+        return seal_column(number, tag_of(name), values, wanted, may_scale(name))
     encoded = _used(_encoded(name, parts, order, what))
     if not len(encoded.terms):
         return None
@@ -203,7 +204,7 @@ def merge_pages(
     pages that have no row in the range.
     """
     values = _values(name, parts, order, what)
-    pages = plain_pages(number, tag_of(name), values, page_rows, first_row)
+    pages = plain_pages(number, tag_of(name), values, page_rows, first_row, may_scale(name))
     spellings = spellings_of(values) if tag_of(name) == "string" else NONE
     return MergedPages(pages, tuple(kind.part(values, first_row) for kind in kinds), spellings)
 

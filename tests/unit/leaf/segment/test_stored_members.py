@@ -18,9 +18,9 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store
 from alder.sql.spellings import spellings_of
 from leaf.format import keyspace, shredding
-from leaf.format.frame import BASE_VERSION, FRAME_FORMAT
+from leaf.format.frame import BASE_VERSION, FRAME_FORMAT, payload_bytes
 from leaf.format.pages import encode_page
-from leaf.format.segment_meta import META_SUFFIX, PAGE, suffix
+from leaf.format.segment_meta import META_SUFFIX, PAGE, decode_meta, suffix
 from leaf.format.shredding import extract, path_of
 from leaf.format.skeletons import placeholder
 from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
@@ -212,6 +212,23 @@ def test_only_members_with_rare_values_are_indexed_unless_the_field_has_no_index
     assert not auto.members("f").stored[f"int:{E}.qty"].indexes
     for one in (segments.sealed(carts(300), indexes=none), segments.merged([auto], indexes=none)):
         assert not one.members("f").stored[SKU].indexes
+
+
+@pytest.mark.parametrize("whole_bytes", [0, 1 << 20])
+def test_only_the_floats_of_members_are_scaled(segments, monkeypatch, whole_bytes):
+    monkeypatch.setattr(merge_job, "WHOLE_BYTES_MAX", whole_bytes)
+    prices = [n * 37 % 9973 / 100 for n in range(1000)]
+    texts = [json.dumps([{"price": price}]) for price in prices]
+    table = table_of(texts).append_column("float:total", pa.array(prices))
+    monkeypatch.setattr(member_choice, "TEXT_BYTES_MIN", 0)
+    segments.files.write(number := segments.files.new_number(), builder.seal([table]).blocks)
+    sealed = segments.opened(number)
+    for segment in (sealed, segments.merged([sealed])):
+        columns = decode_meta(segment.blocks.block(keyspace.COLUMNS, META_SUFFIX), "meta").columns
+        for name, width in ((f"float:{E}.price", 2), ("float:total", 8)):
+            page = segment.blocks.block(keyspace.COLUMNS, suffix(columns[name].number, PAGE))
+            assert payload_bytes(page) // len(prices) == width
+        assert segment.column("json:f", range(1000)).to_pylist() == texts
 
 
 def test_a_few_long_lists_are_stored_and_a_few_short_ones_are_not():

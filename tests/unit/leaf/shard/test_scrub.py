@@ -3,6 +3,7 @@
 import random
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from leaf_model import Document, rows_bytes
@@ -15,6 +16,7 @@ from leaf.format import keyspace
 from leaf.format.frame import framed, unframed
 from leaf.format.segment_meta import META_SUFFIX, parts_of, suffix
 from leaf.rows.push_acceptance import PushHeader
+from leaf.segment import member_choice
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard import scrub
@@ -36,6 +38,7 @@ def document(n: int) -> Document:
         "flag": n % 2 == 0,
         "f": n / 7,
         "tags": ["a", f"t{n % 5}"],
+        "items": [{"sku": f"s{n}", "price": n / 100}] * (n % 3),
     }
 
 
@@ -48,7 +51,9 @@ def filled(path: Path) -> Shard:
         keys = {n: f"k{n % 50}" for n in rows}
         assert made.apply(header, 1, rows_bytes(rows, keys), b"", False).accepted
         if not begin:
-            assert seal_now(made)
+            with mock.patch.object(member_choice, "TEXT_BYTES_MIN", 0):
+                assert seal_now(made)
+            assert made.view.segments[0].members("items").stored
     return made
 
 

@@ -1,0 +1,78 @@
+"""Compact encoding of float arrays.
+
+Floats are stored as eight byte planes. Prices and measurements with a few decimal places compress
+poorly that way, so they can be scaled instead: one byte has the number of places, and the digits
+follow as integers (a simple form of ALP: Afroozeh, Kuffo and Boncz, 2023). The scaled form is used
+only if it restores every bit and is shorter, so the length tells the two forms apart.
+"""
+
+import struct
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from leaf.format.integers import IntegerLookup, decode_integers, encode_integers, from_planes
+
+FLOAT_BYTES: Final = 8
+_SCALES: Final = tuple(float(10**places) for places in range(10))
+_DIGITS_MAX: Final = 1 << 53
+_FLOAT: Final = struct.Struct("<d")
+Floats = NDArray[np.float64]
+
+
+def encode_floats(values: Floats, may_scale: bool) -> bytes:
+    """Serializes a non-empty array. Only a segment with frame version 6 may have scaled floats."""
+    if may_scale and (body := _scaled(values)) and len(body) < values.nbytes:
+        return body
+    return values.astype("<f8").view(np.uint8).reshape(len(values), FLOAT_BYTES).T.tobytes()
+
+
+def _scaled(values: Floats) -> bytes | None:
+    largest = float(np.abs(values).max())
+    for places, scale in enumerate(_SCALES):
+        if not largest * scale < _DIGITS_MAX:  # Also for NaN.
+            break
+        digits = np.rint(values * scale).astype(np.int64)
+        # Bytes are compared because -0.0 equals 0.0.
+        if (digits / scale).tobytes() == values.tobytes():
+            return bytes([places]) + encode_integers(digits)
+    return None
+
+
+def scale_of(body: memoryview, count: int) -> float | None:
+    """The divisor for the integers in ``body[1:]``; None for byte planes. Raises ValueError."""
+    if len(body) == count * FLOAT_BYTES:
+        return None
+    if not body or body[0] >= len(_SCALES):
+        raise ValueError("the float data has the wrong length or scale")
+    return _SCALES[body[0]]
+
+
+def decode_floats(body: memoryview, count: int) -> Floats:
+    """Decodes ``count`` serialized floats. Raises ValueError if the data is malformed."""
+    if scale := scale_of(body, count):
+        return decode_integers(body[1:], count) / scale
+    return from_planes(body, count, FLOAT_BYTES).view("<f8")
+
+
+class FloatLookup:
+    """Reads individual values from encoded floats without decoding the rest."""
+
+    def __init__(self, body: bytes, begin: int, count: int) -> None:
+        """Opens ``count`` floats that start at byte ``begin``. Raises ValueError if malformed."""
+        self._body, self._begin, self._count = body, begin, count
+        scale = scale_of(memoryview(body)[begin:], count)
+        self._scaled = (IntegerLookup(body, begin + 1, count), scale) if scale else None
+
+    def at(self, numbers: Sequence[int]) -> list[float]:
+        """Reads the floats at the given indexes, which must be ascending and in range."""
+        if self._scaled:
+            digits, scale = self._scaled
+            return [one / scale for one in digits.at(numbers)]
+        return [_FLOAT.unpack(self._body[self._begin + at :: self._count])[0] for at in numbers]
+
+    def one(self, number: int) -> float:
+        """Reads the float at the given index, which must be in range."""
+        return self.at((number,))[0]
