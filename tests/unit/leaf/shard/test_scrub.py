@@ -38,7 +38,7 @@ def document(n: int) -> Document:
         "flag": n % 2 == 0,
         "f": n / 7,
         "tags": ["a", f"t{n % 5}"],
-        "items": [{"sku": f"s{n}", "price": n / 100}] * (n % 3),
+        "items": [{"sku": f"s{n}", "price": n / 100}] * (1 + n % 3),
     }
 
 
