@@ -5,7 +5,9 @@ or Python variables, and can't change its settings. The time zone is UTC unless 
 another one, so that stored data and query results don't depend on the machine.
 """
 
-from collections.abc import Mapping
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final
@@ -19,6 +21,8 @@ _SHUT_OFF: Final = (
     "SET lock_configuration = true"
 )
 _ALLOW_ZONES: Final = "SET allowed_configs = ['TimeZone']; "
+_INTERRUPTED: Final = ("Query interrupted", "failed: KeyboardInterrupt: ")
+"""How DuckDB's messages end if Ctrl-C arrives in a query, or while DuckDB calls Python."""
 
 
 def spilling(directory: Path | None, bytes_max: int) -> dict[str, str]:
@@ -55,6 +59,18 @@ def connect(
     connection = duckdb.connect(":memory:", config=config)
     connection.execute(_ALLOW_ZONES + _SHUT_OFF if zones else _SHUT_OFF).fetchall()
     return connection
+
+
+@contextmanager
+def client_connection() -> Iterator[duckdb.DuckDBPyConnection]:
+    """Opens a connection that uses all cores, and with which Ctrl-C raises KeyboardInterrupt."""
+    try:
+        with connect(os.cpu_count() or 1) as connection:
+            yield connection
+    except (duckdb.Error, RuntimeError) as error:
+        if isinstance(error, duckdb.InterruptException) or str(error).endswith(_INTERRUPTED):
+            raise KeyboardInterrupt from error
+        raise
 
 
 def set_zone(connection: duckdb.DuckDBPyConnection, zone: str) -> None:

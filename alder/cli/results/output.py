@@ -6,7 +6,6 @@ columns stay unchanged, but in CSV and tables a JSON string loses its quotes. Ti
 ISO 8601 (UTC) and bytes in base64. In JSON, NaN and infinities become null.
 """
 
-import os
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -26,8 +25,6 @@ from alder.client.conversion.json_rows import (
 )
 from alder.runtime import duckdb_engine
 
-_INTERRUPTED: Final = "Query interrupted"
-"""The message of the RuntimeError that DuckDB sometimes raises after Ctrl-C."""
 _CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 """The control characters other than tab and newline."""
 
@@ -47,16 +44,10 @@ def write(form: str, schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink:
 def text_engine() -> Iterator[duckdb.DuckDBPyConnection]:
     """Opens a DuckDB connection for formatting values. DuckDB errors become CommandError."""
     try:
-        with duckdb_engine.connect(os.cpu_count() or 1) as engine:
+        with duckdb_engine.client_connection() as engine:
             yield engine
-    except duckdb.InterruptException as error:
-        raise KeyboardInterrupt from error
     except duckdb.Error as error:
         raise CommandError(f"a value can't be written as text: {error}") from error
-    except RuntimeError as error:
-        if str(error) != _INTERRUPTED:
-            raise
-        raise KeyboardInterrupt from error
 
 
 def evaluated(

@@ -4,7 +4,6 @@ DuckDB converts whole batches at once, with the same SQL expressions that format
 and of query results. Only pandas columns of Python objects are converted value by value.
 """
 
-import os
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, Protocol
 
@@ -98,7 +97,7 @@ def documents_of(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[pa.Array, 
     from alder.runtime import duckdb_engine
 
     try:
-        with duckdb_engine.connect(os.cpu_count() or 1) as engine:
+        with duckdb_engine.client_connection() as engine:
             for batch in batches:
                 columns = [
                     _writable(name, column)
@@ -113,8 +112,6 @@ def documents_of(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[pa.Array, 
                 types_lacking = types_of(batch.schema.names, batch.columns, BASE64)
                 for chunk in texts.column(0).cast(pa.binary()).chunks:
                     yield chunk, types_lacking
-    except duckdb.InterruptException as error:
-        raise KeyboardInterrupt from error
     except duckdb.Error as error:
         reason = str(error).splitlines()[0]
         raise DataError(Reason.WRONG_TYPE, f"a row can't be written as JSON: {reason}") from error

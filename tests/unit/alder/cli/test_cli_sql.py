@@ -374,6 +374,15 @@ def test_ctrl_c_and_a_closed_pipe(server: tuple[str, Model], model: Model) -> No
     assert model.cancelled.wait(WAIT_S_MAX)
 
 
+def test_ctrl_c_while_duckdb_reads_a_batch_is_not_an_error():
+    class Batch:
+        def __arrow_c_stream__(self, requested_schema=None):
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt), output.text_engine() as engine:
+        engine.register("batch", Batch()).sql("FROM batch").fetchall()
+
+
 def test_missing_shards_are_always_reported(server: tuple[str, Model]) -> None:
     model = server[1]
     model.answer = pa.table({"n": [1]})
