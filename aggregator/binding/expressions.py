@@ -24,6 +24,7 @@ from alder.sql import text_times
 if TYPE_CHECKING:
     from aggregator.binding.ctes import Cte
 
+_EMPTY_JSON: Final = {"[]": types.list_of(types.NULL), "{}": types.struct_of({})}
 _LITERALS: Final = {
     "INTEGER": types.NUMBER,
     "NUMERIC": types.NUMBER,
@@ -152,6 +153,8 @@ class Expressions:
         value, target = self.value(node["child"], scope), casts.type_of(self.context, node)
         if instants.is_conversion(value.node) and target.sql == value.type.sql:
             return value
+        if target.sql == "JSON" and value.literal in _EMPTY_JSON:
+            target = replace(target, alternatives=(_EMPTY_JSON[value.literal],))
         value = time_zones.castable(self.context, value, target)
         is_plain = value.type.is_plain and not value.parts
         if is_plain or value.literal is not None or not target.sql:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from aggregator.binding import geo_functions, text_functions
+from aggregator.binding import geo_functions, recursion, text_functions
 from aggregator.binding.scope import BOUND, Scope
 from aggregator.functions.allowed import GEO, MATCH, SCORE
 from aggregator.statement import reader_values, tree
@@ -214,19 +214,9 @@ def _with_lambda(expressions: "Expressions", name: str, node: tree.Node, scope: 
         return body, nodes[0] if len(nodes) == 1 else tree.function("row", *nodes)
 
     if name == "list_reduce":
-        # Each step can give the next one strings that the list does not have.
-        listed = Value(listed.node, listed.type.made_from([listed.type]))
-        element = element_example(listed)
-        body, parameters = applied([*initial[:1], element, element][:2])
-        result = types.common_type([body.type, *(one.type for one in initial or [element])])
-        if result.has_dynamic:
-            # DuckDB gives the start, the elements and the result of each step one type.
-            def as_json(one: Value) -> Value:
-                return Value(coercions.json(one), replace(types.JSON, schema=element.type.schema))
-
-            listed, initial = context.mapped(listed, as_json), [*map(as_json, initial)]
-            body, parameters = applied([as_json(element)] * 2)
-            body, result = as_json(body), as_json(body).type
+        reduced = recursion.reduction(expressions.outputs, listed, initial, applied)
+        (listed, *initial), parameters, body = reduced
+        result = body.type
     else:
         listed = elements.source
         body, parameters = applied([element_example(listed)])

@@ -14,9 +14,9 @@ from aggregator.binding.scope import Joined, Scope, bound_node, first_occurrence
 from aggregator.statement import published, tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.syntax import EXPRESSION_DEPTH_MAX, Parser
-from aggregator.values.types import NULL, Kind, Type, member_type, position_of
+from aggregator.values.types import Kind, Type, member_type, position_of
 from alder.catalog import paths
-from alder.catalog.members import LIST
+from alder.catalog.members import LIST, OBJECT
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 
@@ -127,10 +127,15 @@ def unnested(item: tree.Node, scope: Scope, expressions: Expressions) -> list[It
         depth = int(options["max_depth"])
     known, lists = expressions.value(node, scope).type, 0
     while lists < depth and (known.kind is Kind.LIST or (depth > 1 and LIST in known.tags)):
-        known, lists = known.extracted if known.is_dynamic else known.element or NULL, lists + 1
+        known, lists = known.extracted, lists + 1
         if known.is_dynamic and known.tags != {LIST}:
             break
     is_last = lists == depth or known.element is not None or not _fields(known, item)
+    if is_last and lists < depth and known.schema and known.schema.has_only(OBJECT):
+        expressions.context.warn(
+            "unnest does not expand an object whose members are not all known; "
+            "name the members, as in object.member"
+        )
     if lists and known.schema and depth > 1:
         # DuckDB does not unnest the lists inside JSON, so it gets one flat list.
         for _ in range(1, lists):

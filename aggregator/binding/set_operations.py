@@ -5,8 +5,9 @@ Each input becomes a subquery, over which a SELECT converts its columns to their
 
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 
+from aggregator.binding import recursion
 from aggregator.binding.ctes import Cte
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Outputs, renamed
@@ -193,29 +194,32 @@ def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
     first, columns = expressions.query(_input(node, "left"), cte.parent, cte.ctes).as_table()
     columns = renamed(columns, cte.entry["value"]["aliases"])
     kept = [_widened(expressions, column.value) for column in columns]
+    inner = {**cte.ctes, node["cte_name"].lower(): cte}
     names = [outputs.add(column.name, one) for column, one in zip(columns, kept, strict=True)]
 
-    def read(*alias: str) -> list[Column]:
+    def read(known: Sequence[types.Type], *alias: str) -> list[Column]:
         return [
-            replace(column, value=Value(tree.column(*alias, name), one.type))
-            for column, name, one in zip(columns, names, kept, strict=True)
+            replace(column, value=Value(tree.column(*alias, name), one))
+            for column, name, one in zip(columns, names, known, strict=True)
         ]
 
-    cte.read = read
-    inner = {**cte.ctes, node["cte_name"].lower(): cte}
-    second, added = expressions.query(_input(node, "right"), cte.parent, inner).as_table()
+    def step(known: Sequence[types.Type]) -> tuple[tree.Node, list[Value]]:
+        cte.read = partial(read, known)
+        second, added = expressions.query(_input(node, "right"), cte.parent, inner).as_table()
+        _check_widths([columns, added])
+        return second, [column.value for column in added]
+
+    known, second, added = recursion.settled(outputs, [one.type for one in kept], step)
     cte.is_used = False
-    _check_widths([columns, added])
     later = []
-    for column, one in zip(added, kept, strict=True):
-        value = column.value
+    for value, one in zip(added, kept, strict=True):
         if one.type.has_dynamic:
             later.append(nested.unified(context, [one, value])[0][1])
         elif value.type.has_dynamic and (sql := context.sql_type(one)):
             later.append(casts.cast(context, value, replace(one.type, sql=sql), True))
         else:
             later.append(value.node)
-    own = Scope(tables=[Table("", read())])
+    own = Scope(tables=[Table("", read(known))])
     keys = [expressions.value(one, own).node for one in node["key_targets"]]
     bound = {
         **node,
@@ -236,11 +240,11 @@ def _input(node: tree.Node, side: str) -> tree.Node:
 
 
 def _widened(expressions: Expressions, value: Value) -> Value:
-    """The value with a type that also fits the rows which the recursion adds."""
+    """The value with an SQL type that also fits the rows which the recursion adds."""
     if value.type.is_dynamic:
-        return Value(coercions.json(value), types.JSON)
+        return Value(coercions.json(value), types.common_json([value.type]))
     if value.type.has_dynamic:
         [node], common = nested.unified(expressions.context, [value])
-        return Value(node, common.made_from([common]))
+        return Value(node, common if common.has_schema else common.made_from([common]))
     strings = value.type.with_origins(frozenset())
     return Value(value.node, strings.made_from([value.type]))

@@ -92,6 +92,14 @@ class MemberSchema:
         """True if the values have the flag WIDE or WORDS."""
         return any(flag in one.tags for one in self._entries().values())
 
+    def has_only(self, tag: str) -> bool:
+        """True if the values that are known have this tag and no other."""
+        return set[str]().union(*(one.tags for one in self._entries().values())) - _DETAILS == {tag}
+
+    def used_sources(self) -> frozenset[StringPath]:
+        """The sources that have had values."""
+        return frozenset(source for source, entry in self._entries().items() if entry.tags)
+
     def names(self) -> list[str]:
         """The keys of the objects among the values; none if they are not all known."""
         if not self._is_closed():

@@ -6,7 +6,7 @@ handle case, dots or keywords.
 """
 
 import itertools
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -142,6 +142,15 @@ class Bindings:
     def warn(self, message: str, column: str = "") -> None:
         """Adds a warning. One about a generated ``column`` applies only if that is read."""
         self._warnings.setdefault(message, set()).add(column)
+
+    def save_warnings(self) -> Callable[[], None]:
+        """Returns a function that discards the warnings which are added from now on."""
+        saved = {message: {*columns} for message, columns in self._warnings.items()}
+
+        def restore() -> None:
+            self._warnings = saved
+
+        return restore
 
     def warnings(self) -> tuple[str, ...]:
         """The first warnings about the bound statement."""

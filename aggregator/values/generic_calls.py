@@ -278,7 +278,7 @@ def _formats(context: Context, call: Call) -> Value:
 def _concatenates(context: Context, call: Call) -> Value:
     values = [one for one in call.arguments if one.kind is not Kind.NULL]
     are_lists = any(one.kind is Kind.LIST for one in values) or (
-        len(values) > 1 and all(one.type.element for one in values)
+        len(values) > 1 and all(one.type.is_list for one in values)
     )
     if are_lists or call.name == "list_concat":
         lists = [coercions.as_list(one) for one in call.arguments]

@@ -4,6 +4,7 @@ Stored objects and lists give their members from their own columns. Any other ob
 from which a member is extracted. Indexes count from 1, as in a list of structs.
 """
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial, reduce
@@ -30,6 +31,11 @@ _NO_STRING: Final = (
     "CASE json_type(a0) WHEN 'VARCHAR' THEN error('a slice of a JSON value must be a list; "
     "to slice a string, write CAST(value AS VARCHAR)[1:2]') ELSE a0 END"
 )
+_STRING_KEY: Final = (
+    "CASE WHEN json_valid(a0) AND NOT map_contains(a1, to_json(a0)) THEN try_cast(a0 AS JSON) "
+    "ELSE to_json(a0) END"
+)
+"""A string that is no key itself may be a key's JSON text, which released programs pass."""
 _PATH_STEPS_MAX: Final = 64
 _NULL: Final = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
 
@@ -42,8 +48,10 @@ def member(context: Context, value: Value, key: str) -> Value:
     if (schema := value.type.schema) and (schema.is_member or not value.type.fields()):
         if warning := schema.warning(key):
             context.warn(warning)
-        key, inner = schema.member(key)
-        return replace(_extracted(value, key, None), type=types.member_type(inner))
+        key, _ = schema.member(key)
+        return replace(_extracted(value, key, None), type=value.type.member(key))
+    if is_map_of_members(value):
+        return element(context, value, Value(tree.constant("STRING", key), types.TEXT, literal=key))
     fields = value.type.fields()
     name = matching(key, fields)
     if value.type.made:
@@ -105,7 +113,7 @@ def element(context: Context, value: Value, index: Value) -> Value:
     if value.kind is Kind.OBJECT:
         return Value(coercions.null("JSON"), types.named_type(NULL_TYPE))
     if value.kind is Kind.OTHER and "key" in value.type.fields():
-        index = coercions.to(context, index, value.type.fields()["key"])
+        index = map_key(context, value, index)
     else:
         index = coercions.to(context, index, types.BIGINT)
     if _may_be_string(value):
@@ -119,6 +127,8 @@ def element(context: Context, value: Value, index: Value) -> Value:
     node = tree.operation("ARRAY_EXTRACT", elements.source.node, index.node)
     if value.kind is Kind.TEXT:
         return Value(node, types.TEXT)
+    if is_map_of_members(value):
+        return Value(node, value.type.fields()["value"])
     if listed.type.element is None:
         return Value(node, context.engine_type(node).made_from([value.type]))
     stored = elements.read(node)
@@ -126,6 +136,20 @@ def element(context: Context, value: Value, index: Value) -> Value:
         return stored
     # A leaf would extract the JSON of all elements, although only one is needed.
     return replace(stored, node=tree.operation("ARRAY_EXTRACT", listed.node, index.node))
+
+
+def is_map_of_members(value: Value) -> bool:
+    """True for a map whose keys or values come from stored lists."""
+    return value.kind is Kind.OTHER and value.type.sql.startswith("MAP") and value.type.has_members
+
+
+def map_key(context: Context, value: Value, key: Value) -> Value:
+    """``key`` in the type of the keys of the map ``value``."""
+    known = value.type.fields()["key"]
+    if known.sql == "JSON" and known.schema and key.kind is Kind.TEXT:
+        context.measure(value.node)
+        return Value(filled(_STRING_KEY, key.node, value.node), known)
+    return coercions.to(context, key, known)
 
 
 def _may_be_string(value: Value) -> bool:
@@ -205,6 +229,8 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
     """
     values = time_zones.in_one_column(context, values)
+    if any(one.type.has_schema for one in values):
+        values = [sized(context, one) for one in values]
     common = types.common_type(one.type for one in values)
     if common.kind is Kind.TIME:
         return [coercions.time(context, one).node for one in values], common
@@ -226,8 +252,6 @@ def one_of(
     context: Context, values: Sequence[Value], build: Callable[[list[tree.Node]], tree.Node]
 ) -> Value:
     """The result of CASE or COALESCE, which ``build`` makes from values of one type."""
-    if any(one.type.scalar for one in values):
-        values = [_sized(context, one) for one in values]
     nodes, common = unified(context, values)
     node = build(nodes)
     if not (common.scalar and coercions.can_repeat(node)):
@@ -237,13 +261,13 @@ def one_of(
     return Value(node, common, typed=typed)
 
 
-def _sized(context: Context, value: Value) -> Value:
-    """A number with the type that it would have in a stored list."""
-    if value.kind is not Kind.NUMBER:
+def sized(context: Context, value: Value) -> Value:
+    """A number, or a list of numbers, with the type that it would have in a stored list."""
+    if value.type.innermost.kind is not Kind.NUMBER:
         return value
-    sql = context.sql_type(value)
-    if sql == "INTEGER" or (tree.literal(value.node) and sql.startswith("DECIMAL")):
-        sql = "BIGINT" if sql == "INTEGER" else "DOUBLE"
+    sql = re.sub(r"^INTEGER\b", "BIGINT", context.sql_type(value))
+    if tree.literal(value.node) and sql.startswith("DECIMAL"):
+        sql = "DOUBLE"
     return replace(value, type=types.named_type(sql)) if sql else value
 
 

@@ -1,6 +1,8 @@
-"""Rules for the functions that build, read and edit lists and structs of any type."""
+"""Rules for the functions that build, read and edit lists, structs and maps of any type."""
 
+from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from aggregator.statement import tree
@@ -26,7 +28,8 @@ RULES: Final = Rules()
 def _makes_list(context: Context, call: Call) -> Value:
     nodes, common = nested.unified(context, call.arguments)
     if any(one.type.sql == "VARIANT" for one in call.arguments):
-        nodes, common = [tree.cast(one, "VARIANT") for one in nodes], types.VARIANT
+        nodes = [tree.cast(one, "VARIANT") for one in nodes]
+        common = replace(common, sql="VARIANT") if common.schema else types.VARIANT
     listed = Type(Kind.LIST, element=common)
     return Value(call.build([Value(one, common) for one in nodes]), listed)
 
@@ -98,6 +101,11 @@ def _picks(context: Context, call: Call) -> Value:
     )
 
 
+@RULES.register("repeat", 2)
+def _repeats(context: Context, call: Call) -> Value:
+    return (_picks if call.arguments[0].type.is_list else by_signature)(context, call)
+
+
 @RULES.register("array_length")
 def _counts_elements(context: Context, call: Call) -> Value:
     elements = Elements.of(coercions.as_list(call.arguments[0]))
@@ -110,6 +118,8 @@ def _string_or_list(context: Context, call: Call) -> Value:
     value = call.arguments[0]
     if value.kind is Kind.LIST or value.type.tags == {members.LIST}:
         return (_searches if call.name == "contains" else _counts_elements)(context, call)
+    if call.name == "contains" and nested.is_map_of_members(value):
+        return _reads_map(context, call)
     if value.kind is not Kind.MIXED:
         return by_signature(context, call)
     as_text = by_signature(context, call.having(coercions.to(context, value, types.TEXT)))
@@ -163,11 +173,13 @@ def _sorts(context: Context, call: Call) -> Value:
 def _resizes(context: Context, call: Call) -> Value:
     listed, size, *padding = call.arguments
     listed = coercions.as_list(listed)
+    result = listed.type.made_from([listed.type]) if padding else listed.type
     if padding and (listed.type.has_dynamic or padding[0].type.has_dynamic):
+        filler = nested.sized(context, padding[0])
+        result = types.list_of(types.common_json([listed.type.extracted, filler.type]))
         listed = context.mapped(listed, lambda one: Value(coercions.json(one), types.JSON))
         padding = [Value(coercions.json(one), types.JSON) for one in padding]
     size = coercions.to(context, size, types.BIGINT)
-    result = listed.type.made_from([listed.type]) if padding else listed.type
     return Value(call.build([listed, size, *padding]), result)
 
 
@@ -180,3 +192,43 @@ def _zips(context: Context, call: Call) -> Value:
     return by_signature(
         context, call.having(*lists), types.list_of(row) if row.has_dynamic else None
     )
+
+
+@RULES.register("map", 2)
+def _makes_map(context: Context, call: Call) -> Value:
+    lists = [coercions.as_list(one) for one in call.arguments]
+    found = by_signature(context, call.having(*lists))
+    return _with_entries(found, [one.type.extracted for one in lists])
+
+
+@RULES.register("map_from_entries")
+def _makes_map_of_entries(context: Context, call: Call) -> Value:
+    listed = coercions.as_list(call.arguments[0])
+    if listed.type.has_members:
+        listed = context.mapped(listed, partial(nested.as_struct, context))
+    found = by_signature(context, call.having(listed))
+    return _with_entries(found, listed.type.extracted.fields().values())
+
+
+def _with_entries(made: Value, entries: Iterable[Type]) -> Value:
+    """The map with what is known about its keys and values, if they come from stored lists."""
+    pairs = zip(made.type.fields().items(), entries, strict=False)
+    fields = {**made.type.fields(), **{name: one for (name, _), one in pairs if one.has_members}}
+    return Value(made.node, replace(made.type, fields=fields.copy))
+
+
+@RULES.register("map_keys map_values map_entries map_extract map_extract_value map_contains")
+def _reads_map(context: Context, call: Call) -> Value:
+    value, *keys = call.arguments
+    if not nested.is_map_of_members(value):
+        return by_signature(context, call)
+    entry = value.type.fields()
+    results = {
+        "map_keys": types.list_of(entry["key"]),
+        "map_values": types.list_of(entry["value"]),
+        "map_entries": types.list_of(types.struct_of(entry)),
+        "map_extract": types.list_of(entry["value"]),
+        "map_extract_value": entry["value"],
+    }
+    node = call.build([value, *(nested.map_key(context, value, one) for one in keys)])
+    return Value(node, results.get(call.name, types.BOOLEAN))

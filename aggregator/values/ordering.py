@@ -15,6 +15,7 @@ from aggregator.values import coercions, nested, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
+from alder.catalog.members import LIST, OBJECT
 from alder.sql import text_times
 
 _NO_NUMBER: Final = f"CASE WHEN {coercions.NUMBER_OF_TEXT} IS NULL THEN a0 END"
@@ -175,6 +176,9 @@ def extreme(context: Context, value: Value, aggregate: Callable[[Value], Value])
 
 
 def _variant(value: Value) -> types.Type:
+    """The type of the least or greatest value. A string may have become a number."""
+    if value.type.tags and value.type.tags <= {OBJECT, LIST}:
+        return replace(value.type, sql="VARIANT")
     return replace(types.VARIANT, origins=value.type.origins)
 
 

@@ -68,7 +68,8 @@ class Type:
 
     Values in stored lists are mixed values, because results have them as JSON. ``schema``: what is
     known about them and their members. ``scalar``: the SQL type that all of them have, if any.
-    ``wide``: they include integers that a DOUBLE would round.
+    ``wide``: they include integers that a DOUBLE would round. ``alternatives``: the types that
+    were converted to these mixed values, as in ``coalesce(items, [])``, if no schema has them all.
     """
 
     kind: Kind
@@ -83,6 +84,7 @@ class Type:
     schema: MemberSchema | None = None
     scalar: str = ""
     wide: bool = False
+    alternatives: tuple["Type", ...] = ()
 
     @property
     def is_dynamic(self) -> bool:
@@ -93,6 +95,23 @@ class Type:
     def has_dynamic(self) -> bool:
         """True if the values are dynamic, or contain dynamic values."""
         return self.is_dynamic or any(one.has_dynamic for one in self._inner())
+
+    @property
+    def has_members(self) -> bool:
+        """True if the values come from stored lists, or contain such values."""
+        if self.is_dynamic:
+            return self.schema is not None
+        return any(one.has_members for one in self._inner())
+
+    @property
+    def has_schema(self) -> bool:
+        """Like ``has_members``, but looks only into lists, not into structs and maps."""
+        return self.innermost.is_dynamic and self.has_members
+
+    @property
+    def innermost(self) -> "Type":
+        """The type of the values inside all levels of lists."""
+        return self.element.innermost if self.kind is Kind.LIST and self.element else self
 
     @property
     def may_hold_times(self) -> bool:
@@ -129,7 +148,15 @@ class Type:
     @property
     def tags(self) -> frozenset[str]:
         """The tags of values in stored lists (:mod:`alder.catalog.members`); empty if unknown."""
-        return (self.schema and self.schema.tags()) or frozenset()
+        if not (self.schema and self.alternatives):
+            return (self.schema and self.schema.tags()) or frozenset()
+        each = [{members.LIST} if one.kind is Kind.LIST else one.tags for one in self.alternatives]
+        return frozenset[str]().union(*each) if all(each) else frozenset()
+
+    @property
+    def is_list(self) -> bool:
+        """True for lists, and for mixed values that have only ever been lists."""
+        return self.element is not None or self.tags == {members.LIST}
 
     @property
     def is_absent(self) -> bool:
@@ -138,8 +165,25 @@ class Type:
 
     @property
     def extracted(self) -> "Type":
-        """The type of the elements of the lists among dynamic values of this type."""
+        """The type of the elements of the lists among these values."""
+        if self.alternatives:
+            return common_json(one.extracted for one in self.alternatives)
+        if not self.is_dynamic:
+            return self.element or self._unknown_inside()
         return member_type(self.schema.elements()) if self.schema else JSON
+
+    def member(self, key: str) -> "Type":
+        """The type of a member that is extracted from the JSON of these values."""
+        if self.alternatives:
+            return common_json(one.member(key) for one in self.alternatives)
+        if self.schema:
+            return member_type(self.schema.member(key)[1])
+        if self.kind is Kind.STRUCT and not any(map(position_of, self.fields())):
+            return self.fields().get(key, NULL)
+        return self._unknown_inside()
+
+    def _unknown_inside(self) -> "Type":
+        return NULL if self.kind in {Kind.NUMBER, Kind.TEXT, Kind.BOOLEAN, Kind.NULL} else JSON
 
     def made_from(self, arguments: Iterable["Type"]) -> "Type":
         """The type of a function's result, whose strings may be those of its arguments."""
@@ -152,7 +196,7 @@ class Type:
         return not self.made if self.is_dynamic else any(one._has_stored() for one in self._inner())
 
     def _as_stored(self) -> "Type":
-        if self.is_dynamic and (self.schema or self.scalar):
+        if self.is_dynamic and (self.schema or self.scalar or self.alternatives):
             return replace(JSON, sql=self.sql, schema=self.schema and self.schema.incomplete())
         return replace(self, made=False) if self.is_dynamic else self._mapped(Type._as_stored)
 
@@ -175,6 +219,8 @@ class Type:
 
 
 MEMBERS_MAX: Final = 20_000
+_ALTERNATIVES_MAX: Final = 64
+"""Each subquery of a short statement could double their number."""
 JSON: Final = Type(Kind.MIXED, "JSON", origins=UNKNOWN_ORIGIN)
 VARIANT: Final = replace(JSON, sql="VARIANT")
 _MADE_JSON: Final = replace(JSON, made=True)
@@ -296,16 +342,23 @@ def _common_mixed(known: list[Type]) -> Type:
     wide = any(one.wide for one in known)
     scalar = _common_scalar({one.scalar or one.sql for one in known}, wide)
     found = replace(JSON, scalar=scalar, wide=wide)
+    alternatives = dict.fromkeys(inner for one in known for inner in one.alternatives or [one])
+    if len(alternatives) <= _ALTERNATIVES_MAX:
+        found = replace(found, alternatives=tuple(alternatives))
     if not schemas:
         return found
     schema = reduce(MemberSchema.merged, schemas)
-    if len(schemas) < len(known):
+    if len(schemas) < len(known) or not schema.is_complete:
         return replace(found, schema=schema.incomplete())
     return (
-        member_type(schema)
-        if schema.is_member and schema.is_complete
-        else replace(found, schema=schema)
+        member_type(schema) if schema.is_member else replace(found, schema=schema, alternatives=())
     )
+
+
+def common_json(types: Iterable[Type]) -> Type:
+    """Like :func:`common_type` for values that become JSON: only members keep their types."""
+    common = common_type(types)
+    return replace(common, sql="JSON", made=False, explicit=False) if common.schema else JSON
 
 
 def common_type(types: Iterable[Type]) -> Type:
@@ -331,7 +384,9 @@ def common_type(types: Iterable[Type]) -> Type:
     if len(kinds) == 1:
         origins = origins if all(one.origins for one in known) else frozenset()
         coerced = any(one.coerced for one in known)
-        return replace(known[0], sql=sql, origins=origins, coerced=coerced)
+        # What is known about the keys and values of one map does not hold for the others.
+        first = known[0]._as_stored() if known[0].has_members else known[0]
+        return replace(first, sql=sql, origins=origins, coerced=coerced)
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]
     return replace(others[0], sql="").made_from(others) if others else OTHER

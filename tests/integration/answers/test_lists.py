@@ -26,7 +26,7 @@ SHAPES = len(Lists(0).shapes())
 ODD_SHARES = {"typed": 0.0, "mixed": 0.05}
 LAYOUTS = ("live", "old", "new", "merged", "spread")
 """The last one is on two leaves, and has old segments, new segments and live tails."""
-NEED_ONE_TYPE = ("i.*", "recursive", "sku[1:3]")
+NEED_ONE_TYPE = ("i.*", "s.*", "recursive", "sku[1:3]")
 """These are refused for mixed values."""
 WAYS = (
     "",

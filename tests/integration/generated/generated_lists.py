@@ -94,7 +94,8 @@ class Lists:
         return shapes[self._number % len(shapes)]
 
     def shapes(self):
-        return [*self._flat(), *self._per_cart(), *self._nested(), *self._whole(), *self._scopes()]
+        groups = self._flat, self._per_cart, self._nested, self._whole, self._scopes, self._combined
+        return [shape for group in groups for shape in group()]
 
     def _flat(self):
         source, where, key = self._source(), self._where(), self._scalar()
@@ -201,6 +202,42 @@ class Lists:
             f"SELECT a.id, {self._scalar('b.items[1]')} FROM carts a LEFT JOIN carts b "
             f"ON b.id = a.items[1].qty AND {self._test('b.items[1]')}",
             f"SELECT id FROM carts WHERE wanted IN (SELECT i.sku FROM {_ITEMS}{where})",
+        ]
+
+    def _combined(self):
+        """Lists and members that meet other values, or pass through a recursion or a map."""
+        totals = f"max(i.color), max(i.ns), {self._aggregate()}"
+        other = self._pick("[]", "[NULL]", "items[2:]", "[items[1]]", self._list())
+        either = self._pick(
+            f"coalesce(items, {other})",
+            f"CASE WHEN id % 3 > 0 THEN items ELSE {other} END",
+            f"list_resize(items, 3, {self._pick('items[1]', 'NULL')})",
+            "repeat(items, 2)",
+        )
+        stops = f"coalesce(route.stops, {self._pick('[]', 'route.stops[2:]')})"
+        expanded = self._pick("s.*", "unnest(s)", "unnest([s], recursive := true)")
+        value = self._pick("color", "ns", "qty")
+        padding = {"color": "'00'", "ns": "0", "qty": "0"}[value]
+        pick = self._pick("a.qty > b.qty", "a.color > b.color", "a.ns < b.ns")
+        keys = "[concat(i.sku, n) FOR i, n IN items]"
+        return [
+            f"SELECT {totals} FROM carts, unnest({either}) t(i)",
+            f"SELECT {totals} FROM (SELECT id, items AS l FROM carts UNION ALL "
+            f"SELECT id, {other} FROM carts), unnest(l) t(i)",
+            f"SELECT id, {expanded} FROM carts, unnest({stops}) u(s)",
+            f"SELECT id, i.tags || i.tags, list_concat(i.parts, [])[-1].QTY FROM {_ITEMS}",
+            f"SELECT max(v) FROM (SELECT lag(items[1].{value}, 1, {padding}) OVER (ORDER BY id) v "
+            f"FROM carts UNION ALL SELECT {padding})",
+            "WITH RECURSIVE r(id, l) AS (SELECT id, items FROM carts UNION ALL SELECT id, l[2:] "
+            f"FROM r WHERE len(l) > 1) SELECT {totals} FROM (SELECT id, l[1] AS i FROM r)",
+            f"WITH RECURSIVE r(n, v) AS (SELECT 1, i.{value} FROM {_ITEMS} UNION ALL SELECT n + 1, "
+            f"i.{value} FROM {_ITEMS}, r WHERE id = n + 50 AND i.{value} > v AND n < 3) "
+            "SELECT n, min(v), max(v), count(*) FROM r GROUP BY n",
+            f"SELECT {totals} FROM (SELECT id, list_reduce(items, lambda a, b: "
+            f"CASE WHEN {pick} THEN a ELSE b END) AS i FROM carts WHERE len(items) > 0)",
+            f"SELECT {totals} FROM (SELECT id, map({keys}, items)[wanted || '1'] AS i FROM carts "
+            "WHERE len(items) > 0)",
+            f"SELECT id, map([coalesce(items[1].sku, '')], [items[1].{value}])[wanted] FROM carts",
         ]
 
     def _source(self):

@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 from aggregator_model import Cluster
 
+from aggregator.binding import recursion
 from alder.catalog import members
 from alder.errors import AlderError
 
@@ -88,6 +89,106 @@ def test_members_are_read_without_any_json(cluster, sql):
 )
 def test_names_ignore_case_in_lists_that_a_statement_has_passed_on_as_json(cluster, lists):
     assert cluster.rows(f"SELECT sum(i.unitprice) FROM ({lists}), unnest(items) t(i)") == [(4.5,)]
+
+
+@pytest.mark.parametrize(
+    "lists",
+    [
+        "coalesce(items, [])",
+        "coalesce(items, '[]')",
+        "coalesce(items, '[]'::JSON)",
+        "CASE WHEN id = 1 THEN items ELSE items[1:1] END",
+        "list_append(items, {'sku': '7', 'ns': 0::BIGINT})",
+        "[coalesce(i, '{}'::JSON) FOR i IN items]",
+        "[list_max(items[1:1]), list_min(items[2:2])]",
+        "list_resize(items, 3, items[1])",
+        "repeat(items, 2)",
+        "map_values(map([1, 2], [items[1], items[2]]))",
+        "[list_reduce(items || [NULL], lambda a, b: coalesce(b, a))]",
+    ],
+)
+def test_members_keep_their_types_beside_other_values(cluster, lists):
+    sql = f"SELECT max(i.sku)::VARCHAR, max(i.ns) + 0 FROM c, unnest({lists}) t(i)"
+    assert cluster.rows(sql) == [("eeee", WIDE + 2)]
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        f"SELECT i.ns {EACH} UNION ALL SELECT 0",
+        f"SELECT lag(i.ns, 1, 0) OVER (ORDER BY i.qty DESC) {EACH}",
+        "SELECT unnest(list_append([i.ns FOR i IN items], 0)) FROM c",
+        "SELECT list_reduce(items[2:], lambda total, i: total + i.ns, 0) FROM c",
+    ],
+)
+def test_large_integers_stay_exact_beside_an_integer_literal(cluster, values):
+    assert cluster.rows(f"SELECT max(v) + 0 FROM ({values}) t(v)") == [(WIDE + 2,)]
+
+
+def test_what_is_known_about_one_value_is_not_assumed_of_the_others(cluster):
+    one, other = "map([1], [items[1].qty])", "map([1], [items[1].sku])"
+    sql = f"SELECT max(length((CASE WHEN id = 1 THEN {one} ELSE {other} END)[1] + 1 || '')) FROM c"
+    assert cluster.rows(sql) == [(4,)]
+    unknown = """coalesce(items, '[{"qty": "many"}]'::JSON)"""
+    assert cluster.rows(f"SELECT sum(i.qty), count(i.qty) FROM c, unnest({unknown}) t(i)") == [
+        (32, 3)
+    ]
+    [warning] = cluster.ask(f"SELECT unnest(i) FROM c, unnest({unknown}) t(i)")[1].warnings
+    assert warning.startswith("unnest does not expand an object")
+
+
+def test_a_list_of_keys_and_values_can_be_read_as_a_map():
+    pairs = [{"key": "5", "value": {"Id": "5555"}}, {"key": "b", "value": {"Id": "eeee"}}]
+    with closing(Cluster({"c": [{"pairs": pairs}]})) as cluster:
+        found = cluster.rows(
+            """SELECT m['5'].id::VARCHAR, m.b.id::VARCHAR, m['"b"'].id::VARCHAR, contains(m, 'b'),
+            map_contains(m, 'c'), greatest(m['5'].id, map_extract(m, 'b')[1].id), map_keys(m)
+            FROM (SELECT map_from_entries(pairs) AS m FROM c)"""
+        )
+    assert found == [("5555", "eeee", "eeee", True, False, "eeee", ['"5"', '"b"'])]
+
+
+THREAD = """WITH RECURSIVE r(post) AS (
+    SELECT unnest(posts) FROM c UNION ALL SELECT unnest(post.replies) FROM r WHERE post.end IS NULL
+) SELECT count(*), max(post.ID)::VARCHAR, sum(post.ns) FROM r"""
+
+
+def thread(depth, last):
+    posts = [{"id": "eeee", "End": True} | last]
+    for _ in range(depth - 1):
+        posts = [{"id": "5555", "ns": 1, "replies": posts}]
+    return {"posts": posts}
+
+
+def test_a_recursion_has_the_members_of_all_levels_that_it_reaches():
+    with closing(Cluster({"c": [thread(3, {"ns": WIDE})]})) as cluster:
+        assert cluster.rows(THREAD) == [(3, "eeee", WIDE + 2)]
+        assert not cluster.ask(THREAD)[1].warnings
+        cluster.append("c", thread(5, {"id": "ffff", "ns": "many"}))
+        assert cluster.rows(THREAD) == [(8, "ffff", float(WIDE))]
+
+
+def test_a_recursion_whose_types_do_not_settle_reads_mixed_values():
+    depth = recursion.ROUNDS_MAX + 1
+    with closing(Cluster({"c": [thread(depth, {"ns": 0.5})]})) as cluster:
+        [(count, _, total)] = cluster.rows(THREAD)
+    assert (count, total) == (depth, depth - 0.5)
+
+
+def chained(expression):
+    """CTEs of which each computes ``v`` from the ``v`` of the one before. The last is ``x30``."""
+    steps = (
+        f"x{n + 1} AS MATERIALIZED (SELECT items, {expression} AS v FROM x{n})" for n in range(30)
+    )
+    return f"WITH RECURSIVE x0 AS (SELECT items, items AS v FROM c), {', '.join(steps)}"
+
+
+def test_types_that_double_with_each_cte_do_not_block_the_planner(cluster):
+    wide = chained("coalesce(items, [], v.a, v.a)")
+    assert cluster.rows(f"{wide} SELECT count(v) FROM x30") == [(4,)]
+    deep = chained("coalesce(items, {'a': v, 'b': v})")
+    with pytest.raises(AlderError, match="too large"):
+        cluster.rows(f"{deep}, r AS (SELECT v FROM x30 UNION FROM r) SELECT count(*) FROM r")
 
 
 def test_results_have_the_types_that_released_programs_expect(cluster):

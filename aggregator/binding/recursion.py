@@ -1,0 +1,109 @@
+"""Finds the types of values that a step passes to its next run: in a recursive CTE or a reduction.
+
+The types of members describe the values that are stored. A step can produce other values, such as
+the replies to a reply, so it is bound again with wider types until it adds nothing new.
+"""
+
+from collections.abc import Callable, Hashable, Sequence
+from typing import Final
+
+from aggregator.binding.query import Outputs
+from aggregator.statement import budget, tree
+from aggregator.values import coercions, nested, types
+from aggregator.values.context import element_example
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Value
+
+ROUNDS_MAX: Final = 10
+"""After this many rounds the values count as JSON whose types are not known."""
+_OUTLINE_STEPS: Final = 1000
+"""Types share their parts, so a short statement can have a type with a huge outline."""
+
+
+def settled(
+    outputs: Outputs,
+    known: Sequence[Type],
+    step: Callable[[Sequence[Type]], tuple[tree.Node, list[Value]]],
+) -> tuple[Sequence[Type], tree.Node, list[Value]]:
+    """Returns types that cover ``known`` and all later values, and the step bound with these types.
+
+    ``step`` takes the types of its inputs, and returns a syntax tree and its outputs.
+    """
+    for _ in range(ROUNDS_MAX):
+        discard_warnings = outputs.bindings.save_warnings()
+        node, added = step(known)
+        wider = [
+            _widened(one, nested.sized(outputs.context, value).type) if one.has_schema else one
+            for one, value in zip(known, added, strict=True)
+        ]
+        if all(a is b or _outline(a) == _outline(b) for a, b in zip(known, wider, strict=True)):
+            return known, node, added
+        discard_warnings()
+        known = wider
+    known = [one.made_from([one]) if one.has_schema else one for one in known]
+    return known, *step(known)
+
+
+def reduction(
+    outputs: Outputs,
+    listed: Value,
+    initial: list[Value],
+    applied: Callable[[list[Value]], tuple[Value, tree.Node]],
+) -> tuple[list[Value], tree.Node, Value]:
+    """Binds ``list_reduce``. Returns its other arguments, and its lambda's parameters and body.
+
+    ``applied`` binds the lambda for examples of its parameters. The body gets the result's type.
+    """
+    context, own = outputs.context, element_example(listed)
+    # Each step can give the next one strings that the list does not have.
+    later = element_example(Value(listed.node, listed.type.made_from([listed.type])))
+    body, parameters = applied([[*initial, later][0], own if own.type.has_schema else later])
+    result = types.common_type([body.type, *(one.type for one in initial or [later])])
+    if not result.has_dynamic:
+        return [listed, *initial], parameters, Value(body.node, result)
+
+    # DuckDB gives the start, the elements and the result of each step one type.
+    def as_json(one: Value, known: Type = types.JSON) -> Value:
+        return Value(coercions.json(one), known)
+
+    start = types.common_json(nested.sized(context, one).type for one in (own, *initial))
+    each = as_json(own, types.common_json([own.type]) if own.type.has_schema else start)
+
+    def step(known: Sequence[Type]) -> tuple[tree.Node, list[Value]]:
+        body, parameters = applied([as_json(own, known[0]), each])
+        return parameters, [body]
+
+    [result], parameters, [body] = settled(outputs, [start], step)
+    arguments = [context.mapped(listed, as_json), *map(as_json, initial)]
+    return arguments, parameters, as_json(body, result)
+
+
+def _widened(known: Type, added: Type) -> Type:
+    """A type with the SQL type of ``known``, to which DuckDB casts the added values."""
+    if known.kind is not Kind.LIST:
+        return types.common_json([known, added])
+    # DuckDB would parse a string as a list.
+    inner = types.JSON if added.kind is Kind.TEXT else added.extracted
+    return types.list_of(_widened(known.extracted, inner))
+
+
+def _outline(known: Type) -> Hashable:
+    """Equal for types that describe the same values.
+
+    Paths without values are left out, because there is always a deeper one. Leaves check that they
+    stay empty.
+    """
+    budget.spend(_OUTLINE_STEPS)
+    schema = known.schema
+    if schema is None:
+        inner = {"": known.extracted} if known.kind is Kind.LIST else known.fields()
+        parts = tuple((name, _outline(one)) for name, one in inner.items())
+        return known.kind, known.sql, known.origins, known.element is None, parts
+    return (
+        schema.used_sources(),
+        schema.tags(),
+        known.scalar,
+        known.origins - schema.sources,
+        known.element is None,
+        frozenset(map(_outline, known.alternatives)),
+    )
