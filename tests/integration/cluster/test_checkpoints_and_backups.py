@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from small_server import SETTINGS, Server, User, patiently, running
+from small_server import SETTINGS, Server, User, patiently, running, submit
 from waiting import until
 
 from alder.backup.create import Backup
@@ -50,11 +50,6 @@ async def stored(root: Path, server: Server, offset: int) -> list[BackupManifest
     return newest()
 
 
-async def submit(server: Server, kind: str, **request: object) -> None:
-    wanted = cluster_pb2.PlanJobRequest(kind=kind, collection="t", shards=[0], **request)
-    await server.parts.cluster.submit_job(await server.parts.cluster.plan_job(wanted))
-
-
 async def back_up(root: Path, server: Server) -> BackupStore:
     async def snapshot():
         return server.parts.controller.snapshot
@@ -77,7 +72,7 @@ def test_the_only_replica_is_fully_recovered_although_the_log_is_truncated(
         async with storing(tmp_path, leaves=2) as server:
             await user.create(server)
             await user.append(server, 200)
-            await patiently(lambda: submit(server, "JOB_KIND_MOVE", to_leaf="leaf-1"))
+            await submit(server, "JOB_KIND_MOVE", shards=[0], to_leaf="leaf-1")
             await until(lambda: server.parts.controller.snapshot.collections["t"].epoch > 1)
             await stored(tmp_path, server, 200)
         async with running(tmp_path / "data", 2) as server:
@@ -116,7 +111,7 @@ def test_checkpoints_follow_changes_and_splits_and_a_broken_store_blocks_nothing
             await asyncio.sleep(0.2)
             assert await stored(tmp_path, server, 100) == first, "nothing has changed"
             (parent,) = (tmp_path / "store/shards").iterdir()
-            await submit(server, "JOB_KIND_SPLIT")
+            await submit(server, "JOB_KIND_SPLIT", shards=[0])
             await until(lambda: not parent.exists())
             assert len(await stored(tmp_path, server, 100)) == 2
 
@@ -161,7 +156,7 @@ def test_a_backup_with_one_replica_down_and_one_joining_restores_all_serving_rep
                 patch.object(server.parts.leaves[serving[0]].checkpoints, "hold", side_effect=away),
                 patch("leaf.node.copying.build.adopt", side_effect=away),
             ):
-                await patiently(lambda: submit(server, "JOB_KIND_MOVE", to_leaf=spare))
+                await submit(server, "JOB_KIND_MOVE", shards=[0], to_leaf=spare)
                 await until(lambda: server.parts.controller.snapshot.collections["t"].in_transit)
                 store = await back_up(tmp_path, server)
         await restore(store, tmp_path / "restored")

@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from small_server import SETTINGS, TICK_S, Server, User, patiently, running
+from small_server import SETTINGS, TICK_S, Server, User, patiently, running, submit
 from waiting import until
 
 from alder.catalog.model import Node
@@ -63,11 +63,6 @@ async def waiting_for(server: Server, words: str, job_id: int = 1) -> None:
         return any(words in one.detail for one in job.operations)
 
     await until(says_so)
-
-
-async def submit(server: Server, kind: JobKind, **options: object) -> None:
-    request = cluster_pb2.PlanJobRequest(kind=kind, collection="t", **options)
-    await server.parts.cluster.submit_job(await server.parts.cluster.plan_job(request))
 
 
 def placed(server: Server) -> dict[str, list[int]]:

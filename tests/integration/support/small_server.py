@@ -18,7 +18,7 @@ from waiting import WAIT_S_MAX
 from aggregator.service import Aggregator
 from alder.contract.arrow_ipc import from_bytes
 from alder.errors import AlderError, Reason
-from alder.v1 import catalog_pb2, query_pb2
+from alder.v1 import catalog_pb2, cluster_pb2, query_pb2
 from alder_log import LogSettings
 from alder_server.serve.standalone import IngestParts, Standalone, StandaloneSettings, ingest_parts
 from leaf.service import Leaf
@@ -91,6 +91,21 @@ async def patiently(work: Callable[[], Awaitable[object]], wait_s: float = WAIT_
             said = error
         assert time.monotonic() < deadline, f"still so: {said}"
         await asyncio.sleep(TICK_S / 2)
+
+
+async def submit(server: Server, kind: object, **options: object) -> None:
+    """Plans and starts a job for the collection ``t``.
+
+    Planning is refused if a leaf needs more than one tick to apply the latest catalog change.
+    """
+    cluster, plans = server.parts.cluster, []
+
+    async def plan() -> None:
+        request = cluster_pb2.PlanJobRequest(kind=kind, collection="t", **options)
+        plans.append(await cluster.plan_job(request))
+
+    await patiently(plan)
+    await cluster.submit_job(plans[0])
 
 
 @dataclass
