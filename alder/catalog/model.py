@@ -26,7 +26,7 @@ from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
-RULES_NEWEST: Final = 4
+RULES_NEWEST: Final = 5
 """The rules version that new collections get; see :attr:`Collection.rules`."""
 PROTOCOL: Final = 1
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""

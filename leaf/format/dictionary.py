@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.common_errors import corrupt
-from leaf.format.frame import BASE_VERSION, TYPED_VERSION, framed, unframed
+from leaf.format.frame import BASE_VERSION, framed, unframed
 from leaf.format.pages import decode_values, encode_values
 
 TERMS_MAX: Final = 1 << 18
@@ -62,13 +62,10 @@ def repeats_little(values: pa.Array) -> bool:
     return bool(2 * pc.count_distinct(sample).as_py() > len(sample))
 
 
-def encode_terms(terms: pa.Array, *, typed: bool = False) -> bytes:
-    """Serializes a dictionary of strings or int64 values as a block.
-
-    Set ``typed`` if the block needs :data:`leaf.format.frame.TYPED_VERSION`.
-    """
+def encode_terms(terms: pa.Array, version: int = BASE_VERSION) -> bytes:
+    """Serializes a dictionary of strings or int64 values as a block of this frame version."""
     tag = next(tag for tag, kind in _KINDS.items() if kind == terms.type)
-    return framed(tag + encode_values(terms), TYPED_VERSION if typed else BASE_VERSION)
+    return framed(tag + encode_values(terms), version)
 
 
 def decode_terms(data: bytes, what: str) -> pa.Array:

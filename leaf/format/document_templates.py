@@ -22,6 +22,8 @@ import pyarrow.compute as pc
 from alder.catalog.field_types import arrow_type, split_column_name
 from alder.catalog.paths import child
 from alder.common_errors import corrupt
+from alder.contract.row_layout import LAYOUT_START
+from leaf.format.frame import BASE_VERSION, FRAME_FORMAT, TYPED_VERSION
 from leaf.format.page_lookup import Value
 
 _SPACE: Final = re.compile(r"[ \t\n\r]*")
@@ -33,7 +35,7 @@ _ESCAPED_BYTES: Final = re.compile(_ESCAPED.encode())
 _SHORT_ESCAPES: Final = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\b": "\\b", "\f": "\\f"}
 _CONTROLS: Final = r"[\x00-\x1f]"
 _JSON: Final = JSONDecoder()
-_SHORT_DIGITS_MAX: Final = 15
+SHORT_DIGITS_MAX: Final = 15
 
 
 class Style(StrEnum):
@@ -144,14 +146,13 @@ class Template:
         return [b"".join(pieces) for pieces in zip(*parts, strict=True)]
 
 
-def are_typed(templates: pa.Array) -> bool:
-    """True if any of the templates needs the frame version TYPED_VERSION.
-
-    A template needs that version if it has a placeholder for a time or a SHORT_DECIMAL, because
-    older releases can't read such placeholders.
-    """
+def frame_version(templates: pa.Array) -> int:
+    """The oldest frame version whose readers understand all these templates and row layouts."""
+    if pc.starts_with(templates, LAYOUT_START).true_count:
+        return FRAME_FORMAT
     # Only the end of a placeholder matches this pattern: in literal text, quotes are escaped.
-    return bool(pc.any(pc.match_substring_regex(templates, r'(time|short decimal)"\]')).as_py())
+    are_typed = pc.match_substring_regex(templates, r'(time|short decimal)"\]')
+    return TYPED_VERSION if are_typed.true_count else BASE_VERSION
 
 
 def template_of(document: str, columns: Mapping[str, Sequence[str]]) -> Template | None:
@@ -290,12 +291,15 @@ def _shortened(slot: Slot) -> Slot:
     without trailing zeros. It writes wider decimals with all their digits.
     """
     kind = arrow_type(split_column_name(slot.column)[0])
-    is_short = pa.types.is_decimal(kind) and kind.precision <= _SHORT_DIGITS_MAX
+    is_short = pa.types.is_decimal(kind) and kind.precision <= SHORT_DIGITS_MAX
     return Slot(slot.column, Style.SHORT_DECIMAL) if is_short else slot
 
 
-def escaped(values: pa.Array) -> pa.Array:
-    """Strings as they are written in JSON, without the quotes."""
+def escaped(values: pa.Array, control: str = "\\u{:04x}") -> pa.Array:
+    """Strings as they are written in JSON, without the quotes.
+
+    ``control`` is the format of a control character that has no short escape.
+    """
     needs = pc.match_substring_regex(values, _ESCAPED).fill_null(False)
     if not pc.any(needs).as_py():
         return values
@@ -304,7 +308,7 @@ def escaped(values: pa.Array) -> pa.Array:
         some = pc.replace_substring(some, plain, escape)
     if pc.any(pc.match_substring_regex(some, _CONTROLS)).as_py():
         for code in range(32):
-            escape = _SHORT_ESCAPES.get(chr(code), f"\\u{code:04x}")
+            escape = _SHORT_ESCAPES.get(chr(code), control.format(code))
             some = pc.replace_substring(some, chr(code), escape)
     return pc.replace_with_mask(values, needs, some)
 
@@ -313,7 +317,8 @@ def _number(values: pa.Array) -> pa.Array:
     return values.cast(pa.string())
 
 
-def _float(values: pa.Array) -> pa.Array:
+def float_texts(values: pa.Array) -> pa.Array:
+    """Floats with the fewest digits, and with a point or an exponent."""
     text = values.cast(pa.string())
     return pc.if_else(
         pc.match_substring_regex(text, "[.e]"), text, pc.binary_join_element_wise(text, ".0", "")
@@ -328,7 +333,8 @@ def _short_decimal(values: pa.Array) -> pa.Array:
     return pc.if_else(pc.ends_with(short, "."), pc.binary_join_element_wise(short, "0", ""), short)
 
 
-def _time(values: pa.Array) -> pa.Array:
+def time_texts(values: pa.Array) -> pa.Array:
+    """Dates or times in SQL format, without trailing zeros in the fraction."""
     text = values.cast(pa.string())
     if pa.types.is_date(values.type):
         return text
@@ -336,7 +342,7 @@ def _time(values: pa.Array) -> pa.Array:
 
 
 def _iso_time(values: pa.Array) -> pa.Array:
-    return pc.replace_substring(_time(values), " ", "T")
+    return pc.replace_substring(time_texts(values), " ", "T")
 
 
 def _text(values: pa.Array) -> pa.Array:
@@ -362,14 +368,14 @@ _FORMATTERS: Final[Mapping[Style, Callable[[pa.Array], pa.Array]]] = {
     Style.PLAIN: _text,
     Style.ESCAPED: lambda values: escaped(_text(values)),
     Style.NUMBER: _number,
-    Style.FLOAT: _float,
+    Style.FLOAT: float_texts,
     Style.TEXT: _text,
     Style.STRINGS: lambda values: _strings(values, '","'),
     Style.SPACED_STRINGS: lambda values: _strings(values, '", "'),
     Style.NUMBERS: lambda values: _numbers(values, ","),
     Style.SPACED_NUMBERS: lambda values: _numbers(values, ", "),
     Style.SHORT_DECIMAL: _short_decimal,
-    Style.TIME: _time,
+    Style.TIME: time_texts,
     Style.ISO_TIME: _iso_time,
 }
 

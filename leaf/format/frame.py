@@ -18,12 +18,14 @@ from zlib_ng.zlib_ng import crc32
 from alder.common_errors import corrupt, unsupported
 from alder.errors import AlderError
 
-FRAME_FORMAT: Final = 6
-"""The newest frame version, for the metadata of a segment that stores members of lists.
+FRAME_FORMAT: Final = 7
+"""The newest frame version, for document templates that include a row layout.
 
 Each block has the oldest version that it can, so that older releases refuse only what they would
 misread.
 """
+LISTS_VERSION: Final = 6
+"""The version for the metadata of a segment that stores members of lists."""
 TYPED_VERSION: Final = 5
 """The version for document templates that have a time or SHORT_DECIMAL placeholder."""
 BASE_VERSION: Final = 4

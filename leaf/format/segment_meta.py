@@ -12,7 +12,7 @@ from typing import Any, Final
 import orjson
 
 from alder.common_errors import unsupported
-from leaf.format.frame import BASE_VERSION, FRAME_FORMAT, framed, unframed
+from leaf.format.frame import BASE_VERSION, LISTS_VERSION, framed, unframed
 from leaf.format.zonemap import Zone
 
 _SUFFIX: Final = struct.Struct(">IBI")
@@ -187,7 +187,7 @@ def encode_meta(meta: SegmentMeta) -> bytes:
                 **({"lists": meta.lists} if meta.lists else {}),
             }
         ),
-        FRAME_FORMAT if meta.lists else BASE_VERSION,
+        LISTS_VERSION if meta.lists else BASE_VERSION,
     )
 
 

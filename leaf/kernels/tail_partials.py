@@ -72,7 +72,10 @@ def later_rows(tasks: Sequence[ScanTask], rows: int, columns: Sequence[str] = ()
         rows -= begin
         if begin == chunk.rows or not isinstance(chunk, MemtableChunk):
             continue
-        table = chunk.table.select(["_birth", *filter(chunk.has, columns)])
+        table = chunk.table
+        # The text of a typed row is written from all its columns.
+        if "_doc" not in columns:
+            table = table.select(["_birth", *filter(chunk.has, columns)])
         tables.append(table.slice(begin) if alive is None else table.take(alive[alive >= begin]))
     if not tables:
         return []

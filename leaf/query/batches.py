@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from alder.catalog import members
 from alder.catalog.field_types import split_column_name
+from alder.contract.row_layout import LAYOUTS
 from leaf.format.buffers import converted, numbers_of, short_decimal, single_array, taken, validity
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.shredding import member_type
@@ -261,7 +262,10 @@ def row_bytes(columns: Sequence[str], part: Segment | MemtableChunk) -> int:
     """Estimates the memory of one row with these stored columns."""
     if isinstance(part, Segment):
         return sum(map(part.row_bytes, columns))
-    return min(part.size_bytes // part.rows, 1 << 30 if DOCUMENTS in columns else 32 * len(columns))
+    whole_bytes = part.size_bytes // part.rows
+    if DOCUMENTS not in columns:
+        return min(whole_bytes, 32 * len(columns))
+    return 3 * whole_bytes if part.has(LAYOUTS) else whole_bytes
 
 
 def _rows(segments: Sequence[Segment]) -> int:

@@ -13,7 +13,7 @@ from alder.catalog.model import CollectionSettings
 from alder.runtime.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, Manifest, SegmentEntry
-from leaf.rows.digests import combined, group_sums, origins, row_hashes, seeds_of
+from leaf.rows.digests import combined, digest_rows, origins, seeds_of
 from leaf.rows.row_ids import RowIds, Streams, places_of, streams_of
 from leaf.rows.tombstones import TombstoneBlock
 from leaf.segment.builder import seal
@@ -54,7 +54,7 @@ class ChildWriter:
 
     def add_rows(self, rows: pa.Table) -> None:
         """Adds a non-empty table of rows, and seals a segment once enough rows have accumulated."""
-        self._add_to_digest(rows.column("_birth").to_numpy(), rows.column("_doc"))
+        self._add_to_digest(rows.column("_birth").to_numpy(), rows)
         self._unsealed.append(rows)
         self._unsealed_rows += rows.num_rows
         self._unsealed_bytes += rows.nbytes
@@ -64,7 +64,7 @@ class ChildWriter:
 
     def add_deletions(self, row_ids: RowIds) -> None:
         """Includes deletions in the shard's digest. Deletions are not stored as rows."""
-        self._add_to_digest(row_ids, pa.chunked_array([pa.nulls(len(row_ids), pa.string())]))
+        self._add_to_digest(row_ids, pa.table({"_doc": pa.nulls(len(row_ids), pa.string())}))
 
     def add_tombstones(self, tombstones: TombstoneBlock) -> None:
         """Writes tombstones, split into blocks."""
@@ -98,10 +98,9 @@ class ChildWriter:
         }
         self.put(keyspace.META, {**records, **own})
 
-    def _add_to_digest(self, row_ids: RowIds, documents: pa.ChunkedArray) -> None:
+    def _add_to_digest(self, row_ids: RowIds, rows: pa.Table) -> None:
         seeds = seeds_of(places_of(row_ids), self._origins[streams_of(row_ids)])
-        sums = group_sums(row_hashes(seeds, documents), np.zeros_like(row_ids), 1)
-        self._digest = combined(self._digest, *sums)
+        self._digest = combined(self._digest, digest_rows(seeds, rows))
 
     def _seal(self) -> None:
         sealed = seal(self._unsealed, self._kept.cluster_by_paths, self._kept.indexes)

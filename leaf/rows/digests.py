@@ -20,30 +20,31 @@ import xxhash
 from numpy.typing import NDArray
 
 from alder.catalog.positions import PartitionKey
+from alder.contract.row_layout import LAYOUTS
+from leaf.rows.pushed_rows import SYSTEM_COLUMNS
+from leaf.rows.value_hashes import SPREAD, Hashes, mixed, value_hashes
 
 MODULUS: Final = 1 << 128
 _NO_DOCUMENT: Final = b"\xff"
 """Hashed instead of the document for a deletion. No document equals it, as it is not UTF-8."""
 _BLOCK_ROWS: Final = 1024
 _HALF: Final = np.uint64(0xFFFF_FFFF)
-_SPREAD: Final = np.uint64(0x9E37_79B9_7F4A_7C15)
-"""An odd multiplier, so that different row positions give different seeds."""
-Hashes = NDArray[np.uint64]
 
 
-def digest_rows(
-    source: str, partition: int, places: NDArray[np.int64], documents: pa.ChunkedArray
-) -> int:
-    """Computes the digest of rows from one source partition: the sum of their 128-bit hashes.
-
-    ``documents`` has the JSON text of each row, or null for a deletion.
-    """
-    seeds = seeds_of(places, origins([(source, partition)])[0])
-    values = _hashed(documents)
-    total = 0
+def digest_rows(seeds: Hashes, rows: pa.Table) -> int:
+    """The sum of the hashes of rows and deletions. A row with a layout is hashed by its values."""
+    documents, total = rows.column("_doc"), 0
+    if rows.schema.get_field_index(LAYOUTS) >= 0:
+        is_typed = rows.column(LAYOUTS).is_valid().to_numpy()
+        fields = [name for name in rows.column_names if name not in SYSTEM_COLUMNS]
+        values = value_hashes(rows.select([LAYOUTS, *fields]))
+        hashes = pair_hashes(seeds[is_typed], values[is_typed])
+        (total,) = group_sums(hashes, np.zeros(len(hashes), np.int64), 1)
+        seeds, documents = seeds[~is_typed], documents.filter(~is_typed)
+    texts = _hashed(documents)
     # Work in blocks, so that other threads can run in between.
     for begin in range(0, len(seeds), _BLOCK_ROWS):
-        block = values.slice(begin, _BLOCK_ROWS).to_pylist()
+        block = texts.slice(begin, _BLOCK_ROWS).to_numpy()
         some = seeds[begin : begin + _BLOCK_ROWS].tolist()
         total += sum(map(xxhash.xxh3_128_intdigest, block, some))
     return total % MODULUS
@@ -61,7 +62,7 @@ def seeds_of(places: NDArray[np.int64], origin: Hashes | np.uint64) -> Hashes:
 
     ``origin`` is the hash of that partition (see :func:`origins`).
     """
-    seeds: Hashes = places.astype(np.uint64) * _SPREAD ^ origin
+    seeds: Hashes = places.astype(np.uint64) * SPREAD ^ origin
     return seeds
 
 
@@ -70,8 +71,8 @@ def row_hashes(
 ) -> Hashes:
     """Computes the 128-bit hash of each row, as a uint64 array of shape (rows, 2).
 
-    These are the hashes that :func:`digest_rows` adds up. ``values`` are documents or other binary
-    values. The callback ``between`` is called before each batch of rows is hashed.
+    ``values`` are documents or other binary values. The callback ``between`` is called before each
+    batch of rows is hashed.
     """
     values = _hashed(values)
     parts = [b""]
@@ -86,12 +87,10 @@ def row_hashes(
 def pair_hashes(seeds: Hashes, others: Hashes) -> Hashes:
     """Computes a 128-bit hash of each pair of rows, as a uint64 array of shape (pairs, 2).
 
-    ``seeds[i]`` and ``others[i]`` are the hash seeds of the two rows of pair ``i``. The mixing
-    function is the finalizer of SplitMix64 (G. Steele, D. Lea, C. Flood, "Fast Splittable
-    Pseudorandom Number Generators", 2014).
+    ``seeds[i]`` and ``others[i]`` are the hash seeds of the two rows of pair ``i``.
     """
-    once = _mixed(seeds + _SPREAD) ^ others
-    return np.stack([_mixed(once), _mixed(once + _SPREAD)], axis=1)
+    once = mixed(seeds + SPREAD) ^ others
+    return np.stack([mixed(once), mixed(once + SPREAD)], axis=1)
 
 
 def group_sums(hashes: Hashes, groups: NDArray[np.int64], count: int) -> list[int]:
@@ -129,10 +128,3 @@ def _hashed(values: pa.ChunkedArray) -> pa.ChunkedArray:
     """The bytes to hash for each row: its value, or a marker if the value is null."""
     values = values.cast(pa.binary())
     return pc.fill_null(values, _NO_DOCUMENT) if values.null_count else values
-
-
-def _mixed(values: Hashes) -> Hashes:
-    values = (values ^ (values >> np.uint64(30))) * np.uint64(0xBF58_476D_1CE4_E5B9)
-    values = (values ^ (values >> np.uint64(27))) * np.uint64(0x94D0_49BB_1331_11EB)
-    mixed: Hashes = values ^ (values >> np.uint64(31))
-    return mixed

@@ -20,6 +20,7 @@ from alder.catalog.schema import FirstSeen, Schema
 from alder.common_errors import invalid, over_limit
 from alder.contract.arrow_ipc import from_bytes
 from alder.contract.change_events import CHANGE, TRUNCATE
+from alder.contract.row_layout import LAYOUTS, LAYOUTS_TYPE, decode_layout
 from alder.errors import AlderError
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.push_acceptance import PushHeader
@@ -30,8 +31,12 @@ SYSTEM_COLUMNS: Final = {
     "_log_time": pa.timestamp("us"),
     "_doc": pa.string(),
     "_key": pa.string(),
+    LAYOUTS: LAYOUTS_TYPE,
 }
-"""The columns that rows have besides their fields. Only keyed collections have ``_key``."""
+"""The columns that rows have besides their fields.
+
+Only keyed collections have ``_key``, and only typed rows have a layout.
+"""
 ORDINALS: Final = "_ordinal"
 """A pushed column (int64) that is not stored: each document's number within its record.
 
@@ -169,6 +174,9 @@ def parse_rows(
         raise _refused("a row is a deletion (it has no document), but the collection has no key")
     if any(table.column(name).null_count for name in kept if name in _FULL):
         raise _refused("the column _time, _log_time or _key is null in a row")
+    for layouts in table.column(LAYOUTS).chunks if LAYOUTS in names else ():
+        for layout in layouts.dictionary.to_pylist():
+            _check_layout(layout)
     return PushedRows(places, table, numbers, ordinal_bits, changes)
 
 
@@ -193,6 +201,14 @@ def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
 
 
 _FULL: Final = frozenset({"_time", "_log_time", "_key"})
+
+
+@lru_cache(maxsize=128)
+def _check_layout(layout: str) -> None:
+    try:
+        decode_layout(layout)
+    except ValueError as error:
+        raise _refused(str(error)) from error
 
 
 def _checked_places(table: pa.Table, push: PushHeader, ordinal_bits: int) -> NDArray[np.int64]:

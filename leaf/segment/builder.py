@@ -15,10 +15,11 @@ import pyarrow as pa
 from alder.catalog.field_types import split_column_name
 from alder.catalog.index_settings import AUTO, NONE, IndexSetting, wanted_kind
 from alder.catalog.members import is_member
+from alder.contract.row_layout import LAYOUTS
 from alder.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
 from leaf.format.buffers import single_array, string_parts, validity
-from leaf.format.document_templates import are_typed
+from leaf.format.document_templates import frame_version
 from leaf.format.hashing import hash_strings
 from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS, encode_pages
 from leaf.format.segment_meta import (
@@ -88,7 +89,7 @@ def seal(
     }
     if "_doc" in arrays:
         fields = {name: arrays[name] for name in arrays if name not in SYSTEM_COLUMNS}
-        documents = templated(arrays.pop("_doc"), fields)
+        documents = templated(arrays.pop("_doc"), fields, arrays.pop(LAYOUTS, None))
         if documents.templates is not None:
             columns[TEMPLATES], parts = template_column(len(columns), documents.templates)
             blocks.extend(parts)
@@ -208,7 +209,7 @@ def template_column(
     """
     zones, pages = _pages(number, encoded.codes, PAGE_ROWS, 0, _zone_without_bounds)
     meta = ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, True, (), zones)
-    terms = dictionary.encode_terms(encoded.terms, typed=are_typed(encoded.terms))
+    terms = dictionary.encode_terms(encoded.terms, frame_version(encoded.terms))
     return meta, (_terms_block(number, terms), *pages)
 
 

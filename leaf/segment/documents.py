@@ -13,13 +13,16 @@ from typing import Final
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder.contract.row_layout import LAYOUT_START, LAYOUTS
 from leaf.format.document_templates import Template
 from leaf.format.page_lookup import Value
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import TEMPLATES, SegmentMeta
+from leaf.format.typed_documents import TypedTemplate, typed_template
 from leaf.rows.pushed_rows import column_type
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages
@@ -50,6 +53,20 @@ class DocumentReader:
         first = zone * meta.zone_rows
         (documents,) = self.of(range(first, first + meta.zones[zone].rows))
         return documents
+
+    def as_pushed(self, zone: int) -> dict[str, pa.Array]:
+        """The documents of one zone as a tailer sent them: a typed row has only its layout."""
+        meta = self._columns.get(TEMPLATES)
+        if meta is None or not any(isinstance(one, TypedTemplate) for one in self._templates):
+            return {DOCUMENTS: self.zone(zone)}
+        rows = zone * meta.zone_rows + np.arange(meta.zones[zone].rows)
+        terms = self._blocks.terms(TEMPLATES, meta)
+        layouts = pc.if_else(pc.starts_with(terms, LAYOUT_START), terms, None).dictionary_encode()
+        layouts = layouts.take(pa.concat_arrays(self._pages.compact(TEMPLATES, rows)))
+        texts, has_text = pa.repeat("", len(rows)), layouts.is_null()
+        if has_text.true_count:
+            texts = pc.replace_with_mask(texts, has_text, self._made(rows[np.asarray(has_text)]))
+        return {DOCUMENTS: texts, LAYOUTS: layouts}
 
     def of(self, rows: Rows | range) -> list[pa.Array]:
         """Reads the documents of the given rows, which must be ascending."""
@@ -140,7 +157,7 @@ class DocumentReader:
         ``code`` is None for a document that is stored as text.
         """
         if isinstance(code, int):
-            return self._template(code).columns
+            return [name for name in self._template(code).columns if name in self._columns]
         return [DOCUMENTS] if DOCUMENTS in self._columns else []
 
     def _joined(
@@ -152,13 +169,19 @@ class DocumentReader:
         return columns[DOCUMENTS][1] if columns else [None] * count
 
     @cached_property
-    def _templates(self) -> list[Template]:
+    def _templates(self) -> list[Template | TypedTemplate]:
         terms = self._blocks.terms(TEMPLATES, self._columns[TEMPLATES])
-        templates = [Template.decode(text, self._what()) for text in terms.to_pylist()]
-        for name in {name for template in templates for name in template.columns}:
+        return list(map(self._decoded, terms.to_pylist()))
+
+    def _decoded(self, text: str) -> Template | TypedTemplate:
+        if text.startswith(LAYOUT_START):
+            with self._using():
+                return typed_template(text)
+        template = Template.decode(text, self._what())
+        for name in template.columns:
             if name not in self._columns:
                 raise corrupt(f"{self._what()} refers to the missing column {name!r}")
-        return templates
+        return template
 
     def _made(self, rows: Rows) -> pa.Array:
         """Builds documents with Arrow, one template at a time, and returns them in row order."""
@@ -186,7 +209,7 @@ class DocumentReader:
 
     def _rendered(self, number: int, rows: Rows) -> pa.Array:
         template = self._template(number)
-        columns = {name: self._column(name, rows) for name in template.columns}
+        columns = {name: self._column(name, rows) for name in self._needs(number)}
         with self._using():
             return template.render(columns, len(rows))
 
@@ -194,7 +217,7 @@ class DocumentReader:
         parts = self._pages.column(name, rows)
         return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
-    def _template(self, number: int) -> Template:
+    def _template(self, number: int) -> Template | TypedTemplate:
         if not 0 <= number < len(self._templates):
             raise corrupt(f"{self._what()} is missing")
         return self._templates[number]

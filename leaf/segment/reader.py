@@ -277,7 +277,7 @@ class Segment:
                 for name in names
                 if not self.zones(name)[zone].empty
             }
-            yield pa.table({**columns, DOCUMENTS: self.documents(zone)})
+            yield pa.table(columns | self._documents.as_pushed(zone))
 
     def column(self, name: str, rows: Rows | range | None) -> pa.ChunkedArray:
         """Reads a column's values in the given ascending rows, or in all rows if ``rows`` is None.

@@ -54,12 +54,22 @@ class Documents:
     texts: pa.Array | None
 
 
-def templated(documents: pa.Array, fields: Mapping[str, pa.Array]) -> Documents:
-    """Chooses how to store each document: as a template if possible, otherwise as text."""
+def templated(
+    documents: pa.Array, fields: Mapping[str, pa.Array], layouts: pa.DictionaryArray | None = None
+) -> Documents:
+    """Chooses how to store each document: as a template if possible, otherwise as text.
+
+    The layout of a row that has no text is stored as its template.
+    """
+    if layouts is not None:
+        documents = pc.if_else(layouts.is_null(), documents, None)
     numbers, templates = _Search(documents, fields).run()
-    if not templates:
-        return Documents(None, documents)
     texts = [template.encode() for template in templates]
+    if layouts is not None:
+        numbers[validity(layouts)] = len(texts) + np.asarray(layouts.indices.drop_null())
+        texts += layouts.dictionary.to_pylist()
+    if not texts:
+        return Documents(None, documents)
     order = sorted(range(len(texts)), key=texts.__getitem__)
     ranks = np.empty(len(texts) + 1, dtype=np.int32)
     ranks[order] = np.arange(len(texts), dtype=np.int32)
@@ -134,6 +144,8 @@ def _groups(fields: Mapping[str, pa.Array], candidates: Rows, rows_count: int) -
     The sets are compared by hash. A hash collision combines two groups, which is harmless: some
     templates are then tried on rows that they can't match.
     """
+    if len(candidates) < GROUP_ROWS_MIN:
+        return []
     keys = np.zeros(rows_count, dtype=np.uint64)
     factor = 1
     for values in fields.values():

@@ -16,7 +16,7 @@ from alder.catalog.schema import Schema
 from alder.runtime.store.rocksdb import Batch
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, StreamRecord
-from leaf.rows.digests import combined, digest_rows
+from leaf.rows.digests import combined, digest_rows, origins, seeds_of
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import PushHeader
 from leaf.rows.pushed_rows import PushedRows, is_deletion, times_of, with_fields_of
@@ -201,8 +201,7 @@ def counted(
     is True if the push adds a block of tombstones. ``late`` is the number of rows that had already
     expired on arrival.
     """
-    documents = parsed.table.column("_doc")
-    digest = digest_rows(push.source, push.partition, parsed.places, documents)
+    digest = digest_rows(seeds_of(parsed.places, origins([push.key])[0]), parsed.table)
     return replace(
         before,
         block_next=before.block_next + 1,

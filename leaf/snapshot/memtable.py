@@ -23,6 +23,8 @@ from zlib_ng.zlib_ng import crc32
 
 from alder.common_errors import corrupt, unsupported
 from alder.contract.arrow_ipc import exceeds, from_bytes, to_bytes
+from alder.contract.row_layout import LAYOUTS
+from leaf.format.typed_documents import written_documents
 from leaf.format.zonemap import Zone, joined_zone, zone_of
 from leaf.rows.row_ids import last_row_ids
 from leaf.rows.tombstones import is_member
@@ -30,7 +32,8 @@ from leaf.segment.members import Members
 from leaf.snapshot.tail_members import TailMembers
 
 _HEADER: Final = struct.Struct(">BIqqI")
-TAIL_FORMAT: Final = 1
+TAIL_FORMAT: Final = 2
+"""The version of a block with row layouts. Other blocks have version 1."""
 _NUMBERS: Final = itertools.count()
 MERGED_BYTES_MAX: Final = 16 << 20
 """Chunks are merged only up to this size. Beyond it, merging costs more than queries gain."""
@@ -51,7 +54,8 @@ class TailBlock:
         """Serializes the block for storage, with a header and a checksum."""
         compression = "lz4" if exceeds(self.table, COMPRESSED_BYTES_MIN) else None
         payload = to_bytes(self.table, compression)
-        head = _HEADER.pack(TAIL_FORMAT, self.stream, self.from_offset, self.to_offset, 0)
+        version = TAIL_FORMAT if self.table.schema.get_field_index(LAYOUTS) >= 0 else 1
+        head = _HEADER.pack(version, self.stream, self.from_offset, self.to_offset, 0)
         checksum = crc32(payload, crc32(head))
         return head[:-4] + checksum.to_bytes(4, "big") + payload
 
@@ -61,7 +65,7 @@ class TailBlock:
         if len(data) < _HEADER.size:
             raise corrupt("a stored block of the live tail is truncated")
         version, stream, from_offset, to_offset, checksum = _HEADER.unpack_from(data)
-        if version != TAIL_FORMAT:
+        if not 1 <= version <= TAIL_FORMAT:
             raise unsupported(
                 f"a block of the live tail is stored in format {version}, but this version of "
                 f"Alder supports format {TAIL_FORMAT}; run the version that wrote it"
@@ -109,6 +113,13 @@ class MemtableChunk:
     def has(self, column: str) -> bool:
         """True if the chunk's table has a column with the given name."""
         return bool(self.table.schema.get_field_index(column) >= 0)
+
+    def column(self, name: str, rows: NDArray[np.int64] | None) -> pa.ChunkedArray:
+        """Reads a column that the chunk has, in the given rows or in all."""
+        if name == "_doc" and self.has(LAYOUTS):
+            return written_documents(self.table if rows is None else self.table.take(rows))
+        column = self.table.column(name)
+        return column if rows is None else column.take(pa.array(rows))
 
     def members(self, field: str) -> Members:
         """The members of a field's lists. The chunk need not have the field."""

@@ -211,9 +211,6 @@ def stored_column(selected: SelectedRows, name: str) -> pa.ChunkedArray:
     part = selected.part
     if not part.has(name):
         return pa.chunked_array([pa.nulls(selected.rows_count, column_type(name))])
-    if isinstance(part, MemtableChunk):
-        column = part.table.column(name)
-        return column if selected.rows is None else column.take(pa.array(selected.rows))
     return part.column(name, selected.rows)
 
 

@@ -26,7 +26,6 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
 from leaf.rows.digests import (
-    Hashes,
     combined,
     group_sums,
     origins,
@@ -36,6 +35,7 @@ from leaf.rows.digests import (
 )
 from leaf.rows.row_ids import PLACE_BITS, RowIds, Streams, cut_ends, places_of, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock, before, is_member
+from leaf.rows.value_hashes import Hashes
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from alder.catalog.field_types import column_name
 from alder.catalog.paths import RECORD_FIELDS, split
 from tailer.decode.engine import Engine
+from tailer.decode.model import Mask
 from tailer.rows.rules import Read, Rules
 
 _SIMPLE_TAGS: Final = ("string", "int", "bool")
@@ -55,6 +56,14 @@ def deletes_key(
         for tag in ("bool", "int", "float"):
             flags = pc.coalesce(flags, _column(columns, tag, path))
     return pc.is_in(pc.utf8_lower(flags), pa.array(sorted(rules.deleting)))
+
+
+def has_simple_value(path: str, columns: pa.Table) -> Mask:
+    """The rows whose value at a path is read from a column, and not from the document."""
+    found = np.zeros(columns.num_rows, np.bool_)
+    for name in {column_name(tag, path) for tag in _SIMPLE_TAGS} & set(columns.column_names):
+        found |= columns.column(name).is_valid().to_numpy()
+    return found
 
 
 def _column(columns: pa.Table, tag: str, path: str) -> pa.Array:

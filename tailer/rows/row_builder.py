@@ -18,14 +18,17 @@ from alder.catalog.schema import FirstSeen
 from alder.catalog.slots import slots_of_offsets
 from alder.contract.arrow_ipc import exceeds
 from alder.contract.change_events import CHANGE
+from alder.contract.row_layout import LAYOUTS
 from tailer.decode import Decoded, JsonDecoder, TableDecoder
 from tailer.decode.engine import Engine
 from tailer.decode.json.sent_types import with_sent_types
+from tailer.decode.typed.json_columns import has_json_columns
+from tailer.decode.typed.layouts import row_layouts
 from tailer.rows.debezium import no_version, unwrapped
 from tailer.rows.deletes import Split, split_deletes
 from tailer.rows.event_time import event_times
-from tailer.rows.path_values import deletes_key, json_texts, key_texts
-from tailer.rows.routing import EVERY_SLOT, Slots, slots_of_rows
+from tailer.rows.path_values import deletes_key, has_simple_value, json_texts, key_texts
+from tailer.rows.routing import EVERY_SLOT, Slots, slots_of_rows, take_rows
 from tailer.rows.rules import rules_of
 from tailer.rows.versions import version_numbers
 from tailer.settings import TailerSettings
@@ -150,11 +153,8 @@ class RowBuilder:
 
     def _decode(self, raw: RawBatch) -> tuple[Decoded, pa.Array]:
         if isinstance(raw.records, pa.Table):
-            decoded = self._tables.decode(raw.records)
-            docs = _one_array(self._tables.documents(raw.records), pa.string())
-        else:
-            decoded = self._decoder.decode(raw.records)
-            docs = raw.records
+            return self._decode_typed(raw.records)
+        decoded, docs = self._decoder.decode(raw.records), raw.records
         if len(decoded.kept) < len(docs):
             docs = docs.take(pa.array(decoded.kept))
         docs = docs.cast(pa.string())
@@ -164,6 +164,35 @@ class RowBuilder:
         if raw.columns is not None:
             decoded = replace(decoded, batch=_beside(decoded, raw.columns))
         return decoded, docs
+
+    def _decode_typed(self, records: pa.Table) -> tuple[Decoded, pa.Array]:
+        """Decodes a table. A row gets either its text, or a layout and an empty text."""
+        decoded = self._tables.decode(records)
+        layouts = self._layouts(records, decoded)
+        if layouts is None:
+            return decoded, self._texts(records, decoded.kept)
+        docs, has_text = pa.repeat("", len(layouts)), layouts.is_null()
+        if has_text.true_count:
+            texts = self._texts(records, decoded.kept[np.asarray(has_text)])
+            docs = pc.replace_with_mask(docs, has_text, texts)
+        return replace(decoded, batch=decoded.batch.append_column(LAYOUTS, layouts)), docs
+
+    def _layouts(self, records: pa.Table, decoded: Decoded) -> pa.DictionaryArray | None:
+        spec = self._spec
+        reads_texts = spec.merge or spec.version_path or spec.deleted_path
+        if reads_texts or not self._rules.row_layouts or has_json_columns(records):
+            return None
+        wanted = np.ones(len(decoded.kept), np.bool_)
+        if path := spec.key_path or spec.shard_by_path:
+            wanted = has_simple_value(path, decoded.batch)
+        return row_layouts(records, decoded, wanted)
+
+    def _texts(self, records: pa.Table, rows: NDArray[np.int64]) -> pa.Array:
+        try:
+            chosen = take_rows(records, rows)
+        except pa.ArrowNotImplementedError:  # For example, run-end encoded columns.
+            return _one_array(self._tables.documents(records), pa.string()).take(rows)
+        return _one_array(self._tables.documents(chosen), pa.string())
 
     def _table(
         self, raw: RawBatch, decoded: Decoded, docs: pa.Array

@@ -42,7 +42,8 @@ class Rules:
     key goes to quarantine. If ``exact_changes`` is set, Debezium's decimals stay exact, its
     infinite times become times, and truncate events, MongoDB's events and snapshots without a
     version are read. If ``distinct_paths`` is set, the limit on a document's keys counts each path
-    once, however often it repeats in a list.
+    once, however often it repeats in a list. If ``row_layouts`` is set, typed rows are sent without
+    their text, which changes their digests.
     """
 
     text_at: Read
@@ -56,6 +57,7 @@ class Rules:
     strict_record_keys: bool = False
     exact_changes: bool = False
     distinct_paths: bool = False
+    row_layouts: bool = False
 
 
 def rules_of(version: int, envelope: str = "") -> Rules:
@@ -117,4 +119,5 @@ _RULES_1: Final = Rules(
 _RULES_2: Final = replace(_RULES_1, strict_record_keys=True)
 _RULES_3: Final = replace(_RULES_2, text_versions=ordered_versions, exact_changes=True)
 _RULES_4: Final = replace(_RULES_3, distinct_paths=True)
-_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4)
+_RULES_5: Final = replace(_RULES_4, row_layouts=True)
+_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4, _RULES_5)

@@ -15,15 +15,18 @@ import tempfile
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+import pyarrow.parquet as pq
 from release_data import (
     COLLECTIONS,
     DEFINITIONS,
     FILES,
+    PARQUET,
     QUESTIONS,
     TYPED,
     deep_event,
     documents,
     sales,
+    visits,
 )
 from release_folder import (
     ANSWERS,
@@ -65,6 +68,9 @@ def merged(connection: Connection, root: Path) -> None:
     eventually(lambda: connection.status().rows(FILES) == 60, "the reading of a file")
     connection.change_sources(FILES, paused=True)
     connection.create_collection(TYPED)
+    pq.write_table(visits(range(50)), root / "visits-1.parquet")
+    connection.create_collection(PARQUET, source_urls=[f"file://{root}/visits-*.parquet"])
+    eventually(lambda: connection.status().rows(PARQUET) == 50, "the reading of Parquet")
     _grow(connection, range(100))
     for sql in DEFINITIONS:
         connection.execute(sql)
@@ -105,6 +111,9 @@ def granted(connection: Connection, root: Path) -> None:
 def live(connection: Connection, root: Path) -> None:
     """Adds rows that stay in the live tail."""
     _grow(connection, range(300, 320))
+    pq.write_table(visits(range(50, 70)), root / "visits-2.parquet")
+    eventually(lambda: connection.status().rows(PARQUET) == 70, "the reading of Parquet")
+    connection.change_sources(PARQUET, paused=True)
 
 
 STAGES: tuple[tuple[Step, str], ...] = (

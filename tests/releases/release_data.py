@@ -5,7 +5,7 @@ so that the next release's data includes it.
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 
@@ -59,6 +59,8 @@ COLLECTIONS = {
 }
 FILES = "readings"
 """An additional collection, whose source is a file instead of the log."""
+PARQUET = "visits"
+"""An additional collection from Parquet files, whose rows are stored without text."""
 TYPED = "sales"
 """An additional collection, of rows with types that JSON lacks."""
 
@@ -75,7 +77,7 @@ DEFINITIONS = (
 QUESTIONS = (
     *(
         f"SELECT count(*), md5(string_agg(_id || _doc, ' ' ORDER BY _id)) FROM {name}"
-        for name in (*COLLECTIONS, FILES, TYPED)
+        for name in (*COLLECTIONS, FILES, PARQUET, TYPED)
     ),
     "SELECT day, sum(price), min(made), max(sale.code) FROM sales "
     "GROUP BY day ORDER BY day LIMIT 5",
@@ -222,6 +224,11 @@ def sales(numbers: Iterable[int]) -> pa.Table:
         for n in numbers
     ]
     return pa.Table.from_pylist(rows, SALE)
+
+
+def visits(numbers: Sequence[int]) -> pa.Table:
+    extra = [{"name": NAMES[n % 5], "shares": [n / 7, None]} if n % 4 else None for n in numbers]
+    return sales(numbers).drop_columns("sale").append_column("extra", pa.array(extra))
 
 
 def moment(n: int, year: int = 2026) -> str:

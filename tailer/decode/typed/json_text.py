@@ -39,7 +39,7 @@ def json_texts(column: pa.Array, engine: Engine) -> pa.Array:
     rows = [
         row
         for row in np.flatnonzero(alarmed.to_numpy(zero_copy_only=False)).tolist()
-        if not _is_finite(column[row].as_py())
+        if not _is_finite(column[row])
     ]
     if not rows:
         return texts
@@ -81,13 +81,20 @@ def _has(kind: pa.DataType, is_kind: Callable[[pa.DataType], bool]) -> bool:
     return is_kind(kind) or any(_has(part, is_kind) for part in inside)
 
 
-def _is_finite(value: object) -> bool:
-    """True if the value contains no NaN or infinite float."""
-    if isinstance(value, dict):
-        return all(map(_is_finite, value.values()))
-    if isinstance(value, list):
-        return all(map(_is_finite, value))
-    return not isinstance(value, float) or math.isfinite(value)
+def _is_finite(value: pa.Scalar) -> bool:
+    """True if the value contains no NaN or infinite float.
+
+    It converts only floats, because Python can't represent every time.
+    """
+    if not value.is_valid or not _has(value.type, pa.types.is_floating):
+        return True
+    if isinstance(value, pa.StructScalar):
+        return all(_is_finite(value[index]) for index in range(len(value)))
+    if isinstance(value, pa.ListScalar):
+        return all(map(_is_finite, value.values))
+    if pa.types.is_floating(value.type):
+        return math.isfinite(value.as_py())
+    return _is_finite(value.value)
 
 
 def _text(value: pa.Scalar) -> str:

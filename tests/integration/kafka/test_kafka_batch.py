@@ -23,6 +23,7 @@ import pytest
 from deployment import Deployment, standalone
 from documents import generated
 from kafka_cluster import KafkaCluster
+from leaf_model import text_digest
 from waiting import eventually
 
 from alder.catalog.field_types import quote
@@ -30,7 +31,7 @@ from alder.catalog.positions import PositionVector
 from alder.client import Connection
 from alder.rpc.clients import open_channel, verify_client
 from alder.v1 import proof_pb2
-from leaf.rows.digests import combined, digest_rows
+from leaf.rows.digests import combined
 
 EVENTS: Final = 8_000
 EVENTS_LONG: Final = 100_000
@@ -133,7 +134,7 @@ def births(connection: Connection, collection: str, source: str) -> str:
         part = rows.filter(pa.compute.equal(rows["_partition"], number))
         offsets = part["_offset"].to_numpy()
         assert offsets.tolist() == list(range(len(offsets)))
-        total = combined(total, digest_rows(source, number, offsets, part["_doc"]))
+        total = combined(total, text_digest(source, number, offsets, part["_doc"]))
     return f"{total:032x}"
 
 
@@ -187,7 +188,9 @@ def check_equal(target: str, connection: Connection, urls: Mapping[str, str], se
     for name, url in urls.items():
         source = "kafka1" if url.startswith("kafka") else "file1"
         own = kept_digest(target, connection, name)
-        assert own == births(connection, name, source), f"seed {seed}: {name}"
+        # The running digest of typed rows covers their values instead of their text.
+        is_of_texts = own == births(connection, name, source)
+        assert is_of_texts != url.endswith(".parquet"), f"seed {seed}: {name}"
         found[name] = births(connection, name, "any"), columns(connection, name)
     first, *others = found
     assert len(found[first][1]) > 9

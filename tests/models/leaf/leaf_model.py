@@ -18,6 +18,7 @@ from alder.catalog.positions import PositionVector
 from alder.contract.arrow_ipc import join_chunks, to_bytes
 from alder.v1 import leaf_pb2
 from leaf.query.shard_read import horizon_of
+from leaf.rows.digests import digest_rows, origins, seeds_of
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from leaf.snapshot.selection import ColumnNeeds, parts_of, select_alive, selected_table
@@ -191,6 +192,12 @@ async def ask(
         if response.HasField("trailer"):
             trailer = response.trailer
     return join_chunks(parts), trailer
+
+
+def text_digest(source, partition, offsets, documents):
+    """The digest of rows of one partition that have their text."""
+    seeds = seeds_of(offsets, origins([(source, partition)])[0])
+    return digest_rows(seeds, pa.table({"_doc": documents}))
 
 
 def content(view: ShardView, cut: PositionVector | None = None) -> list[tuple[int, int, str]]:

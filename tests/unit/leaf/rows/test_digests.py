@@ -7,8 +7,9 @@ import pyarrow as pa
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from leaf_model import text_digest
 
-from leaf.rows.digests import MODULUS, combined, digest_rows, to_hex
+from leaf.rows.digests import MODULUS, combined, to_hex
 
 Rows = list[tuple[int, str | None]]
 
@@ -16,7 +17,7 @@ Rows = list[tuple[int, str | None]]
 def digest(rows: Rows, source: str = "log", partition: int = 0) -> int:
     offsets = np.asarray([offset for offset, _ in rows], np.int64)
     documents = pa.chunked_array([pa.array([text for _, text in rows], pa.string())])
-    return digest_rows(source, partition, offsets, documents)
+    return text_digest(source, partition, offsets, documents)
 
 
 @given(

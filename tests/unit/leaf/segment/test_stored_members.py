@@ -18,7 +18,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store
 from alder.sql.spellings import spellings_of
 from leaf.format import keyspace, shredding
-from leaf.format.frame import BASE_VERSION, FRAME_FORMAT, payload_bytes
+from leaf.format.frame import BASE_VERSION, LISTS_VERSION, payload_bytes
 from leaf.format.pages import encode_page
 from leaf.format.segment_meta import META_SUFFIX, PAGE, decode_meta, suffix
 from leaf.format.shredding import extract, path_of
@@ -187,7 +187,7 @@ def test_an_old_segment_is_converted_and_then_nothing_is_parsed(segments, parsed
     members.column(f"text:{E}", elements)
     assert parsed == [len(expected)]
     versions = [one.blocks.block(keyspace.COLUMNS, META_SUFFIX)[0] for one in (old, merged)]
-    assert versions == [BASE_VERSION, FRAME_FORMAT]
+    assert versions == [BASE_VERSION, LISTS_VERSION]
 
 
 def test_a_shard_converts_old_segments_once_and_limits_merged_elements(tmp_path, monkeypatch):
@@ -232,7 +232,7 @@ def test_only_the_floats_of_members_are_scaled(segments, monkeypatch, whole_byte
 
 
 def test_a_few_long_lists_are_stored_and_a_few_short_ones_are_not():
-    for length, version in ((10_000, FRAME_FORMAT), (10, BASE_VERSION)):
+    for length, version in ((10_000, LISTS_VERSION), (10, BASE_VERSION)):
         sealed = builder.seal([table_of([json.dumps([{"sku": "s"}] * length)] * 3)])
         assert sealed.blocks[-1].value[0] == version
 

@@ -16,7 +16,7 @@ import pytest
 import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from leaf_model import quarantine_bytes, rows_bytes
+from leaf_model import quarantine_bytes, rows_bytes, text_digest
 from lifecycle_model import SETTINGS, Model, Replica, rows_of
 from shard_model import seal_now, shard_at
 
@@ -24,7 +24,7 @@ from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from leaf.format import keyspace
 from leaf.query.shard_read import horizon_of
-from leaf.rows.digests import combined, digest_rows, group_sums, pair_hashes
+from leaf.rows.digests import combined, group_sums, pair_hashes
 from leaf.rows.push_acceptance import PushHeader
 from leaf.shard.shard import Shard
 from leaf.verify.range_digests import Floor, Range, RangeReader, RangeReport
@@ -107,7 +107,7 @@ def test_range_digests_match_a_simple_model(
             if one.begin <= n < one.end and n < at[one.key]
         }
         documents = pa.chunked_array([pa.array(mine.values(), pa.string())])
-        digest = digest_rows("log", partition, np.asarray([*mine], np.int64), documents)
+        digest = text_digest("log", partition, np.asarray([*mine], np.int64), documents)
         expected.append((len(mine), digest))
     assert rows_of_range(read(shard, asked, at)) == expected
     whole = [Range(("log", number), 0, 1_000) for number in (0, 1)]

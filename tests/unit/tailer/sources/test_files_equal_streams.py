@@ -15,9 +15,10 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from leaf_model import text_digest
 from pyarrow import orc
 
-from leaf.rows.digests import combined, digest_rows
+from leaf.rows.digests import combined
 from tailer.decode import DecodeLimits, JsonDecoder, TableDecoder
 from tailer.rows.row_builder import RowBuilder, RowSpec
 from tailer.settings import TailerSettings
@@ -99,7 +100,7 @@ def load(path: Path, limits: ReadLimits, settings: TailerSettings) -> tuple[int,
                 for part in builder.build(raw):
                     table = part.table
                     offsets = table.column("_offset").to_numpy()
-                    digest = combined(digest, digest_rows("file1", 0, offsets, table["_doc"]))
+                    digest = combined(digest, text_digest("file1", 0, offsets, table["_doc"]))
                     rows.extend(filled(row) for row in table.to_pylist())
                 offset = raw.end
 
