@@ -45,10 +45,17 @@ class StoreMark:
         self._write, self._size_bytes, name = _read(store / MARK_FILE)
         self._manifest = store / name
         self._inode = 0
+        if name:
+            self.check_manifest()
+
+    def check_manifest(self) -> None:
+        """Raises AlderError(CORRUPT) if the manifest of the closed store is too short."""
         with suppress(FileNotFoundError):
-            if name and (found := self._manifest.stat().st_size) < self._size_bytes:
+            if (found := self._manifest.stat().st_size) < self._size_bytes:
+                name = self._manifest.name
                 raise damaged(
-                    store, f"{name} was truncated: it has {found} bytes, and had {self._size_bytes}"
+                    self._store,
+                    f"{name} was truncated: it has {found} bytes, and had {self._size_bytes}",
                 )
 
     def check(self, last_write: int) -> None:

@@ -3,7 +3,7 @@
 No other folder imports rocksdict. These rules avoid the pitfalls:
 
 - Keys and values are always bytes (raw mode).
-- Column families are fixed when a store is opened, and their handles live as long as the store.
+- Column families are fixed when a store is opened, and their handles never leave the store.
 - Scans compare each key with the end of the range themselves. rocksdict's own iterator bounds stop
   working once Python has freed the bytes of the bounds.
 - Writes are synced by a separate ``flush_wal``. A write with ``sync`` would hold the GIL during the
@@ -11,8 +11,9 @@ No other folder imports rocksdict. These rules avoid the pitfalls:
 """
 
 import stat
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -40,6 +41,7 @@ from alder.runtime.store.options import (
     read_options,
     unlogged_options,
 )
+from alder.runtime.store.suspension import Suspension
 
 _DEFAULT: Final = "default"
 _BLOB_GC: Final = "enable_blob_garbage_collection"
@@ -54,21 +56,25 @@ class Batch:
 
     def put(self, family: str, key: bytes, value: bytes) -> None:
         """Sets a key."""
-        self.raw.put(key, value, self._store.handle(family))
+        self._store.with_handle(family, self.raw.put, key, value)
 
     def put_all(self, family: str, values: Mapping[bytes, bytes]) -> None:
         """Sets the values of many keys. This is faster than one :meth:`put` per key."""
-        put, handle = self.raw.put, self._store.handle(family)
+        if values:
+            self._store.with_handle(family, self._put_all, values)
+
+    def _put_all(self, values: Mapping[bytes, bytes], handle: ColumnFamily) -> None:
+        put = self.raw.put
         for key, value in values.items():
             put(key, value, handle)
 
     def delete(self, family: str, key: bytes) -> None:
         """Removes a key, if it is there."""
-        self.raw.delete(key, self._store.handle(family))
+        self._store.with_handle(family, self.raw.delete, key)
 
     def delete_range(self, family: str, begin: bytes, end: bytes) -> None:
         """Removes the keys in ``[begin, end)``."""
-        self.raw.delete_range(begin, end, self._store.handle(family))
+        self._store.with_handle(family, self.raw.delete_range, begin, end)
 
     @property
     def size_bytes(self) -> int:
@@ -114,27 +120,62 @@ class Store:
         access = AccessType.read_only() if read_only else AccessType.read_write()
         # By default sixteen threads are started for each family, which takes longer than they save.
         database.set_max_file_opening_threads(1)
-        with self._failing("opened"):
-            path.mkdir(parents=True, exist_ok=True)
-            self._mark = StoreMark(path, kept_open=strict_wal)
-            with unchanged_on_failure(path):
-                self._db = Rdict(str(path), database, {**options, _DEFAULT: default}, access)
-        self._families: dict[str, Rdict] = {
-            name: self._db.get_column_family(name) for name in families
-        }
-        self._handles: dict[str, ColumnFamily] = {
-            name: self._db.get_column_family_handle(name) for name in families
-        }
+        self._open_database = partial(
+            Rdict, str(path), database, {**options, _DEFAULT: default}, access
+        )
+        self._names = tuple(families)
+        self._suspension = Suspension(path / LOCK_FILE)
+        self._is_closed = False
         self._unlogged = unlogged_options()
         self._logged = 0
         """A lower bound for the sequence number of the last write to the write-ahead log."""
+        with self._failing("opened"):
+            path.mkdir(parents=True, exist_ok=True)
+            self._mark = StoreMark(path, kept_open=strict_wal)
+            self._open()
         if not read_only:
             self._check_whole()
 
-    def handle(self, family: str) -> ColumnFamily:
-        """Returns rocksdict's handle for a column family."""
+    def _open(self) -> None:
+        with unchanged_on_failure(self._path):
+            self._db = self._open_database()
+        self._families = {name: self._db.get_column_family(name) for name in self._names}
+        self._handles = {name: self._db.get_column_family_handle(name) for name in self._names}
+
+    def _reopen(self) -> None:
+        with self._failing("opened"):
+            self._mark.check_in_place()
+            self._mark.check_manifest()
+            self._open()
+        self._check_whole()
+
+    @property
+    def is_suspended(self) -> bool:
+        """True from :meth:`suspend` until the next use."""
+        return self._suspension.is_suspended
+
+    def is_idle(self, idle_s: float) -> bool:
+        """True if :meth:`suspend` would close the store's files. Never blocks."""
+        return not self.has_failed and self._suspension.is_idle(idle_s)
+
+    def suspend(self, idle_s: float) -> None:
+        """Closes the files of a store that was not used for ``idle_s``, until its next use.
+
+        Raises the errors of :meth:`write`.
+        """
+        self._suspension.suspend(idle_s, self._make_durable, self._release)
+
+    def with_handle(self, family: str, call: Callable[..., None], *arguments: object) -> None:
+        """Calls a function with rocksdict's handle for a column family as the last argument.
+
+        The function must not keep the handle, which would keep a suspended store's files open.
+        """
         self._check_open()
-        return self._handles[family]
+        self._suspension.begin_use(self._reopen)
+        try:
+            call(*arguments, self._handles[family])
+        finally:
+            self._suspension.end_use()
 
     def batch(self) -> Batch:
         """A new batch."""
@@ -202,7 +243,7 @@ class Store:
 
     def flush_all(self) -> None:
         """Flushes all write buffers to data files. Releases the GIL."""
-        for family in self._families:
+        for family in self._names:
             self.flush(family)
 
     def checkpoint(self, target: Path) -> None:
@@ -212,19 +253,20 @@ class Store:
         """
         # RocksDB would flush by itself, but while holding the GIL.
         self.flush_all()
-        with self._failing("copied"):
+        with self._using("copied"):
             target.parent.mkdir(parents=True, exist_ok=True)
             Checkpoint(self._db).create_checkpoint(str(target))
 
     def fingerprint(self) -> bytes:
         """An identifier that survives reopening the store, but differs for a copy of its files."""
         # The lock file is never written, and no program can copy a file's ctime.
-        with self._reading():
+        with self._failing("read"):
             return b"%d" % (self._path / LOCK_FILE).stat().st_ctime_ns
 
     def check_in_place(self) -> None:
         """Raises AlderError(UNAVAILABLE) if the store's directory is gone or was replaced."""
-        with self._reading():
+        self._check_open()
+        with self._failing("read"):
             self._mark.check_in_place()
 
     def get(self, family: str, key: bytes) -> bytes | None:
@@ -297,10 +339,17 @@ class Store:
         still closes the store.
         """
         try:
-            self.sync()
-            self.flush_all()
+            if not self.is_suspended:
+                self._make_durable()
         finally:
-            self._release()
+            self._is_closed = True
+            self._suspension.unlock()
+            if not self.is_suspended:
+                self._release()
+
+    def _make_durable(self) -> None:
+        self.sync()
+        self.flush_all()
 
     def _check_whole(self) -> None:
         try:
@@ -322,16 +371,24 @@ class Store:
                 closing.callback(opened.close)
 
     def _check_open(self) -> None:
-        if not self._handles:
+        if self._is_closed:
             raise unavailable(f"the store {self._path.name} is closed")
 
     def _reading(self) -> AbstractContextManager[None]:
-        self._check_open()
-        return self._failing("read")
+        return self._using("read")
 
     def _writing(self) -> AbstractContextManager[None]:
+        return self._using("written")
+
+    @contextmanager
+    def _using(self, done: str) -> Iterator[None]:
         self._check_open()
-        return self._failing("written")
+        self._suspension.begin_use(self._reopen)
+        try:
+            with self._failing(done):
+                yield
+        finally:
+            self._suspension.end_use()
 
     @contextmanager
     def _failing(self, done: str) -> Iterator[None]:
