@@ -36,6 +36,9 @@ _REMEMBERED: Final = 0.999
 """In small batches, the hit count of each document template decays by this factor per row."""
 _FIT_ROWS_MIN: Final = 32
 """With fewer candidate rows than this, parsing is faster than matching a document template."""
+_USEFUL_SHARE: Final = 16
+"""Matching a large batch pays if at least 1/N of its rows fit a template."""
+_PAUSE_MAX: Final = 16
 _BLOCK_BYTES: Final = 1 << 16
 _WINDOW_BYTES: Final = 32
 """The fixed text of a document template is compared in pieces of this many bytes."""
@@ -70,10 +73,16 @@ class Shapes:
         self._engine = engine
         self._rows_min = rows_min
         self._known: dict[Shape, _Known] = {}
+        self._misses = 0
+        """For how many large batches in a row matching did not pay."""
+        self._pause = 0
+        """How many large batches are left to the parser before matching is tried again."""
 
     def learn(self, documents: pa.Array, rows: RowIndices) -> None:
         """Learns templates from a sample of the rows that no known template matched."""
         few = len(documents) < self._rows_min
+        if self._pause and not few:
+            return
         step = max(1, len(rows) // (_SAMPLE_FEW_ROWS if few else _SAMPLE_ROWS))
         for document in documents.take(pa.array(rows[::step])).to_pylist():
             shape = shape_of(document.rstrip(_LINE_END), self._structure.root)
@@ -86,11 +95,18 @@ class Shapes:
 
     def decode(self, documents: pa.Array) -> Part:
         """Decodes the documents that match a known template. All documents must be valid UTF-8."""
+        if self._pause and len(documents) >= self._rows_min:
+            self._pause -= 1
+            return NOTHING
         if not self._known or not len(documents):
             return NOTHING
         if len(documents) < self._rows_min:
             return self._few(documents.to_pylist())
-        return self._many(*text_buffer(documents))
+        part = self._many(*text_buffer(documents))
+        self._misses = 0 if _USEFUL_SHARE * len(part.rows) >= len(documents) else self._misses + 1
+        # One miss may only mean that the documents have changed.
+        self._pause = min(max(0, self._misses - 1) ** 2, _PAUSE_MAX)
+        return part
 
     def _few(self, documents: Sequence[bytes]) -> Part:
         """Matches the documents of a small batch one by one, with regular expressions.

@@ -11,7 +11,8 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from itertools import filterfalse
+from functools import lru_cache
+from itertools import compress, filterfalse
 from typing import Final
 
 import numpy as np
@@ -23,6 +24,8 @@ from tailer.decode.parts import Part
 
 _POINT: Final = ord(".")
 Cell = bytes | int | float | bool | tuple[bytes, ...]
+_Cells = tuple[list[int], Iterable[Cell]]
+"""Ascending rows, and their values in one column."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +56,7 @@ class FewRows:
         for row, document in enumerate(documents):
             self._left.setdefault(document.count(b'"'), []).append(row)
         self._rows: list[int] = []
-        self._cells: dict[str, dict[int, Cell]] = defaultdict(dict)
+        self._cells: dict[str, list[_Cells]] = defaultdict(list)
 
     def may_have(self, shape: Shape) -> bool:
         """Whether some unmatched row has as many quotes as the template, and so could match it."""
@@ -71,14 +74,19 @@ class FewRows:
     def part(self) -> Part:
         """The columns of the rows that were matched."""
         rows = sorted(self._rows)
-        columns = {
-            name: pa.array(list(map(cells.get, rows)), arrow_type(split_column_name(name)[0]))
-            for name, cells in self._cells.items()
-        }
+        columns = {}
+        for name, pieces in self._cells.items():
+            values: Iterable[Cell | None] = pieces[0][1]
+            if len(pieces[0][0]) < len(rows):
+                by_row: dict[int, Cell] = {}
+                for piece in pieces:
+                    by_row.update(zip(*piece, strict=True))
+                values = map(by_row.get, rows)
+            columns[name] = pa.array(list(values), _type_of(name))
         return Part(np.asarray(rows, dtype=np.int64), columns)
 
     def _add(self, shape: Shape, rows: list[int], matches: list[re.Match[bytes]]) -> None:
-        by_hole = list(zip(*(match.groups() for match in matches), strict=True))
+        by_hole = list(zip(*map(re.Match.groups, matches), strict=True))
         for name, hole in shape.strings:
             self._put(name, rows, by_hole[hole])
         for path, hole in shape.numbers:
@@ -96,15 +104,23 @@ class FewRows:
 
         The pattern accepts no exponent, and only integers that fit in 64 bits.
         """
-        ints, floats = column_name("int", path), column_name("float", path)
-        for row, text in zip(rows, texts, strict=True):
-            if _POINT in text:
-                self._cells[floats][row] = float(text)
-            else:
-                self._cells[ints][row] = int(text)
+        points = b"".join(texts).count(_POINT)
+        if not points:
+            self._put(column_name("int", path), rows, map(int, texts))
+        elif points == len(texts):
+            self._put(column_name("float", path), rows, map(float, texts))
+        else:
+            for is_float in (False, True):
+                mask = [(_POINT in text) == is_float for text in texts]
+                self._put_numbers(path, list(compress(rows, mask)), list(compress(texts, mask)))
 
     def _put(self, name: str, rows: list[int], cells: Iterable[Cell]) -> None:
-        self._cells[name].update(zip(rows, cells, strict=True))
+        self._cells[name].append((rows, cells))
+
+
+@lru_cache(maxsize=4096)
+def _type_of(column: str) -> pa.DataType:
+    return arrow_type(split_column_name(column)[0])
 
 
 def _spanned(match: re.Match[bytes], span: Span) -> bytes:

@@ -91,9 +91,9 @@ class _Splitter:
                 return _NO_LINES, ()
             refused = (self._oversize(),)
             block = block[end + 1 :]
-        finished, line_feed, rest = block.rpartition(b"\n")
-        lines = _lines(self._unfinished + finished) if line_feed else _NO_LINES
-        self._begin_line(rest if line_feed else self._unfinished + rest)
+        end = block.rfind(b"\n")
+        lines = _NO_LINES if end < 0 else _lines(self._unfinished + memoryview(block)[:end])
+        self._begin_line(self._unfinished + block if end < 0 else block[end + 1 :])
         self.next_line += len(lines)
         return lines, refused
 
@@ -150,10 +150,12 @@ def _lines(text: bytes) -> pa.Array:
     if b"\r" in text:
         text = text.replace(b"\r\n", b"\n").removesuffix(b"\r")
     feeds = np.flatnonzero(np.frombuffer(text, np.uint8) == ord("\n"))
-    ends = np.append(feeds, len(text)) - np.arange(len(feeds) + 1)
-    offsets = np.concatenate([[0], ends]).astype(np.int32)
-    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(text.replace(b"\n", b""))]
-    return pa.Array.from_buffers(pa.binary(), len(ends), buffers)
+    # Lines and line feeds alternate in this array, from which Arrow copies the lines.
+    offsets = np.empty(2 * len(feeds) + 2, np.int32)
+    offsets[0], offsets[1:-1:2], offsets[2::2], offsets[-1] = 0, feeds, feeds + 1, len(text)
+    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(text)]
+    pieces = pa.Array.from_buffers(pa.binary(), len(offsets) - 1, buffers)
+    return pieces.take(np.arange(0, len(pieces), 2))
 
 
 def _blank(lines: pa.Array) -> NDArray[np.bool_]:
