@@ -68,8 +68,10 @@ def offsets_buffer(lengths: NDArray[np.integer], total: int) -> pa.Buffer:
     return pa.py_buffer(offsets.astype(np.int32))
 
 
-def single_array(column: pa.ChunkedArray) -> pa.Array:
+def single_array(column: pa.Array | pa.ChunkedArray) -> pa.Array:
     """Converts a chunked array to a single array, without copying if it has only one chunk."""
+    if isinstance(column, pa.Array):
+        return column
     if column.num_chunks == 1:
         return column.chunk(0)
     return pa.concat_arrays(column.chunks) if column.num_chunks else pa.array([], column.type)
@@ -118,8 +120,33 @@ def _of_numbers(numbers: NDArray[Any], kind: pa.DataType) -> pa.Array:
 
 def validity(values: pa.Array) -> NDArray[np.bool_]:
     """Returns a mask that is True for each non-null value and False for each null."""
-    mask: NDArray[np.bool_] = values.is_valid().to_numpy(zero_copy_only=False)
-    return mask
+    if not values.null_count:
+        return np.ones(len(values), np.bool_)
+    flags = values.is_valid()
+    # Arrow's own conversion is ten times slower.
+    bits = np.frombuffer(flags.buffers()[1], np.uint8)[flags.offset // 8 :]
+    skipped = flags.offset % 8
+    return np.unpackbits(bits, count=skipped + len(flags), bitorder="little")[skipped:].view(bool)
+
+
+def without_nulls(values: pa.Array) -> pa.Array:
+    """Like ``drop_null``, but does not copy the bytes of strings if the nulls take none."""
+    if not values.null_count or not pa.types.is_string(values.type):
+        return values.drop_null()
+    _, offsets_data, data = values.buffers()
+    offsets = np.frombuffer(offsets_data, np.int32, len(values) + 1, 4 * values.offset)
+    valid = validity(values)
+    if ((offsets[1:] != offsets[:-1]) & ~valid).any():
+        return values.drop_null()
+    kept = offsets.take(np.append(np.flatnonzero(valid), len(values)))
+    return pa.Array.from_buffers(values.type, len(kept) - 1, [None, pa.py_buffer(kept), data])
+
+
+def valid_rows(values: pa.Array) -> NDArray[np.uint32]:
+    """The positions of the non-null values."""
+    if not values.null_count:
+        return np.arange(len(values), dtype=np.uint32)
+    return np.flatnonzero(validity(values)).astype(np.uint32)
 
 
 def _offsets(values: pa.Array, buffer: pa.Buffer | None) -> NDArray[np.int64]:

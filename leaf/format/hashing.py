@@ -14,6 +14,8 @@ from numpy.typing import NDArray
 from leaf.format.buffers import string_parts
 
 _WORD_BYTES: Final = 8
+_BLOCK_ROWS: Final = 8192
+"""Hashing passes over the strings once for each word, so they should fit into the CPU cache."""
 _WORDS_MAX: Final = 64
 _MULTIPLIER: Final = np.uint64(0x9E3779B97F4A7C15)
 _SHIFT: Final = np.uint64(29)
@@ -41,8 +43,12 @@ def hash_strings_wide(values: pa.Array) -> NDArray[np.uint64]:
 
     The upper 32 bits are the hash that :func:`hash_strings` returns.
     """
+    if len(values) > _BLOCK_ROWS:
+        blocks = (values.slice(at, _BLOCK_ROWS) for at in range(0, len(values), _BLOCK_ROWS))
+        return np.concatenate(list(map(hash_strings_wide, blocks)))
     offsets, data = string_parts(values)
-    begins, lengths = offsets[:-1], np.diff(offsets)
+    data = data[offsets[0] : offsets[-1]]
+    begins, lengths = offsets[:-1] - offsets[0], np.diff(offsets)
     state = lengths.astype(np.uint64) * _MULTIPLIER
     padded = np.concatenate([data, np.zeros(_WORD_BYTES, dtype=np.uint8)])
     words_at = np.ndarray((len(data) + 1,), "<u8", padded.data, strides=(1,))

@@ -9,6 +9,7 @@ and so on. The planes of the high bytes compress well.
 
 import struct
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final
 
 import numpy as np
@@ -20,19 +21,24 @@ HEADER: Final = struct.Struct(">?qqB")
 Integers = NDArray[np.int64]
 
 
-def encode_integers(values: Integers) -> bytes:
+def encode_integers(values: NDArray[np.signedinteger]) -> bytes:
     """Serializes a non-empty array of integers."""
     low, high = int(values.min()), int(values.max())
-    unsigned = values.view(np.uint64)
     width = _width(high - low)
-    if width and len(values) > 1 and high - low < 1 << 62:
-        steps = np.diff(values)
+    if width and high - low < 1 << 62 and _first_steps_width(values) < width:
+        steps = np.subtract(values[1:], values[:-1], dtype=np.int64)
         step_low, step_high = int(steps.min()), int(steps.max())
         step_width = _width(step_high - step_low)
         if step_width < width:
             head = HEADER.pack(True, step_low, int(values[0]), step_width)
-            return head + _planes((steps - step_low).view(np.uint64), step_width)
-    return HEADER.pack(False, low, 0, width) + _planes(unsigned - _wrapped(low), width)
+            return head + _planes(steps - step_low, step_width)
+    return HEADER.pack(False, low, 0, width) + _planes(values - low if low else values, width)
+
+
+def _first_steps_width(values: NDArray[np.signedinteger]) -> int:
+    """A lower bound on the width of the deltas, which rules them out for most columns."""
+    steps = [after - before for before, after in pairwise(values[:16].tolist())]
+    return _width(max(steps) - min(steps))
 
 
 def decode_integers(body: memoryview, count: int) -> Integers:
@@ -129,7 +135,7 @@ def integer_header(body: memoryview, count: int) -> tuple[bool, int, int, int]:
     return stepped, base, first, width
 
 
-def planes_of(values: NDArray[np.uint64]) -> tuple[int, bytes]:
+def planes_of(values: NDArray[np.unsignedinteger]) -> tuple[int, bytes]:
     """Serializes integers as byte planes: all lowest bytes, then all second bytes, and so on.
 
     Returns the number of bytes per value, and the serialized data. Values of one or two bytes are
@@ -163,12 +169,13 @@ def _stored(body: memoryview, count: int, width: int) -> NDArray[np.unsignedinte
     return values
 
 
-def _planes(values: NDArray[np.uint64], width: int) -> bytes:
+def _planes(values: NDArray[np.integer], width: int) -> bytes:
+    """Serializes the lowest ``width`` bytes of each value."""
     if width == 0:
         return b""
     if width in {1, 2}:
         return values.astype(f"<u{width}").tobytes()
-    parts = values.astype("<u8").view(np.uint8).reshape(len(values), 8)
+    parts = np.ascontiguousarray(values).view(np.uint8).reshape(len(values), -1)
     return np.ascontiguousarray(parts[:, :width].T).tobytes()
 
 

@@ -18,7 +18,14 @@ from numpy.typing import NDArray
 from alder.common_errors import corrupt
 from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.errors import AlderError
-from leaf.format.buffers import list_offsets, offsets_buffer, string_array, validity
+from leaf.format.buffers import (
+    list_offsets,
+    numbers_of,
+    offsets_buffer,
+    string_array,
+    validity,
+    without_nulls,
+)
 from leaf.format.floats import decode_floats, encode_floats
 from leaf.format.frame import framed, unframed
 from leaf.format.integers import decode_integers, encode_integers
@@ -51,13 +58,13 @@ def encode_pages(values: pa.Array, page_rows: int, may_scale: bool = False) -> l
     if not values.null_count or len(values) <= page_rows:
         begins = range(0, len(values), page_rows)
         return [encode_page(values.slice(begin, page_rows), may_scale) for begin in begins]
-    valid, present = validity(values), values.drop_null()
-    counts = np.concatenate([[0], np.cumsum(valid)])
-    pages = []
+    valid, present = validity(values), without_nulls(values)
+    pages, first = [], 0
     for begin in range(0, len(values), page_rows):
         mask = valid[begin : begin + page_rows]
-        first, end = int(counts[begin]), int(counts[begin + len(mask)])
-        pages.append(framed(_encode(mask, present.slice(first, end - first), may_scale)))
+        count = int(np.count_nonzero(mask))
+        pages.append(framed(_encode(mask, present.slice(first, count), may_scale)))
+        first += count
     return pages
 
 
@@ -90,7 +97,9 @@ def encode_values(values: pa.Array, may_scale: bool = False) -> bytes:
     """Encodes the values of a page, without compression and without a checksum."""
     if values.null_count:
         return _encode(validity(values), values.drop_null(), may_scale)
-    return _encode(np.ones(len(values), dtype=bool), values, may_scale)
+    if not len(values):
+        return HEADER.pack(NONE, 0)
+    return HEADER.pack(ALL, len(values)) + _encode_present(values, may_scale)
 
 
 def decode_values(payload: memoryview, kind: pa.DataType, rows_max: int) -> pa.Array:
@@ -156,10 +165,10 @@ def _encode(mask: NDArray[np.bool_], present: pa.Array, may_scale: bool) -> byte
 
 def _encode_present(values: pa.Array, may_scale: bool) -> bytes:
     kind = values.type
-    if is_integral(kind):
-        return encode_integers(integers_of(values))
     if is_text(kind):
         return encode_strings(values)
+    if is_integral(kind):
+        return encode_integers(numbers_of(values))
     if pa.types.is_float64(kind):
         return encode_floats(np.asarray(values), may_scale)
     if pa.types.is_boolean(kind):

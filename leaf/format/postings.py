@@ -25,10 +25,11 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
-from leaf.format.buffers import validity
+from leaf.format.buffers import valid_rows
 from leaf.format.frame import framed, framed_plain, unframed
 from leaf.format.integers import from_planes, planes_of
 from leaf.format.pages import decoding
+from leaf.format.sorting import sorted_pairs
 
 HASHES_PER_PAGE: Final = 4096
 ROWS_PER_PAGE: Final = 8192
@@ -74,15 +75,16 @@ class TermPostings:
 
         :func:`term_offsets` reads the block of counts, and :func:`term_rows` reads a page.
         """
-        width, counts = planes_of(np.diff(self.offsets).astype(np.uint64))
+        width, counts = planes_of(np.diff(self.offsets))
         top = framed(_COUNTS_HEADER.pack(len(self.offsets) - 1, width) + counts)
-        steps = np.diff(self.rows, prepend=np.uint32(0))
+        steps = np.empty_like(self.rows)
+        np.subtract(self.rows[1:], self.rows[:-1], out=steps[1:])
         firsts = self.offsets[:-1][np.diff(self.offsets) > 0]
         steps[firsts] = self.rows[firsts]
         steps[::ROWS_PER_PAGE] = self.rows[::ROWS_PER_PAGE]
         pages = []
         for begin in range(0, len(steps), ROWS_PER_PAGE):
-            width, rows = planes_of(steps[begin : begin + ROWS_PER_PAGE].astype(np.uint64))
+            width, rows = planes_of(steps[begin : begin + ROWS_PER_PAGE])
             pages.append(framed(bytes([width]) + rows))
         return top, pages
 
@@ -168,20 +170,10 @@ def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) ->
 
 def term_postings(codes: pa.Array, terms_count: int) -> TermPostings:
     """Builds the postings of a column from its dictionary codes. Null codes are skipped."""
-    rows = np.flatnonzero(validity(codes)).astype(np.uint32)
-    present = np.asarray(codes.drop_null())
-    counts = np.bincount(present, minlength=terms_count)
-    offsets = np.concatenate([[0], np.cumsum(counts)]).astype(np.uint32)
-    return TermPostings(offsets, rows[_stable_order(present, terms_count)])
-
-
-def _stable_order(codes: NDArray[np.int32], terms_count: int) -> NDArray[np.int64]:
-    """A stable argsort of codes that sorts 16 bits at a time, so numpy uses its fast radix sort."""
-    order: NDArray[np.int64] = np.argsort(codes.astype(np.uint16), kind="stable")
-    if terms_count > 1 << 16:
-        high = (codes >> 16).astype(np.uint16)[order]
-        order = order[np.argsort(high, kind="stable")]
-    return order
+    present, rows = sorted_pairs(np.asarray(codes.drop_null()))
+    offsets = present.searchsorted(np.arange(terms_count + 1, dtype=present.dtype))
+    rows = valid_rows(codes).take(rows) if codes.null_count else rows
+    return TermPostings(offsets.astype(np.uint32), rows)
 
 
 def hashed_rows(hashes: NDArray[np.uint32], rows: NDArray[np.uint32]) -> HashedRows:

@@ -19,8 +19,10 @@ from leaf.format.buffers import offsets_buffer, string_parts
 FIXED_BYTES_MAX: Final = 256
 _HEADER: Final = struct.Struct(">BH")
 _FIXED: Final = 0
+_SAMPLE_ROWS: Final = 8
 _WIDTHS: Final = (1, 2, 4)
 _RUN: Final = re.compile("0+|1+")
+_VARYING: Final = re.compile(b"\x01+")
 Bytes = NDArray[np.uint8]
 
 
@@ -28,7 +30,7 @@ def encode_strings(values: pa.Array) -> bytes:
     """Serializes a non-empty string or binary array without nulls."""
     offsets, data = string_parts(values)
     data = data[offsets[0] : offsets[-1]]
-    lengths = np.diff(offsets)
+    lengths = offsets[1:] - offsets[:-1]
     longest = int(lengths.max())
     if longest <= FIXED_BYTES_MAX and longest == int(lengths.min()):
         return _encode_fixed(data.reshape(len(values), longest))
@@ -136,19 +138,25 @@ def placed(
 
 
 def _encode_fixed(rows: Bytes) -> bytes:
-    varies = (rows != rows[0]).any(axis=0)
+    # The first rows reveal most varying bytes, so that only the others are compared in all rows.
+    varies = (rows[:_SAMPLE_ROWS] != rows[0]).any(axis=0)
+    if len(unknown := np.flatnonzero(~varies)):
+        others = np.ascontiguousarray(rows.T[unknown])
+        varies[unknown] = (others != others[:, :1]).any(axis=1)
     head = _HEADER.pack(_FIXED, rows.shape[1]) + np.packbits(varies).tobytes()
     if not varies.all():
         head += rows[0][~varies].tobytes()
-        rows = rows[:, varies]
-    return head + bytes(rows.tobytes())
+        first = int(varies.argmax())
+        rows = rows[:, first:] if varies[first:].all() else rows.compress(varies, axis=1)
+    return head + np.ascontiguousarray(rows).tobytes()
 
 
 def _decode_fixed(body: memoryview, count: int, length: int) -> Bytes:
     mask_bytes = (length + 7) // 8
     mask = np.frombuffer(body[:mask_bytes], np.uint8)
     varies = np.unpackbits(mask)[:length].astype(bool)
-    constants, varying = length - int(varies.sum()), int(varies.sum())
+    varying = int(np.count_nonzero(varies))
+    constants = length - varying
     if len(varies) != length or len(body) != mask_bytes + constants + count * varying:
         raise ValueError("the string data has the wrong length")
     stored = np.frombuffer(body, np.uint8, count * varying, mask_bytes + constants)
@@ -156,10 +164,12 @@ def _decode_fixed(body: memoryview, count: int, length: int) -> Bytes:
     if not constants:
         return matrix.reshape(-1)
     rows = np.empty((count, length), dtype=np.uint8)
-    rows[:, ~varies] = np.frombuffer(body, np.uint8, constants, mask_bytes)
-    edges = np.flatnonzero(np.diff(varies.astype(np.int8), prepend=0, append=0))
+    shared = np.zeros(length, dtype=np.uint8)
+    shared[~varies] = np.frombuffer(body, np.uint8, constants, mask_bytes)
+    rows[:] = shared
     begin = 0
-    for left, right in edges.reshape(-1, 2).tolist():
+    for run in _VARYING.finditer(varies.tobytes()):
+        left, right = run.span()
         rows[:, left:right] = matrix[:, begin : begin + right - left]
         begin += right - left
     return rows.reshape(-1)

@@ -83,7 +83,8 @@ class TypedTemplate:
         kind, values = columns[entry.column]
         write = _WRITERS.get(entry.column.partition(":")[0])
         if write is None:
-            write, values = str.encode, _texts(pa.array(values, kind), entry).to_pylist()
+            texts = _texts(pa.array(values, kind), entry).to_pylist()
+            return [(text or "null").encode() for text in texts]
         return [b"null" if value is None else write(value) for value in values]
 
 

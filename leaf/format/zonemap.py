@@ -13,7 +13,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from leaf.format.pages import integers_of, is_integral
+from leaf.format.buffers import numbers_of
+from leaf.format.pages import is_integral
 
 STRING_CHARACTERS: Final = 32
 Bound = int | float | str
@@ -45,7 +46,7 @@ def zone_of(values: pa.Array) -> Zone:
     high: Bound | None = None
     if nulls < len(values):
         if is_integral(values.type):
-            present = integers_of(values.drop_null())
+            present = numbers_of(values.drop_null() if nulls else values)
             low, high = int(present.min()), int(present.max())
         elif pa.types.is_floating(values.type):
             floats = np.asarray(values.drop_null())
@@ -66,8 +67,8 @@ def zone_of_codes(codes: pa.Array, terms: pa.Array) -> Zone:
     nulls = codes.null_count
     if nulls == len(codes):
         return Zone(len(codes), nulls)
-    bounds = pc.min_max(codes)
-    low, high = (terms[bounds[end].as_py()].as_py() for end in ("min", "max"))
+    present = numbers_of(codes.drop_null() if nulls else codes)
+    low, high = terms[int(present.min())].as_py(), terms[int(present.max())].as_py()
     return Zone(len(codes), nulls, low[:STRING_CHARACTERS], high[:STRING_CHARACTERS])
 
 

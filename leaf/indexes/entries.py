@@ -13,6 +13,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from leaf.format.buffers import valid_rows, validity
+from leaf.format.sorting import run_starts
+
 _ROW_BITS: Final = 32
 
 
@@ -46,20 +49,27 @@ CONTRADICTING: Final = Checked(0, "its entries contradict each other")
 def entries_of(values: pa.Array, first_row: int = 0) -> Entries:
     """Returns the (value, row) pairs of a column slice. The slice starts at ``first_row``."""
     if pa.types.is_list(values.type):
-        rows = np.asarray(pc.list_parent_indices(values)).astype(np.uint64)
-        elements = values.flatten()
-        present = np.asarray(elements.is_valid())
-        encoded = elements.filter(pa.array(present)).dictionary_encode()
-        codes = np.asarray(encoded.indices).astype(np.uint64)
-        pairs = np.unique(rows[present] << np.uint64(_ROW_BITS) | codes)
-        found = encoded.dictionary.take(pa.array(pairs & np.uint64((1 << _ROW_BITS) - 1)))
-        rows = pairs >> np.uint64(_ROW_BITS)
+        encoded, rows = list_entries(values)
+        found = encoded.dictionary_decode()
     else:
-        found = values.drop_null()
-        rows = np.flatnonzero(np.asarray(values.is_valid())).astype(np.uint64)
-    if pa.types.is_boolean(found.type):
-        found = found.cast(pa.int64())
-    return Entries(found, (rows + np.uint64(first_row)).astype(np.uint32))
+        found, rows = _as_indexed(values.drop_null()), valid_rows(values)
+    return Entries(found, rows + np.uint32(first_row))
+
+
+def list_entries(lists: pa.Array) -> tuple[pa.DictionaryArray, NDArray[np.uint32]]:
+    """The values and the rows of a list column's entries."""
+    elements = _as_indexed(lists.flatten())
+    encoded = elements.drop_null().dictionary_encode()
+    lengths = np.asarray(pc.list_value_length(lists).fill_null(0))
+    rows = np.arange(len(lists)).repeat(lengths)[validity(elements)]
+    pairs = np.sort(rows << _ROW_BITS | np.asarray(encoded.indices))
+    pairs = pairs[run_starts(pairs)]
+    found = pa.DictionaryArray.from_arrays(pairs.astype(np.int32), encoded.dictionary, safe=False)
+    return found, (pairs >> _ROW_BITS).astype(np.uint32)
+
+
+def _as_indexed(values: pa.Array) -> pa.Array:
+    return values.cast(pa.int64()) if pa.types.is_boolean(values.type) else values
 
 
 def compared(stored: Entries, expected: Entries) -> Checked:

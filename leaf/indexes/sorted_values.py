@@ -25,9 +25,11 @@ from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
 from leaf.format import keyspace
+from leaf.format.buffers import valid_rows
 from leaf.format.frame import framed, unframed
 from leaf.format.pages import PAGE_ROWS, integers_of, is_integral
 from leaf.format.segment_meta import SORTED_PAGE, SORTED_TOP, Block, Index, IndexMeta, suffix
+from leaf.format.sorting import sorted_pairs
 from leaf.indexes.base import ALWAYS, Built, Candidates, Column, ColumnBlocks, ColumnIndex, Scalar
 from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entries_of
 from leaf.indexes.paged import by_page, rows_in_ranges
@@ -65,9 +67,8 @@ class Sorted:
         if column.tag not in _TAGS or (ALWAYS not in options and is_clustered(column.values)):
             return None
         entries = column.entries
-        keys = keys_of(entries.values)
-        order = np.argsort(keys, kind="stable")
-        return built(column.number, Index.SORTED, keys[order], entries.rows[order])
+        keys, order = sorted_pairs(keys_of(entries.values))
+        return built(column.number, Index.SORTED, keys, entries.rows.take(order))
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
         """Lists the key suffixes of the blocks that must exist for a column's sorted index."""
@@ -223,24 +224,21 @@ def keys_of(values: pa.Array) -> Keys:
 
 
 def _float_keys(numbers: NDArray[np.number]) -> Keys:
-    floats = numbers.astype(np.float64) + 0.0
-    bits: Keys = np.where(np.isnan(floats), np.nan, floats).view(np.int64)
+    bits: Keys = (np.where(np.isnan(numbers), np.nan, numbers.astype(np.float64)) + 0.0).view(
+        np.int64
+    )
     return np.where(bits < 0, np.int64(_KEY_MIN) - bits, bits)
 
 
 def is_clustered(values: pa.Array) -> bool:
     """True if a column is so nearly sorted that its zone map narrows a search to a few pages."""
-    valid = np.asarray(values.is_valid())
-    keys = np.zeros(len(values), dtype=np.int64)
-    keys[valid] = keys_of(values.drop_null())
-    begins = np.arange(0, len(values), PAGE_ROWS)
-    lows = np.minimum.reduceat(np.where(valid, keys, _KEY_MAX), begins)
-    highs = np.maximum.reduceat(np.where(valid, keys, _KEY_MIN), begins)
-    filled = lows <= highs
-    sample = keys[valid]
-    sample = sample[:: max(1, len(sample) // SAMPLE_ROWS)]
-    begun = np.searchsorted(np.sort(lows[filled]), sample, "right")
-    ended = np.searchsorted(np.sort(highs[filled]), sample, "left")
+    keys, begins = keys_of(values.drop_null()), np.arange(0, len(values), PAGE_ROWS)
+    if values.null_count:
+        begins = np.unique(valid_rows(values).searchsorted(begins))
+        begins = begins[begins < len(keys)]
+    sample = keys[:: max(1, len(keys) // SAMPLE_ROWS)]
+    begun = np.searchsorted(np.sort(np.minimum.reduceat(keys, begins)), sample, "right")
+    ended = np.searchsorted(np.sort(np.maximum.reduceat(keys, begins)), sample, "left")
     return float((begun - ended).mean()) <= PAGES_PER_VALUE_MAX
 
 

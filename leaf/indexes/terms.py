@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
 from leaf.format import dictionary, keyspace, postings
+from leaf.format.buffers import valid_rows
 from leaf.format.postings import ROWS_PER_PAGE
 from leaf.format.segment_meta import (
     TERM_BITS,
@@ -31,8 +32,9 @@ from leaf.format.segment_meta import (
     IndexMeta,
     suffix,
 )
+from leaf.format.sorting import run_starts, sorted_pairs
 from leaf.indexes.base import ALWAYS, Built, Candidates, Column, ColumnBlocks, ColumnIndex, Scalar
-from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entries_of
+from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entries_of, list_entries
 from leaf.indexes.paged import rows_in_ranges
 from leaf.indexes.row_sets import Bounds, RowSet, no_rows, of_bits, of_numbers
 from leaf.indexes.search_values import SearchValues
@@ -48,6 +50,8 @@ _OPERATORS: Final = frozenset({"=", "in", "<>", "<", "<=", ">", ">=", "prefix"})
 _PAGES: Final = "pages"
 _DENSE: Final = "dense"
 _TAGS: Final = frozenset({"string", "int", "bool", "list<string>", "list<int>", "list<bool>"})
+_Inverted = tuple[pa.Array, postings.TermPostings]
+"""The ascending distinct values of a column, and their rows."""
 
 
 class Terms:
@@ -69,14 +73,11 @@ class Terms:
             return _built(column.number, found, len(encoded.codes), ())
         if column.tag == "string" and ALWAYS not in options:
             return None
-        entries = column.entries
-        repeats_min = 0 if ALWAYS in options else _REPEATS_MIN
-        encoded = dictionary.encode_if_it_pays(entries.values, repeats_min)
-        if encoded is None:
+        invert = _of_integers if column.tag in ("int", "bool") else _of_entries
+        inverted = invert(column.values, 0 if ALWAYS in options else _REPEATS_MIN)
+        if inverted is None:
             return None
-        found = postings.term_postings(encoded.codes, len(encoded.terms))
-        found = postings.TermPostings(found.offsets, entries.rows[found.rows])
-        terms = dictionary.encode_terms(encoded.terms)
+        terms, found = dictionary.encode_terms(inverted[0]), inverted[1]
         block = Block(keyspace.COLUMNS, suffix(column.number, TERMS), terms)
         return _built(column.number, found, len(column.values), (block,))
 
@@ -183,6 +184,28 @@ def term_offsets(blocks: ColumnBlocks) -> NDArray[np.uint32]:
     The last entry is the total number of rows. Raises AlderError(CORRUPT).
     """
     return blocks.decoded(TERM_POSTINGS, 0, postings.term_offsets, lambda offsets: offsets.nbytes)
+
+
+def _of_integers(values: pa.Array, repeats_min: int) -> _Inverted | None:
+    """Inverts a column by one sort, without hashing. None if its values repeat too little."""
+    keys, rows = sorted_pairs(np.asarray(values.drop_null().cast(pa.int64())))
+    starts = run_starts(keys)
+    if not dictionary.pays(len(keys), len(starts), repeats_min):
+        return None
+    offsets = np.append(starts, len(keys)).astype(np.uint32)
+    rows = valid_rows(values).take(rows) if values.null_count else rows
+    return pa.array(keys[starts]), postings.TermPostings(offsets, rows)
+
+
+def _of_entries(values: pa.Array, repeats_min: int) -> _Inverted | None:
+    """Inverts a column of strings or lists. None if its values repeat too little."""
+    is_list = pa.types.is_list(values.type)
+    present, rows = list_entries(values) if is_list else (values.drop_null(), valid_rows(values))
+    encoded = dictionary.encode_if_it_pays(present, repeats_min)
+    if encoded is None:
+        return None
+    found = postings.term_postings(encoded.codes, len(encoded.terms))
+    return encoded.terms, postings.TermPostings(found.offsets, rows.take(found.rows))
 
 
 def _built(
