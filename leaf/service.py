@@ -52,6 +52,7 @@ from leaf.node.warmup import warm_up
 from leaf.node.worker_processes import WorkerProcesses
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
+from leaf.snapshot.mapped_rows import remove_leftovers
 
 
 class Leaf:
@@ -193,7 +194,7 @@ class Leaf:
     async def start(self) -> None:
         """Opens the shards that the catalog assigns to this leaf, and starts background tasks."""
         self._directory.mkdir(parents=True, exist_ok=True)
-        self._workers.remove_leftovers()
+        remove_leftovers(self._directory)
         self._tools.engine.remove_leftovers()
         await self._staging.remove_leftovers()
         await self.checkpoints.start()

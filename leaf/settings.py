@@ -31,10 +31,14 @@ class LeafSettings:
     """After this time without new rows, segments of different sizes are merged too."""
     tail_bytes_max: int = 256 << 20
     """Pushes wait for sealing when the live tails of all shards together reach this size."""
+    tail_copies: int = 1
+    """How often rows count towards ``tail_bytes_max``, unless processes share them in a file."""
     room_wait_s: float = 20.0
     """How long a push waits for sealing to free memory before it is rejected."""
     seal_workers: int = 1
     """The number of worker processes that seal segments. The first one starts with the leaf."""
+    merge_workers: int = 1
+    """The number of processes that share the columns of a large merge, unless a seal is running."""
     cache_bytes: int = 256 << 20
     """The size of the cache of decoded pages, dictionaries and index blocks."""
     codes_bytes: int = 256 << 20
@@ -79,6 +83,10 @@ class LeafSettings:
     """
     disk_free_bytes_min: int = 256 << 20
     """Pushes are rejected when the disk has less free space than this. Queries continue."""
+    open_stores: int = 64
+    """While more replicas than this have their files open, those of idle replicas are closed."""
+    store_idle_s: float = 30.0
+    """A replica is idle after this time without disk access. It doubles with each reopening."""
     retry_s: float = 5.0
     """The interval between attempts to open a shard, or to resume after a failed write."""
     repair_retry_s: float = 300.0

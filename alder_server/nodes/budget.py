@@ -40,6 +40,8 @@ AGGREGATOR_WEIGHT: Final = _KNOWN_VALUES_WEIGHT + _FINAL_STAGES_WEIGHT + _GATHER
 
 _QUERY_BYTES_WANTED: Final = 768 * MIB
 """If each query would get less memory than this, fewer queries run at the same time."""
+_BUDGET_PER_WORKER_BYTES: Final = 4096 * MIB
+"""A worker that seals or merges needs up to an eighth of this."""
 _QUERY_BYTES_MIN: Final = 64 * MIB
 _PROCESS_LIMIT_BYTES_MIN: Final = 768 * MIB
 
@@ -100,10 +102,14 @@ def leaf_defaults(
     copies = 1 if processes else leaves
     fragments_bytes = budget.share(_FRAGMENTS_WEIGHT) // copies
     threads, query_bytes = _queries(fragments_bytes, budget.cores, given, processes or 1)
+    workers = max(1, min(budget.cores, budget.size_bytes // _BUDGET_PER_WORKER_BYTES) // leaves)
     return {
         **{name: budget.share(weight) // copies for name, weight in LEAF_CACHE_WEIGHTS.items()},
         "query_threads": threads,
         "scan_threads": budget.cores,
+        "seal_workers": max(1, workers // 2),
+        "merge_workers": workers,
+        "apply_threads": max(2, workers // 2),
         "query_memory_bytes": query_bytes,
         "scan_bytes_max": fragments_bytes,
         "tail_bytes_max": min(256 * MIB, budget.size_bytes // 16 // leaves),

@@ -93,7 +93,7 @@ def share_of(settings: StandaloneSettings, processes: int) -> StandaloneSettings
             block_cache_bytes=part(leaf.block_cache_bytes),
             query_threads=part(leaf.query_threads),
             # The writer process holds the live tails, and each query process a copy.
-            tail_bytes_max=leaf.tail_bytes_max // (processes + 1),
+            tail_copies=processes + 1,
         ),
         aggregator=replace(
             aggregator,

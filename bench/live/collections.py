@@ -13,7 +13,7 @@ import psutil
 from bench.generators import rockbench
 from bench.harness.alder import Alder
 from bench.harness.versions import OURS, versions
-from bench.report import Row, Verdict, at_most
+from bench.report import Row, at_most
 from bench.world import World
 
 BUSY: Final = 10
@@ -47,8 +47,7 @@ def collections(world: World) -> Row:
     row.compare("creating another collection", "ms", last_ms, {few: first_ms}, [verdict])
     verdict = at_most("<= 1.2 x", many_ms, few_ms, 1.2)
     row.compare("query latency, p50", "ms", many_ms, {few: few_ms}, [verdict])
-    each = (files - few_files) / max(count - BUSY - 1, 1)
-    verdict = Verdict("< 1 for each idle collection", each, each < 1)
+    verdict = at_most("<= 3,000", files, 3_000, 1.0)
     row.compare("open files", "", files, {few: few_files}, [verdict])
     return row
 
@@ -62,7 +61,8 @@ def _create(alder: Alder, name: str, documents: Sequence[bytes]) -> float:
 
 
 def _idle_percent(alder: Alder, seconds: float) -> float:
-    time.sleep(_SETTLE_S)
+    # In a full run, the leaf closes the stores of idle collections meanwhile.
+    time.sleep(max(_SETTLE_S, seconds))
     before_s = alder.processor_s()
     time.sleep(seconds)
     return (alder.processor_s() - before_s) / seconds * 100

@@ -106,6 +106,8 @@ class FollowedShards:
             return None
         try:
             segments, partials = self._files(before, update)
+            view = None if before is None else before.view
+            view = changed(view, update.change, lambda name: segments[name][0])
         except (AlderError, OSError) as error:
             if key not in self.lacking:
                 # Log the error as text: a log handler that keeps the exception would keep the hard
@@ -113,8 +115,6 @@ class FollowedShards:
                 path, why = update.store.path, str(error)
                 logger.warning("can't open %s here, so the writer process serves it: %s", path, why)
             return None
-        view = None if before is None else before.view
-        view = changed(view, update.change, lambda name: segments[name][0])
         return FollowedShard(view, partials, update.store, segments)
 
     def _files(

@@ -12,6 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+import pyarrow as pa
+
 from alder.runtime.memory_allocator import give_back_memory
 from alder.runtime.signal import Signal
 from leaf.following import wire
@@ -121,4 +123,6 @@ class Subscriber:
 
 def _new_rows(update: Update) -> int:
     tails = (one.change.tail for one in update.shards.values() if one is not None)
-    return sum(len(table) for tail in tails for table in tail.values() if table is not None)
+    return sum(
+        len(table) for tail in tails for table in tail.values() if isinstance(table, pa.Table)
+    )

@@ -4,19 +4,21 @@ The difference is found by comparing the two snapshots, not by logging operation
 change reaches the copies: pushes, seals, merges, expiry and redrives.
 
 Unchanged segments and live tail chunks remain the same objects in the copy, so the partials that
-were cached for them stay valid. This module does no I/O.
+were cached for them stay valid.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from itertools import pairwise
 from math import inf
+from pathlib import Path
 from typing import Any, Final
 
 import pyarrow as pa
 
 from leaf.rows.tombstones import TombstoneBlock, Tombstones
 from leaf.segment.reader import Segment
+from leaf.snapshot.mapped_rows import mapped_tables
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
 
@@ -48,14 +50,16 @@ class ViewChange:
     """The difference between two snapshots (views) of a replica.
 
     ``segments`` lists all segments, or is None if the list is unchanged. ``tail`` has one entry per
-    live tail chunk: the number of the chunk's first block, and the chunk's new rows or None.
+    live tail chunk: the number of the chunk's first block, and the chunk's new rows, their file
+    or None.
+
     ``tombstones`` has one entry per tombstone block: the block itself if it is new, and otherwise
     its index in the earlier snapshot.
     """
 
     small: Mapping[str, Any]
     segments: tuple[SegmentName, ...] | None
-    tail: Mapping[int, pa.Table | None]
+    tail: Mapping[int, pa.Table | Path | None]
     tombstones: tuple[TombstoneBlock | int, ...]
 
 
@@ -71,10 +75,13 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
     }
     same = before is not None and before.segments == after.segments
     earlier = _joined_into([chunk.first_block for chunk in after.tail], before)
-    tail = {}
+    tail: dict[int, pa.Table | Path | None] = {}
     for chunk, parts in zip(after.tail, earlier, strict=True):
         known = sum(part.rows for part in parts)
-        tail[chunk.first_block] = chunk.table.slice(known) if known < chunk.rows else None
+        if known == chunk.rows:
+            tail[chunk.first_block] = None
+        else:
+            tail[chunk.first_block] = chunk.file.path if chunk.file else chunk.table.slice(known)
     blocks = () if before is None else before.tombstones.blocks
     return ViewChange(
         small,
@@ -89,7 +96,7 @@ def changed(
 ) -> ShardView:
     """Returns the shard snapshot that results from applying a change to an earlier snapshot.
 
-    Raises the errors of ``segment_of``.
+    Raises the errors of ``segment_of``, and OSError if a file of rows can't be mapped.
     """
     if before is None:
         before = ShardView(segments=(), tail=(), tombstones=Tombstones(), **change.small)
@@ -121,7 +128,11 @@ def _joined_into(
     ]
 
 
-def _chunk(first_block: int, parts: Sequence[MemtableChunk], new: pa.Table | None) -> MemtableChunk:
+def _chunk(
+    first_block: int, parts: Sequence[MemtableChunk], new: pa.Table | Path | None
+) -> MemtableChunk:
+    if isinstance(new, Path):
+        return MemtableChunk(first_block, mapped_tables(new)[0])
     if new is None and len(parts) == 1:
         return parts[0]
     tables = [part.table for part in parts] + ([] if new is None else [new])

@@ -11,7 +11,8 @@ import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
-from typing import Final
+from itertools import islice
+from typing import Final, TypeVar
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
@@ -22,13 +23,18 @@ from leaf.node.worker_processes import WorkerProcesses
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 
+T = TypeVar("T")
 logger = logging.getLogger(__name__)
 GIVE_BACK_S: Final = 2.0
 """The minimum interval at which free memory is returned to the operating system after seals."""
 MERGE_RETRY_S: Final = 60.0
 """Time after which a merge that failed is tried again."""
+SHARED_MERGE_ROWS_MIN: Final = 1 << 18
+"""A smaller merge gains less from more worker processes than it takes to start them."""
 TURNS_PER_ROUND: Final = 100
 """How many idle shards one maintenance round visits."""
+SUSPENDS_PER_ROUND: Final = 20
+"""How many idle stores one round closes. More would delay the next syncs."""
 
 
 class Maintenance:
@@ -60,7 +66,7 @@ class Maintenance:
         self._suspect = suspect
         self._clock = clock
         self._disk_problem = ""
-        self._seals: dict[ShardKey, asyncio.Task[None]] = {}
+        self._seals: dict[ShardKey, asyncio.Task[bool]] = {}
         self._merge: asyncio.Task[None] | None = None
         self._merge_from_s: dict[ShardKey, float] = {}
         self._reopened_s = clock()
@@ -81,6 +87,9 @@ class Maintenance:
             await self.measure_free_disk()
             await asyncio.sleep(self._settings.sync_interval_s)
             await self._maintain_shards()
+            await self._suspend_idle_stores()
+            if self._merge is None:
+                self._workers.end_merging()
             if self._sealed and self._clock() - self._gave_back_s >= GIVE_BACK_S:
                 self._sealed, self._gave_back_s = False, self._clock()
                 await loop.run_in_executor(self._threads, give_back_memory)
@@ -143,7 +152,7 @@ class Maintenance:
             self._seal_if_due(key, shard)
 
     def _seal_if_due(self, key: ShardKey, shard: Shard) -> None:
-        if key in self._seals or self._disk_problem:
+        if key in self._seals or self._disk_problem or self._draining:
             return
         if self._is_crowded(key, self._settings.tail_bytes_max // 2) or shard.seal_due:
             task = asyncio.create_task(self._seal(key), name=f"leaf-seal-{key}")
@@ -168,7 +177,19 @@ class Maintenance:
             if shard.needs_maintenance or shard.failing:
                 self._active.add(key)
                 with self._shards.using([key]):
-                    await self._sync(key, shard)
+                    await self._sync(key, shard.maintain)
+
+    async def _suspend_idle_stores(self) -> None:
+        if self._disk_problem:  # Reopening a store needs disk space.
+            return
+        idle_s = self._settings.store_idle_s
+        opened = [one for one in self._shards.all().items() if not one[1].store.is_suspended]
+        excess = max(0, len(opened) - self._settings.open_stores)
+        idle = (key for key, shard in opened if shard.store.is_idle(idle_s))
+        for key in islice(idle, min(excess, SUSPENDS_PER_ROUND)):
+            with self._shards.using([key]) as shards:
+                for shard in shards.values():
+                    await self._sync(key, partial(shard.store.suspend, idle_s))
 
     def _next_round(self) -> list[ShardKey]:
         """Chooses the shards that the next maintenance round visits.
@@ -197,22 +218,29 @@ class Maintenance:
         )
 
     def _count_tails(self) -> None:
-        self._tails = {key: shard.view.tail_bytes for key, shard in self._shards.all().items()}
+        self._tails = {key: self._memory_of(shard) for key, shard in self._shards.all().items()}
         self._tail_bytes = sum(self._tails.values())
 
     def _count_tail(self, key: ShardKey) -> None:
         if shard := self._shards.get(key):
-            size_bytes = shard.view.tail_bytes
+            size_bytes = self._memory_of(shard)
             self._tail_bytes += size_bytes - self._tails.get(key, 0)
             self._tails[key] = size_bytes
 
-    def _seal_ended(self, key: ShardKey, task: asyncio.Task[None]) -> None:
+    def _memory_of(self, shard: Shard) -> int:
+        """The size of a live tail in all processes together."""
+        copies = self._settings.tail_copies
+        return sum(chunk.size_bytes * (1 if chunk.file else copies) for chunk in shard.view.tail)
+
+    def _seal_ended(self, key: ShardKey, task: asyncio.Task[bool]) -> None:
         del self._seals[key]
         self._active.add(key)
         self._count_tail(key)
         self._sealed = True
-        _log_defect(f"sealing shard {key}", task)
         self._changed()
+        # Pushes may be waiting for space. After a failure, the next round retries.
+        if _result(f"sealing shard {key}", task) and (shard := self._shards.get(key)):
+            self._seal_if_due(key, shard)
 
     def _merge_if_due(self, key: ShardKey, shard: Shard) -> None:
         if self._merge is not None or self._disk_problem:
@@ -223,7 +251,7 @@ class Maintenance:
 
     def _merge_ended(self, task: asyncio.Task[None]) -> None:
         self._merge = None
-        _log_defect("merging segments", task)
+        _result("merging segments", task)
         self._changed()
 
     async def _merge_segments(self, key: ShardKey) -> None:
@@ -246,17 +274,20 @@ class Maintenance:
         plan = shard.compaction.begin()
         if plan is None:
             return
+        rows = sum(one.rows for one in shard.view.segments if one.number in plan.inputs)
+        is_shared = rows >= SHARED_MERGE_ROWS_MIN and not self._seals
+        workers = self._settings.merge_workers if is_shared else 1
         try:
             with (
                 LATENCIES.timing(Timed.SEGMENT_MERGE),
-                self._workers.merging(lambda: self._shards.get(key) is shard) as compute,
+                self._workers.merging(lambda: self._shards.get(key) is shard, workers) as compute,
             ):
-                shard.compaction.merge(plan, compute)
+                shard.compaction.merge(plan, compute, workers)
         finally:
             shard.compaction.end(plan)
 
-    async def _sync(self, key: ShardKey, shard: Shard) -> None:
-        tending = asyncio.get_running_loop().run_in_executor(self._threads, shard.maintain)
+    async def _sync(self, key: ShardKey, write: Callable[[], None]) -> None:
+        tending = asyncio.get_running_loop().run_in_executor(self._threads, write)
         try:
             await asyncio.shield(tending)
         except AlderError as error:
@@ -284,28 +315,36 @@ class Maintenance:
         await asyncio.shield(self._shards.open_missing())
         self._changed()
 
-    async def _seal(self, key: ShardKey) -> None:
+    async def _seal(self, key: ShardKey) -> bool:
+        """Returns True if a segment was published."""
         loop = asyncio.get_running_loop()
         with self._shards.using([key]) as shards:
             for shard in shards.values():
                 plan = await loop.run_in_executor(self._threads, shard.begin_seal)
                 if plan is None:
-                    return
+                    break
                 try:
-                    tables = [chunk.table for chunk in plan.tail]
                     with LATENCIES.timing(Timed.SEGMENT_SEAL):
                         sealed = await self._workers.seal(
-                            tables, plan.cluster_by, plan.indexes, self._threads
+                            plan.tail, plan.cluster_by, plan.indexes, self._threads
                         )
                     await loop.run_in_executor(self._threads, shard.publish_seal, plan, sealed)
                 except AlderError as error:
                     logger.error("shard %s could not be sealed, retrying: %s", key, error)
                     if error.reason is Reason.CORRUPT:
                         self._suspect(key)
+                else:
+                    return True
                 finally:
                     shard.end_seal(plan)
+        return False
 
 
-def _log_defect(what: str, task: asyncio.Task[None]) -> None:
-    if not task.cancelled() and (error := task.exception()) is not None:
+def _result(what: str, task: asyncio.Task[T]) -> T | None:
+    """The result of a finished task; None if it was cancelled or failed, which is logged."""
+    if task.cancelled():
+        return None
+    if (error := task.exception()) is not None:
         logger.error("%s failed", what, exc_info=error)
+        return None
+    return task.result()

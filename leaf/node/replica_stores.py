@@ -188,6 +188,7 @@ class ReplicaStores:
             self._memory,
             collection=collection.settings,
             documents=documents,
+            scratch=self._directory,
         )
         replica_directory.note_origin(path, origin)
         return shard

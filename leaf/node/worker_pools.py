@@ -21,18 +21,20 @@ from alder.runtime.memory_allocator import share_memory
 from alder.runtime.quick_import import quick_import
 
 LOWEST_PRIORITY: Final = 19
+SEAL_PRIORITY: Final = 5
+"""With this nice value, a seal gets a quarter of a core that it shares with a query."""
 LOW_PRIORITY: Final = 10
 """The nice value for shard splits and merges. It is moderate, because a user waits for them."""
 
 
 def seal_pool(workers: int) -> ProcessPoolExecutor:
-    """A pool of processes for sealing, at the same priority as the leaf."""
-    return ProcessPoolExecutor(workers, SpawnContext(), _begin)
+    """A pool of processes for sealing, which yield to queries and appends without starving."""
+    return ProcessPoolExecutor(workers, SpawnContext(), _begin_sealing)
 
 
-def merge_pool() -> ProcessPoolExecutor:
-    """A pool with one process for merging segments, at the lowest priority."""
-    return ProcessPoolExecutor(1, SpawnContext(), _begin_merging)
+def merge_pool(workers: int = 1) -> ProcessPoolExecutor:
+    """A pool of processes for merging segments, at the lowest priority. They start on demand."""
+    return ProcessPoolExecutor(workers, SpawnContext(), _begin_merging)
 
 
 def low_priority_pool() -> ProcessPoolExecutor:
@@ -56,6 +58,11 @@ class _LowPriorityProcess(SpawnProcess):
 
 class _LowPriority(SpawnContext):
     Process = _LowPriorityProcess
+
+
+def _begin_sealing() -> None:
+    _begin()
+    os.nice(SEAL_PRIORITY)
 
 
 def _begin_merging() -> None:

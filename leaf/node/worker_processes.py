@@ -5,8 +5,8 @@ queries.
 
 - Workers that seal start with the leaf, so that a bulk load does not wait for their imports. A
   worker that dies is replaced.
-- No request waits for a merge, so each merge runs in its own process at the lowest priority. The
-  process ends with the merge, which releases its memory.
+- No request waits for a merge, so merges run at the lowest priority. Their processes end when no
+  further merge is due, which releases their memory.
 - Rows go to a worker in a memory-mapped file, because a pipe would copy them several times.
 - A worker ends by itself when its leaf is gone, even if the leaf was killed.
 """
@@ -19,12 +19,8 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
-from tempfile import NamedTemporaryFile
-from typing import Final, ParamSpec, TypeVar
-
-import pyarrow as pa
+from typing import ParamSpec, TypeVar
 
 from alder.catalog.index_settings import IndexSetting
 from alder.common_errors import unavailable
@@ -32,10 +28,11 @@ from alder.runtime.lanes import stopped
 from leaf.node.worker_pools import low_priority_pool, merge_pool, seal_pool
 from leaf.segment.builder import SealedSegment, seal
 from leaf.segment.merge_columns import Compute
+from leaf.snapshot.mapped_rows import MappedRows, mapped_tables
+from leaf.snapshot.memtable import MemtableChunk
 
 P = ParamSpec("P")
 T = TypeVar("T")
-_ROWS_PREFIX: Final = "sealing-"
 
 
 class WorkerProcesses:
@@ -47,6 +44,8 @@ class WorkerProcesses:
         self._directory = directory
         self._given_executor = executor
         self._own_pool: ProcessPoolExecutor | None = None
+        self._merge_pool: ProcessPoolExecutor | None = None
+        self._merge_workers = 0
         self._stopping = threading.Event()
 
     def start(self) -> None:
@@ -56,33 +55,39 @@ class WorkerProcesses:
 
     async def seal(
         self,
-        tables: Sequence[pa.Table],
+        tail: Sequence[MemtableChunk],
         cluster_by: Sequence[str],
         indexes: Sequence[IndexSetting],
         threads: Executor,
     ) -> SealedSegment:
-        """Builds a segment from tables of rows, in a worker process.
+        """Builds a segment from live tail chunks, in a worker process.
 
-        The tables reach the worker through a temporary file, which is written on a thread of the
-        pool ``threads``. Raises AlderError(UNAVAILABLE) if the file can't be written or the worker
-        died. If the worker died, the next call starts a new one.
+        The chunks that are not in a file yet are written to one, on a thread of ``threads``. Raises
+        AlderError(UNAVAILABLE) if that fails or the worker died. The next call starts a new worker.
         """
         loop = asyncio.get_running_loop()
-        path = await loop.run_in_executor(threads, self._write, tables)
+        paths = [chunk.file.path for chunk in tail if chunk.file]
+        rest = None
         try:
+            if tables := [chunk.table for chunk in tail if not chunk.file]:
+                rest = await loop.run_in_executor(threads, MappedRows, self._directory, tables)
+                paths.append(rest.path)
             executor = self._given_executor or self._seal_pool()
-            return await loop.run_in_executor(executor, _seal_file, path, cluster_by, indexes)
+            return await loop.run_in_executor(executor, _seal_files, paths, cluster_by, indexes)
         except BrokenExecutor as error:
             self._own_pool = None
             raise unavailable("the seal worker process died; it will be restarted") from error
         except OSError as error:
             raise unavailable(f"rows can't be sealed now: {error}") from error
         finally:
-            await loop.run_in_executor(threads, partial(path.unlink, missing_ok=True))
+            if rest is not None:
+                await loop.run_in_executor(threads, rest.remove)
 
     @contextmanager
-    def merging(self, wanted: Callable[[], bool] = lambda: True) -> Iterator[Compute]:
-        """Yields a function that runs each step of one segment merge in a dedicated process.
+    def merging(
+        self, wanted: Callable[[], bool] = lambda: True, workers: int = 1
+    ) -> Iterator[Compute]:
+        """Yields a function that runs each step of a segment merge in one of ``workers``.
 
         The function raises AlderError(UNAVAILABLE) if the process has died, if :meth:`stop` was
         called, or if the callback ``wanted`` returns False.
@@ -90,8 +95,20 @@ class WorkerProcesses:
         if self._given_executor is not None:
             yield _ProcessCompute(self._given_executor, self._stopping, wanted)
             return
-        with merge_pool() as executor:
-            yield _ProcessCompute(executor, self._stopping, wanted)
+        if self._merge_pool is None or workers != self._merge_workers:
+            self.end_merging()
+            self._merge_pool, self._merge_workers = merge_pool(workers), workers
+        try:
+            yield _ProcessCompute(self._merge_pool, self._stopping, wanted)
+        except BaseException:
+            self.end_merging(wait=True)
+            raise
+
+    def end_merging(self, *, wait: bool = False) -> None:
+        """Ends the processes that merge. No merge may be running."""
+        if self._merge_pool is not None:
+            self._merge_pool.shutdown(wait)
+            self._merge_pool = None
 
     async def run_in_background(self, call: Callable[[], T], threads: Executor) -> T:
         """Runs long work in its own process, which is killed if the caller is cancelled.
@@ -125,33 +142,11 @@ class WorkerProcesses:
         self._stopping.set()
 
     def close(self) -> None:
-        """Shuts down the worker processes. No seal may be running."""
+        """Shuts down the worker processes. No seal or merge may be running."""
+        self.end_merging(wait=True)
         if self._own_pool is not None:
             self._own_pool.shutdown(cancel_futures=True)
             self._own_pool = None
-
-    def remove_leftovers(self) -> None:
-        """Removes the temporary files of seals that were interrupted when the leaf was killed."""
-        for path in self._directory.glob(f"{_ROWS_PREFIX}*"):
-            path.unlink()
-
-    def _write(self, tables: Sequence[pa.Table]) -> Path:
-        try:
-            with NamedTemporaryFile(dir=self._directory, prefix=_ROWS_PREFIX, delete=False) as file:
-                path = Path(file.name)
-                try:
-                    for table in tables:
-                        with pa.ipc.new_stream(file, table.schema) as writer:
-                            writer.write_table(table)
-                    file.flush()
-                except OSError:
-                    path.unlink()
-                    raise
-        except OSError as error:
-            raise unavailable(
-                f"rows can't be written to a temporary file for sealing: {error}"
-            ) from error
-        return path
 
     def _seal_pool(self) -> ProcessPoolExecutor:
         if self._own_pool is None:
@@ -182,29 +177,8 @@ def _do_nothing() -> None:
     """Does nothing. Submitting it to a pool makes the pool start a worker process early."""
 
 
-def _seal_file(
-    path: Path, cluster_by: Sequence[str], indexes: Sequence[IndexSetting]
+def _seal_files(
+    paths: Sequence[Path], cluster_by: Sequence[str], indexes: Sequence[IndexSetting]
 ) -> SealedSegment:
-    """Seals the tables in a file into a segment. It runs in a worker process."""
-    return seal([_read(path)], cluster_by, indexes)
-
-
-def _read(path: Path) -> pa.Table:
-    """Copies all rows of a file into one table, so that the file's mapped pages are released.
-
-    A segment's rows must be sorted by row id, but in a live tail the rows of different partitions
-    are interleaved. So the file's tables are concatenated in the order of their first row ids,
-    which usually leaves the rows fully sorted.
-    """
-    tables = []
-    with pa.memory_map(str(path)) as source:
-        while source.tell() < source.size():
-            with pa.ipc.open_stream(source) as reader:
-                tables.append(reader.read_all())
-    tables.sort(key=_first_row_id)
-    return pa.concat_tables(tables, promote_options="default").combine_chunks()
-
-
-def _first_row_id(table: pa.Table) -> int:
-    row_id: int = table.column("_birth")[0].as_py()
-    return row_id
+    """Seals the tables in these files into a segment. It runs in a worker process."""
+    return seal([table for path in paths for table in mapped_tables(path)], cluster_by, indexes)

@@ -124,6 +124,8 @@ def first_row_ids(row_ids: RowIds) -> RowIds:
 
 def last_row_ids(row_ids: RowIds) -> RowIds:
     """Returns the largest of the given row ids for each source partition, in ascending order."""
+    if len(row_ids) and row_ids.min() >> PLACE_BITS == row_ids.max() >> PLACE_BITS:
+        return np.asarray([row_ids.max()])
     ascending = np.sort(row_ids)
     last: RowIds = ascending[np.diff(streams_of(ascending), append=-1) != 0]
     return last

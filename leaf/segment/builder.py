@@ -18,7 +18,7 @@ from alder.catalog.members import is_member
 from alder.contract.row_layout import LAYOUTS
 from alder.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
-from leaf.format.buffers import single_array, string_parts, validity
+from leaf.format.buffers import single_array, string_parts, valid_rows, without_nulls
 from leaf.format.document_templates import frame_version
 from leaf.format.hashing import hash_strings
 from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS, encode_pages
@@ -75,15 +75,18 @@ def seal(
     indexes: Sequence[IndexSetting] = (),
 ) -> SealedSegment:
     """Builds a segment from tables of rows. The rows must have distinct row ids."""
-    table = pa.concat_tables(tables, promote_options="default").combine_chunks()
+    # The rows of different partitions are interleaved, so this usually leaves them fully sorted.
+    tables = sorted(tables, key=lambda one: one.column("_birth")[:1].to_pylist())
+    table = pa.concat_tables(tables, promote_options="default")
     row_ids = np.asarray(table.column("_birth"))
     if cluster_by or not (np.diff(row_ids) > 0).all():
-        keys = [table.column(name) for name in key_columns(cluster_by, table.column_names)]
-        table = table.take(row_order(keys, row_ids)).combine_chunks()
+        keys = [single_array(table[name]) for name in key_columns(cluster_by, table.column_names)]
+        table = table.take(row_order(keys, row_ids))
     blocks: list[Block] = []
     columns: dict[str, ColumnMeta] = {}
+    # The chunks of a column are concatenated only when it is its turn, to save memory.
     arrays = {
-        name: single_array(column)
+        name: column
         for name, column in zip(table.column_names, table.columns, strict=True)
         if column.null_count < table.num_rows
     }
@@ -98,21 +101,22 @@ def seal(
     large = [
         path_of(name)
         for name, values in arrays.items()
-        if name.startswith("json:") and _is_large(values)
+        if name.startswith("json:") and _is_large(single_array(values))
     ]
     lists: dict[str, ListsMeta] = {}
     for field in large:
         json, empty = list_columns(field)
+        empty_lists = single_array(arrays[empty]) if empty in arrays else None
         limit, wanted = columns_per_field(len(large)), member_index_of(field, indexes)
         lists[field], own, parts = seal_lists(
-            len(columns), field, arrays.pop(json), arrays.get(empty), limit, wanted
+            len(columns), field, single_array(arrays.pop(json)), empty_lists, limit, wanted
         )
         columns.update(own)
         blocks.extend(parts)
     for name, values in arrays.items():
         tag = tag_of(name, bool(cluster_by))
         wanted = index_of(name, indexes)
-        columns[name], parts = seal_column(len(columns), tag, values, wanted)
+        columns[name], parts = seal_column(len(columns), tag, single_array(values), wanted)
         blocks.extend(parts)
     meta = SegmentMeta(
         table.num_rows, tuple(last_row_ids(row_ids).tolist()), columns, tuple(cluster_by), lists
@@ -179,11 +183,10 @@ def _hashes_if_distinct(values: pa.Array) -> postings.HashedRows | None:
     overestimates the number of distinct strings. Hashes are computed only if most strings in a
     sample are distinct; otherwise it is cheaper to just try building the dictionary.
     """
-    present = values.drop_null()
+    present = without_nulls(values)
     if not dictionary.repeats_little(present):
         return None
-    rows = np.flatnonzero(validity(values)).astype(np.uint32)
-    pairs = postings.hashed_rows(hash_strings(present), rows)
+    pairs = postings.hashed_rows(hash_strings(present), valid_rows(values))
     return None if dictionary.pays(len(pairs), postings.distinct_hashes(pairs)) else pairs
 
 

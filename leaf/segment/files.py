@@ -39,17 +39,19 @@ class BlockWriter:
         self.segment: Final = segment
         self._store = store
         self._lock = lock
+        self._putting = threading.Lock()
         self._batch = store.batch()
         self._size_bytes = 0
 
     def put(self, blocks: Iterable[Block]) -> None:
         """Writes blocks, in batches not much larger than BATCH_BYTES_MAX. Raises UNAVAILABLE."""
         prefix = keyspace.number_key(self.segment)
-        for block in blocks:
-            self._batch.put(block.family, prefix + block.suffix, block.value)
-            self._size_bytes += len(block.value)
-            if self._batch.size_bytes >= BATCH_BYTES_MAX:
-                self._write()
+        with self._putting:
+            for block in blocks:
+                self._batch.put(block.family, prefix + block.suffix, block.value)
+                self._size_bytes += len(block.value)
+                if self._batch.size_bytes >= BATCH_BYTES_MAX:
+                    self._write()
 
     def finish(self) -> int:
         """Flushes all blocks to disk and returns their total size. Raises UNAVAILABLE."""

@@ -7,13 +7,13 @@ which refer to row ids, need no update.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from itertools import pairwise
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import accumulate, pairwise
 from typing import Final, ParamSpec, Protocol, TypeVar
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.sql.spellings import NONE, Spellings, spellings_of
@@ -38,6 +38,8 @@ from leaf.segment.member_choice import zone_starts
 from leaf.segment.row_order import row_order
 
 _RUNS_MAX: Final = 128
+Runs = list[tuple[int, range]]
+"""A row order as runs of adjacent rows, each with the number of its input segment."""
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -67,7 +69,7 @@ class ColumnPart:
     pages: Mapping[int, bytes] | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Order:
     """The row order of a merged segment, given as the origin of each row.
 
@@ -80,11 +82,12 @@ class Order:
     def __len__(self) -> int:
         return len(self.rows)
 
-    def runs(self) -> list[tuple[int, range]] | None:
-        """The runs of adjacent rows of one input; None if there are none or many."""
+    @cached_property
+    def compact(self) -> "Order | Runs":
+        """The order as runs, unless there are many. Runs are far cheaper to send and to apply."""
         breaks = (np.diff(self.rows) != 1) | (self.segments[1:] != self.segments[:-1])
         if not len(self) or np.count_nonzero(breaks) > _RUNS_MAX:
-            return None
+            return replace(self)  # Caching `self` would make a reference cycle.
         return [
             (int(self.segments[begin]), range(self.rows[begin], self.rows[end - 1] + 1))
             for begin, end in pairwise([0, *np.flatnonzero(breaks) + 1, len(self)])
@@ -165,7 +168,7 @@ def _sortable(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -
 
 
 def merge_column(
-    number: int, name: str, parts: Sequence[ColumnPart], order: Order, wanted: str, what: str
+    number: int, name: str, parts: Sequence[ColumnPart], order: Order | Runs, wanted: str, what: str
 ) -> tuple[ColumnMeta, tuple[Block, ...]] | None:
     """Merges a whole column of the input segments at once, and builds its indexes.
 
@@ -182,7 +185,7 @@ def merge_column(
     encoded = _used(_encoded(name, parts, order, what))
     if not len(encoded.terms):
         return None
-    if dictionary.pays(len(order) - encoded.codes.null_count, len(encoded.terms)):
+    if dictionary.pays(len(encoded.codes) - encoded.codes.null_count, len(encoded.terms)):
         return coded_column(number, encoded, wanted)
     return plain_column(number, tag_of(name), encoded.terms.take(encoded.codes), wanted)
 
@@ -209,7 +212,7 @@ def merge_pages(
     return MergedPages(pages, tuple(kind.part(values, first_row) for kind in kinds), spellings)
 
 
-def _values(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> pa.Array:
+def _values(name: str, parts: Sequence[ColumnPart], order: Order | Runs, what: str) -> pa.Array:
     """Decodes a column of the input segments, and returns its values in the merged row order."""
     kind = value_type(name)
     arrays = []
@@ -221,16 +224,18 @@ def _values(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> 
     return _ordered(kind, arrays, parts, order)
 
 
-def _encoded(name: str, parts: Sequence[ColumnPart], order: Order, what: str) -> dictionary.Encoded:
+def _encoded(
+    name: str, parts: Sequence[ColumnPart], order: Order | Runs, what: str
+) -> dictionary.Encoded:
     """Merges dictionary-encoded columns into one that uses the union of their dictionaries."""
     own = [_terms(part, what) for part in parts]
-    union = pc.unique(pa.concat_arrays(own))
-    union = union.take(pc.array_sort_indices(union))
+    union = dictionary.encode(pa.concat_arrays(own))
+    bounds = pairwise(accumulate(map(len, own), initial=0))
     arrays = [
-        pc.index_in(terms, value_set=union).take(_pages(name, part, what))
-        for part, terms in zip(parts, own, strict=True)
+        union.codes[begin:end].take(_pages(name, part, what))
+        for part, (begin, end) in zip(parts, bounds, strict=True)
     ]
-    return dictionary.Encoded(union, _ordered(pa.int32(), arrays, parts, order))
+    return dictionary.Encoded(union.terms, _ordered(pa.int32(), arrays, parts, order))
 
 
 def _used(encoded: dictionary.Encoded) -> dictionary.Encoded:
@@ -243,14 +248,15 @@ def _used(encoded: dictionary.Encoded) -> dictionary.Encoded:
 
 
 def _ordered(
-    kind: pa.DataType, arrays: Sequence[pa.Array], parts: Sequence[ColumnPart], order: Order
+    kind: pa.DataType, arrays: Sequence[pa.Array], parts: Sequence[ColumnPart], order: Order | Runs
 ) -> pa.Array:
     """Arranges the decoded values of the input segments in the row order of the merged segment.
 
     If the needed values lie in a few runs, they are sliced instead of gathered.
     """
-    if (runs := order.runs()) is not None:
-        return pa.concat_arrays(_run_of(kind, arrays[at], parts[at], rows) for at, rows in runs)
+    order = order.compact if isinstance(order, Order) else order
+    if not isinstance(order, Order):
+        return pa.concat_arrays(_run_of(kind, arrays[at], parts[at], rows) for at, rows in order)
     places = np.empty(len(order), dtype=np.int64)
     begin = 0
     columns = []

@@ -1,13 +1,15 @@
 """Runs a segment merge: reads the input blocks, merges them in a worker, and writes the result.
 
-Columns are merged one at a time, and a large column is merged one range of pages at a time, so
+Each worker merges one column at a time, and a large column one range of pages at a time, so
 memory use does not depend on the segment's size. Queries see the new segment only once the shard's
 manifest lists it, so a merge that fails or crashes leaves only unused blocks behind.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
+from itertools import count
 from typing import Final
 
 import numpy as np
@@ -80,7 +82,12 @@ class MergePlan:
 
 
 def merge_stored(
-    store: Store, name: str, plan: MergePlan, writer: BlockWriter, compute: Compute
+    store: Store,
+    name: str,
+    plan: MergePlan,
+    writer: BlockWriter,
+    compute: Compute,
+    workers: int = 1,
 ) -> SegmentEntry | None:
     """Merges segments of one shard, and writes the new segment to the store.
 
@@ -103,7 +110,7 @@ def merge_stored(
         Input(decode_meta(block(segment, META_SUFFIX), what), partial(block, segment))
         for segment in plan.inputs
     ]
-    return _Merge(inputs, what, plan, writer, compute).run(opened)
+    return _Merge(inputs, what, plan, writer, compute).run(opened, workers)
 
 
 class _Merge:
@@ -123,7 +130,7 @@ class _Merge:
         self._metas = [one.meta for one in inputs]
         self._writer = writer
 
-    def run(self, opened: Callable[[int], Segment]) -> SegmentEntry | None:
+    def run(self, opened: Callable[[int], Segment], workers: int) -> SegmentEntry | None:
         plan, parts = self._plan, self._parts("_birth")
         names = dict.fromkeys(name for meta in self._metas for name in meta.row_columns())
         row_ids = self._compute(merge_row_ids, parts, self._keys(names), plan.dropped, self._what)
@@ -138,8 +145,13 @@ class _Merge:
             merge = _Merge(own.inputs, self._what, plan, self._writer, self._compute)
             if merge._add(columns, f"json:{field}", own.order, NONE):
                 lists[field] = merge._add_members(columns, field, own)
-        for name in names:
-            self._add(columns, name, order, index_of(name, plan.indexes))
+
+        def merged(number: int, name: str) -> ColumnMeta | None:
+            return self._column(number, name, order, index_of(name, plan.indexes))
+
+        with ThreadPoolExecutor(workers, "leaf-merge") as threads:
+            found = threads.map(merged, count(len(columns)), names)
+            columns |= {name: meta for name, meta in zip(names, found, strict=True) if meta}
         meta = SegmentMeta(len(order), row_ids.last_row_ids, columns, self._cluster_by, lists)
         self._writer.put([meta_block(meta)])
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
@@ -191,7 +203,9 @@ class _Merge:
         if has_index(tag_of(name)) or tag_of(name) in (LIST, OBJECT) or name == TEMPLATES:
             parts = self._whole_parts(name)
             if parts is not None:
-                merged = self._compute(merge_column, number, name, parts, order, wanted, self._what)
+                merged = self._compute(
+                    merge_column, number, name, parts, order.compact, wanted, self._what
+                )
                 if merged is None:
                     return None
                 self._writer.put(merged[1])

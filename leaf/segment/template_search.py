@@ -18,9 +18,10 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import split_column_name
-from leaf.format.buffers import validity
+from leaf.format.buffers import single_array, validity
 from leaf.format.dictionary import Encoded
 from leaf.format.document_templates import Template, template_of
+from leaf.format.sorting import run_starts, sorted_pairs
 
 TEMPLATES_MAX: Final = 256
 TEMPLATES_BYTES_MAX: Final = 1 << 20
@@ -32,6 +33,11 @@ A template for fewer rows does not pay off: it takes about as much space as one 
 building it takes as long as processing many documents.
 """
 TRIES_MAX: Final = 6
+FAILURES_MAX: Final = 8 * TRIES_MAX
+"""The search ends after this many templates in a row that fit no second document.
+
+That happens if the order of keys varies. The groups that are left are smaller than those tried.
+"""
 SAMPLE_ROWS: Final = 32
 RUN_ROWS: Final = 8192
 """How many documents are built at once. More would not fit in the CPU caches."""
@@ -55,15 +61,21 @@ class Documents:
 
 
 def templated(
-    documents: pa.Array, fields: Mapping[str, pa.Array], layouts: pa.DictionaryArray | None = None
+    documents: pa.ChunkedArray,
+    fields: Mapping[str, pa.ChunkedArray],
+    layouts: pa.ChunkedArray | None = None,
 ) -> Documents:
     """Chooses how to store each document: as a template if possible, otherwise as text.
 
     The layout of a row that has no text is stored as its template.
     """
+    documents = single_array(documents)
     if layouts is not None:
+        layouts = single_array(layouts)
         documents = pc.if_else(layouts.is_null(), documents, None)
-    numbers, templates = _Search(documents, fields).run()
+    has_texts = len(documents) - documents.null_count >= GROUP_ROWS_MIN
+    needed = {name: single_array(values) for name, values in fields.items() if has_texts}
+    numbers, templates = _Search(documents, needed).run()
     texts = [template.encode() for template in templates]
     if layouts is not None:
         numbers[validity(layouts)] = len(texts) + np.asarray(layouts.indices.drop_null())
@@ -88,13 +100,15 @@ class _Search:
         self._fields = fields
         self._numbers = np.full(len(documents), -1, dtype=np.int64)
         self._templates: dict[Template, int] = {}
-        self._bytes = 0
+        self._bytes = self._failures = 0
 
     def run(self) -> tuple[Rows, Sequence[Template]]:
         """Runs the search. Returns each row's template number (-1 for none), and the templates."""
         lengths = pc.binary_length(self._documents).fill_null(DOCUMENT_BYTES_MAX + 1)
         candidates = np.flatnonzero(np.asarray(lengths) <= DOCUMENT_BYTES_MAX)
         for rows in _groups(self._fields, candidates, len(self._documents)):
+            if not self._within_limits():
+                break
             self._search(rows)
         return self._numbers, list(self._templates)
 
@@ -111,7 +125,9 @@ class _Search:
             sample = rows[:: max(1, len(rows) // SAMPLE_ROWS)]
             if template is None or not self._equal(template, sample)[1:].any():
                 rows = rows[1:]
+                self._failures += 1
                 continue
+            self._failures = 0
             runs = [rows[begin : begin + RUN_ROWS] for begin in range(0, len(rows), RUN_ROWS)]
             equal = np.concatenate([self._equal(template, run) for run in runs])
             number = self._templates.setdefault(template, len(self._templates))
@@ -120,8 +136,9 @@ class _Search:
             rows = rows[~equal]
 
     def _within_limits(self) -> bool:
-        """True if the limits on the number and total size of templates allow another template."""
-        return len(self._templates) < TEMPLATES_MAX and self._bytes < TEMPLATES_BYTES_MAX
+        """True if another template may be tried."""
+        has_space = len(self._templates) < TEMPLATES_MAX and self._bytes < TEMPLATES_BYTES_MAX
+        return has_space and self._failures < FAILURES_MAX
 
     def _equal(self, template: Template, rows: Rows) -> NDArray[np.bool_]:
         """For each row, whether filling in the template reproduces the row's document exactly."""
@@ -144,8 +161,6 @@ def _groups(fields: Mapping[str, pa.Array], candidates: Rows, rows_count: int) -
     The sets are compared by hash. A hash collision combines two groups, which is harmless: some
     templates are then tried on rows that they can't match.
     """
-    if len(candidates) < GROUP_ROWS_MIN:
-        return []
     keys = np.zeros(rows_count, dtype=np.uint64)
     factor = 1
     for values in fields.values():
@@ -153,10 +168,11 @@ def _groups(fields: Mapping[str, pa.Array], candidates: Rows, rows_count: int) -
         if values.null_count:
             keys += validity(values) * np.uint64(factor)
     numbers = np.asarray(pa.array(keys[candidates]).dictionary_encode().indices)
-    order = np.argsort(numbers.astype(np.uint16), kind="stable")
-    if len(numbers) and numbers.max() >= 1 << 16:
-        order = np.argsort(numbers, kind="stable")
-    ends = np.flatnonzero(np.diff(numbers[order])) + 1
-    groups = np.split(candidates[order], ends)
-    groups.sort(key=len, reverse=True)
-    return [group for group in groups[:TEMPLATES_MAX] if len(group) >= GROUP_ROWS_MIN]
+    numbers, order = sorted_pairs(numbers)
+    starts = run_starts(numbers)
+    sizes = np.diff(starts, append=len(numbers))
+    return [
+        candidates[order[starts[group] : starts[group] + sizes[group]]]
+        for group in np.argsort(-sizes, kind="stable")[:TEMPLATES_MAX]
+        if sizes[group] >= GROUP_ROWS_MIN
+    ]

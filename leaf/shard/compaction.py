@@ -10,6 +10,7 @@ last reader has finished.
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from math import inf
 
 from alder.catalog.model import CollectionSettings
 from leaf.format.keyspace import SegmentEntry
@@ -118,17 +119,18 @@ class Compaction:
             self._merge = MergePlan(number, inputs, cluster_by, dropped, self._collection.indexes)
             return self._merge
 
-    def merge(self, plan: MergePlan, compute: Compute) -> None:
+    def merge(self, plan: MergePlan, compute: Compute, workers: int = 1) -> None:
         """Merges the planned segments and replaces them with the merged segment.
 
         If all their rows can be removed, the planned segments are dropped without a replacement.
+        ``workers`` is the number of calls that ``compute`` can run at the same time.
 
         Raises AlderError, leaving the shard unchanged: CORRUPT for a damaged block, UNAVAILABLE if
         the store can't be written, and any error of ``compute``.
         """
         replica = self._replica
         writer = replica.segments.writer(plan.segment)
-        entry = merge_stored(replica.store, self._name, plan, writer, compute)
+        entry = merge_stored(replica.store, self._name, plan, writer, compute, workers)
         segment = None if entry is None else replica.segments.open(plan.segment)
         with replica.lock:
             old = replica.manifest.segments
@@ -152,6 +154,10 @@ class Compaction:
             if self._merge is plan:
                 self._merge = None
                 self._replica.segments.discard(plan.segment)
+
+    def note_load_ended(self) -> None:
+        """Lets the shard count as idle at once, until it receives rows again."""
+        self._rows_born, self._last_row_s = self._replica.view.counters.rows_born, -inf
 
     def _chosen(self) -> list[tuple[SegmentEntry, ...]]:
         segments, droppable = self._replica.manifest.segments, self._expiry.droppable

@@ -36,13 +36,13 @@ from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.recovery import open_replica
 from leaf.shard.redrive import check_redrive
 from leaf.shard.scrub import Scrub
-from leaf.shard.seal import SealPlan, published, remove_tail, tail_to_seal
+from leaf.shard.seal import SealPlan, published, remove_tail
 from leaf.shard.settling import Settling
 from leaf.shard.state import ReplicaState
 from leaf.shard.store_writer import StoreWriter
+from leaf.shard.tail_growth import TailGrowth
 from leaf.shard.truncating import with_truncations
 from leaf.shard.write_set import WriteSet, write_set_of
-from leaf.snapshot.memtable import MemtableChunk, appended
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
 
@@ -64,6 +64,7 @@ class Shard:
         clock: Callable[[], float] = time.monotonic,
         collection: CollectionSettings | None = None,
         documents: Callable[[Iterable[str]], DocumentColumns] | None = None,
+        scratch: Path | None = None,
     ) -> None:
         """Opens or creates the replica.
 
@@ -71,7 +72,8 @@ class Shard:
         document can depend on earlier documents. Examples are merge patches, and database change
         events that omit values. The function is called with the paths of the shard's fields, and
         returns the decoder that turns such documents into columns. ``clock`` returns the time in
-        seconds, and affects only the timing of background work such as sealing.
+        seconds, and affects only the timing of background work such as sealing. ``scratch`` is
+        the directory for the files of large pushes; without it, they stay on the heap.
 
         Raises the same errors as :func:`leaf.shard.recovery.open_replica`.
         """
@@ -79,14 +81,13 @@ class Shard:
         self.keyed: Final = keyed
         self._settings = settings
         self._collection = collection or CollectionSettings()
-        self._clock = clock
         self._name = f"{path.parent.name}/{path.name}"
         store, recovered = open_replica(path, self._name, cache, memory)
         segments = SegmentFiles(store, self._name, cache, recovered.manifest.segment_next)
         self._sealed_to_block = recovered.manifest.sealed_to_block
         self._maintained: PositionVector | None = None
         self._seal: SealPlan | None = None
-        self._tail_since_s = clock()
+        self._tail = TailGrowth(settings, scratch, clock)
         self._acceptance = recovered.acceptance(collection_id)
         self.identities: Final = self._acceptance.identities
         """The identities of the topics and files that the shard had read when it was opened."""
@@ -104,6 +105,7 @@ class Shard:
                 if kept.merge
                 else UnsentValues(made, read, versioned=bool(kept.version_path))
             )
+        self.store: Final = store
         self.partial_store = PartialStore(store, keyed)
         self.quarantine = Quarantine(self._replica, self._writer.records, self._writer.write_all)
         self.compaction = Compaction(self._replica, self._name, self._collection, settings, clock)
@@ -242,14 +244,7 @@ class Shard:
     @property
     def seal_due(self) -> bool:
         """True if the live tail is large or old enough to seal, and no seal is running."""
-        view = self.view
-        if self._seal is not None:
-            return False
-        return (
-            view.tail_rows >= self._settings.seal_rows
-            or view.tail_bytes >= self._settings.seal_bytes
-            or (view.tail_rows >= self._settings.seal_rows_min and self._tail_is_old())
-        )
+        return self._seal is None and self._tail.is_due(self.view, self._writer.deferred.due)
 
     def begin_seal(self) -> SealPlan | None:
         """Plans how to seal the live tail into one segment. Returns None if there is nothing to do.
@@ -262,12 +257,11 @@ class Shard:
             view = self.view
             if self._seal is not None or not view.tail_rows:
                 return None
-            tail, to_block = tail_to_seal(view, self._settings.seal_rows, self._settings.seal_bytes)
+            tail, to_block = self._tail.begin_seal(view)
             number, collection = self._replica.segments.new_number(), self._collection
             self._seal = SealPlan(
                 number, to_block, tail, collection.cluster_by_paths, collection.indexes
             )
-            self._tail_since_s = self._clock()
             return self._seal
 
     def publish_seal(self, plan: SealPlan, sealed: SealedSegment) -> None:
@@ -292,6 +286,8 @@ class Shard:
             self._replica.publish(batch, manifest, view)
             self._writer.deferred.drop_sealed(plan.to_block)
             self._seal = None
+            if not view.tail and any(chunk.file for chunk in plan.tail):
+                self.compaction.note_load_ended()
 
     def end_seal(self, plan: SealPlan) -> None:
         """Ends a seal. If its segment was not published, the rows stay in the live tail."""
@@ -398,6 +394,7 @@ class Shard:
             if self._collection.envelope:
                 records, store = self._writer.records, self._replica.store
                 write_set = with_truncations(write_set, rows, truncations, records, view, store)
+            write_set = self._tail.mapped(write_set)
             self._writer.write(write_set)
             record, view = write_set.record, self._with_rows(write_set)
         self._writer.set_record(stream, record)
@@ -422,19 +419,7 @@ class Shard:
         return self._writer.deferred.large and not (few and self._writer.deferred.due)
 
     def _with_rows(self, write_set: WriteSet) -> ShardView:
-        if not write_set.block.table.num_rows:
-            return write_set.view
-        chunk = MemtableChunk(self.view.counters.block_next, write_set.block.table)
-        if not self.view.tail:
-            self._tail_since_s = self._clock()
-        sealing_to_block = 0 if self._seal is None else self._seal.to_block
-        return replace(write_set.view, tail=appended(self.view.tail, chunk, sealing_to_block))
-
-    def _tail_is_old(self) -> bool:
-        return (
-            self._writer.deferred.due
-            or self._clock() - self._tail_since_s >= self._settings.seal_age_s
-        )
+        return self._tail.with_rows(self.view, write_set, self._seal.to_block if self._seal else 0)
 
     def _lookup(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return self._replica.store.get_many(keyspace.KEYS, keys)

@@ -25,6 +25,7 @@ from leaf.rows.row_ids import pack_row_ids
 from leaf.rows.tombstones import TombstoneBlock
 from leaf.rows.unsent_values import UnsentValues
 from leaf.rows.upserts import Resolution, resolve, running_maximum
+from leaf.snapshot.mapped_rows import MappedRows
 from leaf.snapshot.memtable import TailBlock
 from leaf.snapshot.view import ShardView
 
@@ -72,7 +73,7 @@ class WriteSet:
     new progress record. ``view`` is the shard's new snapshot, except that ``block`` is not yet in
     its live tail. The mapping ``keys`` contains the new key map entries, which identify the latest
     row for each key. The mapping ``living`` contains the documents that result from applying the
-    pushed patches.
+    pushed patches. ``file`` is the file from which the rows of a large block are mapped.
     """
 
     stream: int
@@ -83,6 +84,7 @@ class WriteSet:
     tombstones: TombstoneBlock | None = None
     keys: Mapping[bytes, bytes] = field(default_factory=dict)
     living: Mapping[bytes, bytes] = field(default_factory=dict)
+    file: MappedRows | None = None
 
     def write(self, before: ShardView) -> PushWrite:
         """Returns the changes that do not concern primary keys.

@@ -7,6 +7,7 @@ the only way to detect that RocksDB lost writes from the middle of an unsynced w
 In memory, the live tail is a few Arrow tables, called chunks. Each chunk adds overhead to a query,
 so small chunks are merged into larger ones. A chunk is merged into the previous chunk only if the
 newer chunk is at least half as large, in rows. So each row is copied a logarithmic number of times.
+A large push becomes a chunk in a mapped file instead, which is never copied again.
 """
 
 import itertools
@@ -29,6 +30,7 @@ from leaf.format.zonemap import Zone, joined_zone, zone_of
 from leaf.rows.row_ids import last_row_ids
 from leaf.rows.tombstones import is_member
 from leaf.segment.members import Members
+from leaf.snapshot.mapped_rows import MappedRows
 from leaf.snapshot.tail_members import TailMembers
 
 _HEADER: Final = struct.Struct(">BIqqI")
@@ -85,15 +87,21 @@ class MemtableChunk:
     """
 
     def __init__(
-        self, first_block: int, table: pa.Table, parts: Sequence["MemtableChunk"] = ()
+        self,
+        first_block: int,
+        table: pa.Table,
+        parts: Sequence["MemtableChunk"] = (),
+        file: MappedRows | None = None,
     ) -> None:
         """Wraps an Arrow table, which must include the row id column ``_birth``.
 
         ``parts`` are the chunks whose rows the table begins with. Their parsed lists are reused.
+        ``file`` is the file from which the table is mapped.
         """
         self.number: Final = next(_NUMBERS)
         self.first_block: Final = first_block
         self.table: Final = table
+        self.file: Final = file
         self.rows: Final[int] = table.num_rows
         self._row_ids: Final = np.ascontiguousarray(table.column("_birth").to_numpy())
         self._bounds: dict[str, Zone] = {}
@@ -189,7 +197,7 @@ def appended(
             earlier.rows > 2 * later.rows
             or earlier.size_bytes + later.size_bytes > MERGED_BYTES_MAX
         )
-        if earlier.first_block < merge_from_block or too_large:
+        if earlier.first_block < merge_from_block or too_large or earlier.file or later.file:
             break
         merged = pa.concat_tables([earlier.table, later.table], promote_options="default")
         chunks[-2:] = [MemtableChunk(earlier.first_block, merged.combine_chunks(), chunks[-2:])]

@@ -109,6 +109,6 @@ def merge_now(shard: Shard) -> bool:
     plan = shard.compaction.begin()
     if plan is None:
         return False
-    shard.compaction.merge(plan, lambda function, *args, **kwargs: function(*args, **kwargs))
+    shard.compaction.merge(plan, lambda function, *args, **kwargs: function(*args, **kwargs), 2)
     shard.compaction.end(plan)
     return True

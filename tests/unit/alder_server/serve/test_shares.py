@@ -61,7 +61,7 @@ def test_only_linux_has_query_processes_by_default(monkeypatch):
 def test_budgets_are_divided_and_limits_of_a_query_are_not():
     whole = StandaloneSettings()
     share = share_of(whole, 8)
-    assert share_of(whole, 3).leaf.tail_bytes_max * 4 == whole.leaf.tail_bytes_max
+    assert share_of(whole, 3).leaf.tail_copies == 4
     assert share.leaf.cache_bytes * 8 == whole.leaf.cache_bytes
     assert (share.aggregator.admission.waiting_max, share.aggregator.query_threads) == (8, 1)
     assert share.aggregator.engine == whole.aggregator.engine

@@ -485,3 +485,15 @@ def test_a_history_is_complete_if_every_source_has_its_first_records() -> None:
         assert "`alder source c remove SOURCE`" in said
         assert asyncio.run(missing(Log("t", [0]), log, other, told="")) == ""
         assert "offset 7" in asyncio.run(missing(Log("t", [7]), log, other))
+
+
+def test_idle_stores_beyond_the_limit_are_closed_and_still_serve(tmp_path: Path) -> None:
+    async def body(leaf: Leaf, bounds: Bounds) -> None:
+        shards = leaf.open_shards().values()
+        for end in (ROWS, 2 * ROWS):
+            await leaf.apply(push(dict.fromkeys(range(4), rows(end - ROWS, end)), end - ROWS, end))
+            await until(lambda: not any(one.view.tail for one in shards))
+            await until(lambda: sum(one.store.is_suspended for one in shards) == 3)
+            assert [await total(leaf, shard) for shard in range(4)] == [sum(range(end))] * 4
+
+    with_leaf(tmp_path, body, replace(QUICK, open_stores=1, store_idle_s=0), shards=4)

@@ -17,6 +17,7 @@ from leaf.node.worker_pools import seal_pool
 from leaf.node.worker_processes import WorkerProcesses
 from leaf.rows.row_ids import pack_row_ids
 from leaf.segment.builder import seal
+from leaf.snapshot.memtable import MemtableChunk
 
 
 def pushed(stream: int, first: int, rows: int) -> pa.Table:
@@ -38,7 +39,8 @@ def test_rows_of_interleaved_partitions_are_sealed_in_row_id_order(tmp_path: Pat
     tables = [pushed(stream, first, 100) for stream, first in turns]
     with ThreadPoolExecutor(2) as threads:
         workers = WorkerProcesses(1, tmp_path, threads)
-        sealed = asyncio.run(workers.seal(tables, (), (), threads))
+        tail = [MemtableChunk(*one) for one in enumerate(tables)]
+        sealed = asyncio.run(workers.seal(tail, (), (), threads))
     assert sealed == seal(tables)
     assert not list(tmp_path.iterdir())
 

@@ -1,0 +1,86 @@
+"""Adds pushed rows to a shard's live tail, and decides when and how much of it is sealed.
+
+Large pushes mean that a backlog is being loaded. Their rows are kept in mapped files, and sealed
+into larger segments than live rows are, so that fewer merges rebuild their indexes.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from math import inf
+from pathlib import Path
+from typing import Final
+
+from alder.contract.arrow_ipc import exceeds
+from leaf.settings import LeafSettings
+from leaf.shard.seal import tail_to_seal
+from leaf.shard.write_set import WriteSet
+from leaf.snapshot.mapped_rows import MappedRows, mapped_tables
+from leaf.snapshot.memtable import MemtableChunk, appended
+from leaf.snapshot.view import ShardView
+
+BACKLOG_PUSH_BYTES: Final = 2 << 20
+BACKLOG_PAUSE_S: Final = 0.5
+"""After this time without a large push, the live tail is sealed at its usual size again."""
+_BACKLOG_ROWS_FACTOR: Final = 14
+"""By default, this leaves room below ``segment_rows_max`` for the push that crosses the limit."""
+_BACKLOG_BYTES_FACTOR: Final = 2
+
+
+class TailGrowth:
+    """The timing of one live tail. Except for :meth:`is_due`, callers hold the replica's lock."""
+
+    def __init__(
+        self, settings: LeafSettings, scratch: Path | None, clock: Callable[[], float]
+    ) -> None:
+        self._settings = settings
+        self._scratch = scratch
+        self._clock = clock
+        self._since_s = clock()
+        self._large_push_s = -inf
+
+    def mapped(self, write_set: WriteSet) -> WriteSet:
+        """Moves the rows of a large push to a mapped file."""
+        block = write_set.block
+        if self._scratch is None or not exceeds(block.table, BACKLOG_PUSH_BYTES):
+            return write_set
+        try:
+            file = MappedRows(self._scratch, [block.table])
+            (table,) = mapped_tables(file.path)
+        except OSError:
+            # The rows stay on the heap. If the disk keeps failing, their seal reports it.
+            return write_set
+        self._large_push_s = self._clock()
+        return replace(write_set, block=replace(block, table=table), file=file)
+
+    def with_rows(self, before: ShardView, write_set: WriteSet, sealing_to_block: int) -> ShardView:
+        """The snapshot after a push, with the pushed rows in its live tail."""
+        table = write_set.block.table
+        if not table.num_rows:
+            return write_set.view
+        if not before.tail:
+            self._since_s = self._clock()
+        chunk = MemtableChunk(before.counters.block_next, table, file=write_set.file)
+        return replace(write_set.view, tail=appended(before.tail, chunk, sealing_to_block))
+
+    def is_due(self, view: ShardView, has_waited: bool) -> bool:
+        """True if the tail is large or old enough to seal. ``has_waited`` makes it count as old."""
+        rows, size_bytes = self._limits(self._clock() - self._large_push_s < BACKLOG_PAUSE_S)
+        is_old = has_waited or self._clock() - self._since_s >= self._settings.seal_age_s
+        return (
+            view.tail_rows >= rows
+            or view.tail_bytes >= size_bytes
+            or (view.tail_rows >= self._settings.seal_rows_min and is_old)
+        )
+
+    def begin_seal(self, view: ShardView) -> tuple[tuple[MemtableChunk, ...], int]:
+        """Returns the chunks for the next segment, and the number of the first block after them."""
+        self._since_s = self._clock()
+        return tail_to_seal(view, *self._limits(any(chunk.file for chunk in view.tail)))
+
+    def _limits(self, is_backlog: bool) -> tuple[int, int]:
+        """The rows and bytes that fill a new segment."""
+        rows, size_bytes = self._settings.seal_rows, self._settings.seal_bytes
+        if not is_backlog:
+            return rows, size_bytes
+        larger = min(_BACKLOG_ROWS_FACTOR * rows, self._settings.segment_rows_max)
+        return max(rows, larger), _BACKLOG_BYTES_FACTOR * size_bytes

@@ -1,0 +1,56 @@
+"""Rows in a temporary file, which the processes of a server map instead of copying them.
+
+The file normally never leaves the operating system's cache, and a process reads only the columns
+that it uses. It is not part of a replica: after a crash, it is deleted.
+"""
+
+import os
+import uuid
+import weakref
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import pyarrow as pa
+
+_PREFIX: Final = "sealing-"
+
+
+class MappedRows:
+    """Owns a file of tables, which is deleted with this object. Existing mappings stay valid."""
+
+    def __init__(self, directory: Path, tables: Sequence[pa.Table]) -> None:
+        """Writes the file. Raises OSError."""
+        self.path: Final = directory / f"{_PREFIX}{uuid.uuid4().hex}"
+        self.remove: Final = weakref.finalize(self, _remove, self.path)
+        try:
+            self.path.touch(0o600)
+            with pa.OSFile(os.fspath(self.path), "wb") as file:
+                for table in tables:
+                    with pa.ipc.new_stream(file, table.schema) as writer:
+                        writer.write_table(table)
+        except OSError:
+            self.remove()
+            raise
+
+
+def mapped_tables(path: Path) -> list[pa.Table]:
+    """Maps the tables of a file into memory. Raises OSError."""
+    tables = []
+    with pa.memory_map(os.fspath(path)) as source:
+        while source.tell() < source.size():
+            with pa.ipc.open_stream(source) as reader:
+                tables.append(reader.read_all())
+    return tables
+
+
+def remove_leftovers(directory: Path) -> None:
+    """Deletes the files that a killed leaf left behind."""
+    for path in directory.glob(f"{_PREFIX}*"):
+        path.unlink(missing_ok=True)
+
+
+def _remove(path: Path) -> None:
+    with suppress(OSError):
+        path.unlink()

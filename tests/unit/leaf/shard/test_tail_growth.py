@@ -1,0 +1,86 @@
+"""A backlog stays in mapped files, and is sealed into larger segments than live rows are."""
+
+from contextlib import closing
+
+import pytest
+from leaf_model import content
+from shard_model import add, documents, seal_now
+
+from leaf.following.view_changes import change_between, changed
+from leaf.segment.page_cache import PageCache
+from leaf.settings import LeafSettings
+from leaf.shard import tail_growth
+from leaf.shard.shard import Shard
+
+LARGE = 100
+"""The rows of a push that counts as part of a backlog."""
+
+
+class Clock:
+    now_s = 0.0
+
+    def __call__(self):
+        return self.now_s
+
+
+@pytest.fixture
+def clock():
+    return Clock()
+
+
+@pytest.fixture
+def scratch(tmp_path):
+    (tmp_path / "scratch").mkdir()
+    return tmp_path / "scratch"
+
+
+@pytest.fixture
+def shard(tmp_path, scratch, clock, monkeypatch):
+    monkeypatch.setattr(tail_growth, "BACKLOG_PUSH_BYTES", 4_000)
+    path, settings = tmp_path / "1-c/0", LeafSettings(seal_rows=50)
+    with closing(
+        Shard(path, 1, False, settings, PageCache(0), None, clock, scratch=scratch)
+    ) as one:
+        yield one
+
+
+def push(shard, *sizes):
+    for rows in sizes:
+        begin = shard.view.counters.rows_born
+        add(shard, documents(begin, begin + rows), begin)
+        if shard.seal_due:
+            seal_now(shard)
+
+
+def test_a_backlog_makes_large_segments_and_its_rest_is_sealed_when_it_ends(shard, clock):
+    push(shard, *[10] * 5, *[LARGE] * 9)
+    assert [one.rows for one in shard.view.segments] == [50, 700]
+    assert not shard.seal_due
+    clock.now_s += tail_growth.BACKLOG_PAUSE_S
+    assert shard.seal_due
+
+
+def test_segments_are_merged_as_soon_as_a_backlog_is_sealed(shard):
+    push(shard, *[10] * 10)
+    assert not shard.compaction.due
+    push(shard, LARGE)
+    seal_now(shard)
+    assert shard.compaction.due
+    push(shard, 1)
+    assert not shard.compaction.due
+
+
+def test_a_query_process_maps_large_pushes_and_can_read_them_after_their_seal(shard, scratch):
+    push(shard, 3, LARGE, LARGE, 3)
+    change, expected = change_between(None, shard.view), content(shard.view)
+    assert {change.tail[1], change.tail[2]} == set(scratch.iterdir())
+    copy = changed(None, change, None)
+    seal_now(shard)
+    assert not list(scratch.iterdir())
+    assert content(copy) == content(shard.view) == expected
+
+
+def test_rows_stay_on_the_heap_if_their_file_cannot_be_written(shard, scratch):
+    scratch.rmdir()
+    push(shard, LARGE)
+    assert len(content(shard.view)) == LARGE
