@@ -6,11 +6,11 @@ each value belongs to. If another document has the same bytes between its values
 an allowed form, then that document is valid JSON with the same keys. Its values can be sliced out
 without parsing.
 
-A document has a shape only if it has no whitespace between tokens, no escapes, no control
-characters and no duplicate keys, and if its numbers have at most 18 digits before and 17 after the
-point. These limits ensure that a sliced value is exactly what a parser would return. A number can
-be a hole only if its end can be computed from the position of the next quote or of the document's
-end.
+A document has a shape only if it has no escapes, no control characters and no duplicate keys, and
+if its numbers have at most 18 digits before and 17 after the point. The only whitespace between
+tokens may be one space after a colon or a comma, except in a list that is stored as JSON text.
+These limits ensure that a sliced value is exactly what a parser would return. A number can be a
+hole only if its end can be computed from the position of the next quote or of the document's end.
 """
 
 import re
@@ -112,6 +112,7 @@ class _Reader:
     _text: bytes
     _at: int = 0
     _literal_from: int = 0
+    _spaces: int = 0
     _literals: list[bytes] = field(default_factory=list)
     _is_string: list[bool] = field(default_factory=list)
     _strings: list[tuple[str, int]] = field(default_factory=list)
@@ -167,14 +168,14 @@ class _Reader:
             if key in keys:
                 raise _UnfitError
             keys.add(key)
-            self._expect(b":")
+            self._separator(b":")
             child = node.children.get(key) if node else None
             if node and child is None:
                 raise _UnfitError
             self._value(child)
             if self._text[self._at : self._at + 1] != b",":
                 break
-            self._at += 1
+            self._separator(b",")
         self._expect(b"}")
 
     def _value(self, node: Node | None) -> None:
@@ -213,7 +214,7 @@ class _Reader:
             self._integers_only.append(number)
 
     def _list(self, node: Node | None) -> None:
-        begin, hole = self._place(), len(self._is_string)
+        begin, hole, spaces = self._place(), len(self._is_string), self._spaces
         firsts: set[bytes] = set()
         self._at += 1
         if node is None and self._text[self._at : self._at + 1] == b"]":
@@ -224,14 +225,14 @@ class _Reader:
             self._value(None)
             if self._text[self._at : self._at + 1] != b",":
                 break
-            self._at += 1
+            self._separator(b",")
         self._expect(b"]")
         if node is None:
             return
         if firsts == {b'"'}:
             holes = tuple(range(hole, len(self._is_string)))
             self._lists.append((column_name("list<string>", node.path), holes))
-        elif firsts & {b"{", b"["}:
+        elif firsts & {b"{", b"["} and spaces == self._spaces:
             self._texts.append((column_name("json", node.path), Span(begin, self._place())))
         else:
             raise _UnfitError
@@ -253,6 +254,12 @@ class _Reader:
             raise _UnfitError
         self._at = found.end()
         return found
+
+    def _separator(self, token: bytes) -> None:
+        self._expect(token)
+        if self._text.startswith(b" ", self._at):
+            self._at += 1
+            self._spaces += 1
 
     def _expect(self, token: bytes) -> None:
         if self._text[self._at : self._at + 1] != token:

@@ -59,11 +59,13 @@ LINE_ENDS = st.sampled_from([b"", b"", b"\n", b"\r\n", b"\n\n"])
 def batches(draw: st.DrawFn) -> list[bytes]:
     """Documents most of which have one of two shapes."""
     layouts = draw(st.lists(LAYOUTS, min_size=1, max_size=2))
-    batch = []
+    batch, is_spaced = [], draw(st.booleans())
     for _ in range(draw(st.integers(1, 14))):
         layout = draw(st.sampled_from(layouts))
         members = [f"{json.dumps(k, ensure_ascii=False)}:{draw(values_like(v))}" for k, v in layout]
         text = bytearray(("{" + ",".join(members) + "}").encode())
+        if is_spaced:
+            text = text.replace(b",", b", ").replace(b":", b": ")
         if draw(st.integers(0, 9)) == 0:
             at = draw(st.integers(0, len(text) - 1))
             text[at] = draw(st.sampled_from(b'",:{}[] 1a\\\x7f\n'))
@@ -122,6 +124,13 @@ def test_documents_that_differ_in_values_only_have_one_shape(rows_min: int) -> N
 
 
 @pytest.mark.parametrize("rows_min", [MANY, FEW])
+def test_a_shape_may_have_the_spaces_that_python_writes(rows_min: int) -> None:
+    spaced = json.dumps({"a": 5, "b": {"c": 1}, "t": ["u", "v"], "e": True}).encode()
+    batch = [spaced.replace(b" 5", value) for value in (b" -1.5", b"55", b"  5", b" 5 ", b" 77")]
+    assert fitting(known(spaced, rows_min), batch) == [0, 4]
+
+
+@pytest.mark.parametrize("rows_min", [MANY, FEW])
 @pytest.mark.parametrize("learned", [LEARNED, LEARNED + b"\n", LEARNED + b"\r\n"])
 def test_a_line_ending_is_not_part_of_a_shape(learned: bytes, rows_min: int) -> None:
     batch = [LEARNED + b"\n", b"\n", LEARNED, LEARNED + b"\r\n", b"\r\n", LEARNED + b"\n}"]
@@ -176,7 +185,8 @@ def test_documents_that_differ_beyond_values_are_left_to_a_parser(
         b'{"unknown":1}',
         b'{"b":1}',
         b'{"a":1e5}',
-        b'{"a":1, "e":1}',
+        b'{"a":1,  "e":1}',
+        b'{"o": [{"k": "w"}]}',
         b'{"a":"\\n"}',
         b'{"o":[[1,2]]}',
         b'{"a":1}}',
