@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import split_column_name
+from alder.contract.row_layout import LAYOUTS
 from leaf.rows.pushed_rows import SYSTEM_COLUMNS
 
 _KINDS: Final = (
@@ -40,7 +41,7 @@ def key_columns(paths: Sequence[str], stored: Iterable[str]) -> list[str]:
     found: dict[str, list[tuple[int, str]]] = {path: [] for path in paths}
     for name in stored:
         if name in SYSTEM_COLUMNS:
-            if name in found:
+            if name in found and name != LAYOUTS:  # A path of that name is a field.
                 found[name].append((0, name))
             continue
         tag, path = split_column_name(name)

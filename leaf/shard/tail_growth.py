@@ -4,6 +4,7 @@ Large pushes mean that a backlog is being loaded. Their rows are kept in mapped 
 into larger segments than live rows are, so that fewer merges rebuild their indexes.
 """
 
+import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from math import inf
@@ -44,6 +45,10 @@ class TailGrowth:
         if self._scratch is None or not exceeds(block.table, BACKLOG_PUSH_BYTES):
             return write_set
         try:
+            # The files must not fill the disk so far that the leaf stops sealing them.
+            spare_bytes = shutil.disk_usage(self._scratch).free - self._settings.disk_free_bytes_min
+            if spare_bytes < self._settings.tail_bytes_max:
+                return write_set
             file = MappedRows(self._scratch, [block.table])
             (table,) = mapped_tables(file.path)
         except OSError:

@@ -37,7 +37,7 @@ KEYS = ["a", "b", "c.d", 'é"\x1f', "_doc", "_layout", "long name", "0"]
 KINDS = [
     {},
     {"key_path": "id"},
-    {"shard_by_path": "a", "settings": CollectionSettings(cluster_by_paths=("b",))},
+    {"shard_by_path": "a", "settings": CollectionSettings(cluster_by_paths=("b", "_layout"))},
 ]
 
 
@@ -96,7 +96,9 @@ def world_of(directory, rules, tables, **kind):
     return world
 
 
-def test_documents_and_digests_survive_batching_seals_merges_and_splits(tmp_path):
+def test_documents_and_digests_survive_batching_seals_merges_and_splits(tmp_path, monkeypatch):
+    monkeypatch.setattr("leaf.segment.member_choice.TEXT_BYTES_MIN", 0)
+    monkeypatch.setattr("leaf.format.typed_documents.PAGE_ROWS", 37)
     with_layout = 0
     for seed in range(volume.size(3, 150)):
         chance, kind = Random(seed), KINDS[seed % len(KINDS)]

@@ -1,6 +1,7 @@
 """A backlog stays in mapped files, and is sealed into larger segments than live rows are."""
 
 from contextlib import closing
+from unittest import mock
 
 import pytest
 from leaf_model import content
@@ -78,6 +79,13 @@ def test_a_query_process_maps_large_pushes_and_can_read_them_after_their_seal(sh
     seal_now(shard)
     assert not list(scratch.iterdir())
     assert content(copy) == content(shard.view) == expected
+
+
+def test_rows_stay_on_the_heap_if_the_disk_is_nearly_full(shard, scratch):
+    with mock.patch("shutil.disk_usage", return_value=mock.Mock(free=300 << 20)):
+        add(shard, documents(0, LARGE), 0)
+    assert shard.view.tail_rows == LARGE
+    assert not list(scratch.iterdir())
 
 
 def test_rows_stay_on_the_heap_if_their_file_cannot_be_written(shard, scratch):
