@@ -5,9 +5,9 @@ are declared in ``alder.contract.interfaces``. A method is written by hand here 
 more than a plain gRPC call.
 """
 
-import asyncio
 import re
 from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import replace
 from types import MappingProxyType, ModuleType, SimpleNamespace
 from typing import Any, Final, cast
 
@@ -29,6 +29,7 @@ from alder.contract.push import serialized
 from alder.errors import DETAILS_KEY, AlderError, Reason, Silent, Unreachable, from_rpc_error
 from alder.rpc.methods import methods
 from alder.rpc.security import PLAIN, tls_mistake
+from alder.rpc.uploads import Upload
 from alder.v1 import (
     access_pb2,
     backup_pb2,
@@ -81,9 +82,7 @@ def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
 
 def log_client(channel: grpc.aio.Channel) -> LogClient:
     """A client for the embedded log."""
-    client = _client(channel, log_pb2, "Log")
-    client.append = _raising_errors_of_requests(client.append)
-    return cast(LogClient, client)
+    return cast(LogClient, _client(channel, log_pb2, "Log"))
 
 
 def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
@@ -139,13 +138,14 @@ def _client(
     ``parsers`` replace the default encoding for methods whose requests or responses are not
     protobuf messages.
     """
-    calls = {
-        method.name: (_stream if method.server_streaming else _unary)(
-            method.on(channel, serializers.get(method.name), parsers.get(method.name)),
-            _PEERS.get(service, "the node"),
-        )
-        for method in methods(module.DESCRIPTOR.services_by_name[service])
-    }
+    peer, calls = _PEERS.get(service, "the node"), {}
+    for method in methods(module.DESCRIPTOR.services_by_name[service]):
+        codecs = serializers.get(method.name), parsers.get(method.name)
+        call = (_stream if method.server_streaming else _unary)(method.on(channel, *codecs), peer)
+        if method.kind == "stream_unary":
+            single = replace(method, client_streaming=False).on(channel, *codecs)
+            call = Upload(_unary(single, peer), call).send
+        calls[method.name] = call
     return SimpleNamespace(**calls)
 
 
@@ -197,31 +197,3 @@ def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
             f"{peer} did not answer before the deadline; it may be stuck or overloaded",
         )
     return error
-
-
-def _raising_errors_of_requests(append: Callable[..., Any]) -> Callable[..., Any]:
-    """Wraps a client-streaming RPC so that an exception in the request iterator reaches the caller.
-
-    Without the wrapper, gRPC would only report that the call was cancelled.
-    """
-
-    async def raising(requests: AsyncIterator[Any], timeout_s: float | None = None) -> Any:
-        failures: list[Exception] = []
-
-        async def noted() -> AsyncIterator[Any]:
-            try:
-                async for request in requests:
-                    yield request
-            except Exception as error:
-                failures.append(error)
-                raise
-
-        try:
-            return await append(noted(), timeout_s)
-        except (AlderError, asyncio.CancelledError):
-            task = asyncio.current_task()
-            if failures and not (task and task.cancelling()):
-                raise failures[0] from None
-            raise
-
-    return raising

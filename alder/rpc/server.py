@@ -57,6 +57,9 @@ SERVER_OPTIONS: Final = (
     ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
     ("grpc.keepalive_permit_without_calls", 1),
 )
+_TRAILER: Final = "trailer"
+"""The field that marks the last response of a query or a fragment."""
+_SERIALIZE: Final = methodcaller("SerializeToString")
 
 
 class Server:
@@ -173,19 +176,38 @@ class Server:
                 async with aclosing(call(request, timeout_s=context.time_remaining())) as responses:
                     async for response in responses:
                         yield response
-            except AlderError as error:
-                # Set the status instead of raising: passing an exception through gRPC accounts for
-                # a fifth of the cost of rejecting a call.
-                context.set_code(error.code)
-                context.set_details(error.message)
-                context.set_trailing_metadata(_details(error))
             except Exception as error:
                 await _abort(context, method, error)
                 raise
 
+        async def result(request: Any, context: Context) -> bytes:
+            """Writes all responses but the last, which gRPC then sends together with the status.
+
+            On the wire this is a stream too, but a small result takes one write instead of two.
+            """
+            last = b""
+            try:
+                request = await self._admit(method, request, context)
+                async with aclosing(call(request, timeout_s=context.time_remaining())) as responses:
+                    async for response in responses:
+                        if response.HasField(_TRAILER):
+                            last = response.SerializeToString()
+                        else:
+                            await context.write(response.SerializeToString())
+            except grpc.aio.BaseError:
+                raise  # The client has gone.
+            except Exception as error:
+                await _abort(context, method, error)
+                raise
+            return last
+
+        if method.server_streaming and _TRAILER in method.response.DESCRIPTOR.fields_by_name:
+            return self._register(replace(method, server_streaming=False), result, bytes)
         return self._register(method, stream if method.server_streaming else unary)
 
-    def _register(self, method: Method, answer: Any) -> "grpc.RpcMethodHandler[Any, Any]":
+    def _register(
+        self, method: Method, answer: Any, serializer: Callable[[Any], bytes] = _SERIALIZE
+    ) -> "grpc.RpcMethodHandler[Any, Any]":
         # gRPC reads a unary request completely before it calls the handler, but not a stream. Both
         # look the same on the wire, so declaring a stream lets us reject an unauthenticated caller
         # before a large request uses memory.
@@ -194,7 +216,7 @@ class Server:
         handler: grpc.RpcMethodHandler[Any, Any] = make(
             answer,
             request_deserializer=method.request.FromString,
-            response_serializer=methodcaller("SerializeToString"),
+            response_serializer=serializer,
         )
         return handler
 
