@@ -32,6 +32,7 @@ from leaf.calls.activity import Activity
 from leaf.calls.input_builds import InputBuilds
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
+from leaf.calls.result_cache import CachedResult
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.kernels.runner import Kernels
 from leaf.kernels.top_groups import RequestedGroups
@@ -155,8 +156,10 @@ class FragmentCalls:
     ) -> T:
         """Runs a fragment, and converts the result to a response with the callback ``respond``.
 
-        The callback runs on the fragment's thread. Its second argument is the request's arrival
-        time in seconds. If the flag ``unfinished`` is set, the leaf may return the fragment's input
+        The callback runs on the fragment's thread, unless the result was cached. Its second
+        argument is the request's arrival time in seconds.
+
+        If the flag ``unfinished`` is set, the leaf may return the fragment's input
         rows instead of its result; the caller must then run the fragment over those rows itself.
         The shards stay open until ``held`` is closed, or without it until the call returns.
 
@@ -239,6 +242,10 @@ class FragmentCalls:
         own, fragment = parts[0], request.fragment
         stored = {key[1]: one for key in own.keys if (one := shards[key].partial_store)}
         views, *others = ({key[1]: shards[key].view for key in part.keys} for part in parts)
+        self.activity.note(request)
+        cached = CachedResult(self.tools.partials, request, views.values())
+        if (known := cached.get()) is not None:
+            return respond(known, started_s)
         joined = None
         if others:
             other = parts[1]
@@ -273,8 +280,8 @@ class FragmentCalls:
                 )
                 return respond(result, started_s), result
 
-        self.activity.note(request)
         response, result = await in_turn(self.workers, answer, timeout_s)
+        cached.offer(result)
         if result.build is not None:
             self._builds.add(
                 (*shards, fragment.sql, fragment.time_zone), list(shards.items()), result.build

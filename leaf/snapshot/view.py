@@ -19,6 +19,7 @@ from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 
 _REPLICAS: Final = itertools.count()
+_SNAPSHOTS: Final = itertools.count()
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +28,7 @@ class ShardView:
 
     ``streams`` lists the shard's source partitions; a row id refers to a partition by its index in
     this list. ``replica`` is a number that uniquely identifies the opened replica; it is the same
-    in all snapshots of that replica.
+    in all snapshots of that replica. ``number`` identifies the snapshot within this process.
     """
 
     streams: Streams
@@ -40,6 +41,7 @@ class ShardView:
     log_time: LogTime = field(default_factory=LogTime)
     replica: int = field(default_factory=lambda: next(_REPLICAS))
     leader_epochs: Mapping[PartitionKey, int] = field(default_factory=dict)
+    number: int = field(default_factory=_SNAPSHOTS.__next__, init=False, compare=False)
 
     @property
     def tail_rows(self) -> int:
