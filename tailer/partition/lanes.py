@@ -188,6 +188,10 @@ class PartitionLanes:
         self._lanes_changed.set()
 
     def _remove(self, lane: Lane) -> None:
+        if lane is self._lanes[0]:
+            # The oldest lane's counters are reported for the partition, so they must not go back.
+            for heir in self._lanes[1:2]:
+                heir.records, heir.quarantined = lane.records, lane.quarantined
         lane.close()
         self._lanes.remove(lane)
         self._lanes_changed.set()

@@ -112,10 +112,25 @@ def test_a_split_feeds_old_and_new_shards_and_the_common_lane_reads_nothing_twic
                 assert sorted(refused) == list(range(0, 615, 10))
             assert len({one.pushes[-1][0].positions["log", 0] for one in stored.values()}) == 1
             world.change(shards=tuple(Shard(*one) for one in halves), in_transit=(), epoch=2)
+            # A push under the old map would be refused, and its records would be read again.
+            ((lanes, _),) = world.node._partitions.values()
+            await until(lambda: lanes.collection.epoch == 2)
             del stored[0], stored[1]
             await world.fill(700, "a")
             world.check_rows(700)
             assert (await world.told()).records == 700
+
+    asyncio.run(main())
+
+
+def test_the_counters_of_a_partition_outlive_its_oldest_lane() -> None:
+    async def main() -> None:
+        async with replicated() as world:
+            shards = (replace(one, leaf="c", other_leaves=()) for one in world.collection.shards)
+            world.change(shards=tuple(shards), epoch=2)
+            await world.tells(lambda told: told.error)
+            told = await world.told()
+            assert (told.records, told.quarantined) == (205, 21)
 
     asyncio.run(main())
 
