@@ -129,13 +129,18 @@ class Segment:
         if meta.has(Index.HASHES):
             return self._rows_with_ids_unordered(row_ids)
         zones = np.searchsorted(self._row_id_lows, row_ids, "right") - 1
-        wanted = np.unique(zones[zones >= 0]).tolist()
+        wanted = dict.fromkeys(zones[zones >= 0].tolist())
         if len(wanted) > _ZONES_FEW:
             return of_numbers(_places_in(self.row_ids(), row_ids).astype(np.uint32))
         found = [np.empty(0, dtype=np.int64)]
         for zone in wanted:
-            values = np.asarray(self._pages.zone("_birth", zone))
-            found.append(_places_in(values, row_ids[zones == zone]) + zone * meta.zone_rows)
+            own, low, rows = row_ids[zones == zone], self._row_id_lows[zone], meta.zones[zone].rows
+            # Row ids are distinct and ascending, so the bounds of a zone show if it has no gap.
+            if meta.zones[zone].high == low + rows - 1:
+                places = own[own < low + rows] - low
+            else:
+                places = _places_in(np.asarray(self._pages.zone("_birth", zone)), own)
+            found.append(places + zone * meta.zone_rows)
         return of_numbers(np.concatenate(found).astype(np.uint32))
 
     @cached_property

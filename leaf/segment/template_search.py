@@ -69,7 +69,6 @@ def templated(
 
     The layout of a row that has no text is stored as its template.
     """
-    documents = single_array(documents)
     if layouts is not None:
         layouts = single_array(layouts)
         documents = pc.if_else(layouts.is_null(), documents, None)
@@ -81,21 +80,22 @@ def templated(
         numbers[validity(layouts)] = len(texts) + np.asarray(layouts.indices.drop_null())
         texts += layouts.dictionary.to_pylist()
     if not texts:
-        return Documents(None, documents)
+        return Documents(None, single_array(documents))
     order = sorted(range(len(texts)), key=texts.__getitem__)
     ranks = np.empty(len(texts) + 1, dtype=np.int32)
     ranks[order] = np.arange(len(texts), dtype=np.int32)
     found = numbers >= 0
     codes = pa.array(ranks[numbers], mask=~found)
     encoded = Encoded(pa.array([texts[number] for number in order], pa.string()), codes)
-    rest = documents.take(pa.array(np.arange(len(documents)), mask=found))
+    kept = single_array(_taken(documents, np.flatnonzero(~found)))
+    rest = kept.take(pa.array(np.cumsum(~found) - 1, mask=found))
     return Documents(encoded, rest if rest.null_count < len(rest) else None)
 
 
 class _Search:
     """Finds the document templates (JSON text with placeholders) for the rows of one segment."""
 
-    def __init__(self, documents: pa.Array, fields: Mapping[str, pa.Array]) -> None:
+    def __init__(self, documents: pa.ChunkedArray, fields: Mapping[str, pa.Array]) -> None:
         self._documents = documents
         self._fields = fields
         self._numbers = np.full(len(documents), -1, dtype=np.int64)
@@ -147,12 +147,21 @@ class _Search:
         else:
             places = pa.array(rows)
             chosen = {name: self._fields[name].take(places) for name in template.columns}
-            documents = self._documents.take(places)
+            documents = _taken(self._documents, rows)
         given = template.render(chosen, len(rows))
         equal: NDArray[np.bool_] = (
             pc.equal(given, documents).fill_null(False).to_numpy(zero_copy_only=False)
         )
         return equal
+
+
+def _taken(documents: pa.ChunkedArray, rows: Rows) -> pa.ChunkedArray:
+    """The documents of ascending rows. Arrow's own take would first copy all chunks into one."""
+    chunks = documents.chunks
+    begins = np.cumsum([0, *map(len, chunks)])
+    parts = zip(chunks, begins, np.split(rows, rows.searchsorted(begins[1:])), strict=False)
+    taken = [chunk.take(own - begin) for chunk, begin, own in parts if len(own)]
+    return pa.chunked_array(taken, documents.type)
 
 
 def _groups(fields: Mapping[str, pa.Array], candidates: Rows, rows_count: int) -> list[Rows]:

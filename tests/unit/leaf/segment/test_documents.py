@@ -188,7 +188,7 @@ def test_any_document_survives_seal_merge_and_reopening(tmp_path: Path) -> None:
 def kept_share(documents: Sequence[str]) -> float:
     """The share of documents that are kept as text."""
     table = table_of(documents).combine_chunks()
-    arrays = {name: table.column(name).chunk(0) for name in table.column_names}
+    arrays = {name: table.column(name) for name in table.column_names}
     fields = {name: array for name, array in arrays.items() if not name.startswith("_")}
     found = templated(arrays["_doc"], fields)
     if found.texts is None:
@@ -334,3 +334,14 @@ def test_a_damaged_template_is_reported(tmp_path: Path) -> None:
                 with pytest.raises(AlderError) as raised:
                     opened(store, number).column("_doc", rows)
                 assert raised.value.reason is Reason.CORRUPT
+
+
+def test_templates_do_not_depend_on_how_the_rows_are_chunked() -> None:
+    table = table_of([json.dumps({"n": n} if n % 7 else {f"k{n}": "x"}) for n in range(100)])
+    pieces = pa.concat_tables(table.slice(*one) for one in [(0, 7), (7, 0), (7, 1), (8, 92)])
+    whole, chunked = (
+        templated(one["_doc"], {name: one[name] for name in one.column_names if name[0] != "_"})
+        for one in (table, pieces)
+    )
+    assert chunked == whole
+    assert chunked.texts.drop_null().to_pylist() == table["_doc"].to_pylist()[::7]

@@ -16,7 +16,7 @@ import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from leaf_model import content
-from shard_model import add, documents, merge_now, opened, seal_now
+from shard_model import add, documents, merge_now, opened, put, seal_now
 
 import leaf.segment.files
 from alder.catalog.positions import PositionVector
@@ -36,6 +36,7 @@ from leaf.segment.builder import seal
 from leaf.segment.files import SegmentFiles
 from leaf.segment.merge_job import MergePlan, merge_stored
 from leaf.segment.page_cache import PageCache
+from leaf.segment.read_counts import counting_reads
 from leaf.segment.reader import Segment
 from leaf.settings import LeafSettings
 from leaf.shard.merge_policy import MergePolicy, choose_merges, tier_of
@@ -490,3 +491,17 @@ def test_a_merge_runs_in_a_process_of_its_own(tmp_path: Path) -> None:
         workers.stop()
         with workers.merging() as in_worker, pytest.raises(AlderError, match="stopping"):
             in_worker(os.getpid)
+
+
+@pytest.mark.parametrize("offsets", [[3, 4, 5, 6], [3, 4, 6, 7]])
+def test_row_ids_without_gaps_are_found_without_reading_a_page(tmp_path: Path, offsets) -> None:
+    shard = Shard(tmp_path, 1, False, LeafSettings(), PageCache(0))
+    put(shard, {offset: {"n": offset} for offset in offsets}, 0, 9)
+    assert seal_now(shard)
+    (segment,) = shard.view.segments
+    assert segment.rows_with_ids(np.array([2, 8])).rows().tolist() == []
+    with counting_reads() as counts:
+        rows = segment.rows_with_ids(np.array([2, 4, 5, 7, 8])).rows()
+    assert {offsets[row] for row in rows} == {4, 5, 7} & set(offsets)
+    assert bool(counts.read) == (5 not in offsets)
+    shard.close()
