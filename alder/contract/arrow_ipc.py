@@ -18,6 +18,8 @@ SMALL_BYTES: Final = 64 << 10
 
 _THREADS_BYTES_MIN: Final = 1 << 20
 """Below this size, compressing or decompressing takes less time than waking Arrow's threads."""
+_MEASURED_BYTES_MIN: Final = 512 << 10
+"""Below this size, copying a stream takes less time than finding out its size in advance."""
 _READ_OPTIONS: Final = {use: pa.ipc.IpcReadOptions(use_threads=use) for use in (False, True)}
 
 
@@ -88,7 +90,7 @@ def to_memory(table: pa.Table) -> memoryview:
 
     A large table is written only once, into a buffer that is allocated with the right size.
     """
-    if not exceeds(table, SMALL_BYTES):
+    if not exceeds(table, _MEASURED_BYTES_MIN):
         return memoryview(to_bytes(table))
     size = pa.MockOutputStream()
     _write(table, size)

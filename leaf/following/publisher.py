@@ -91,6 +91,7 @@ class Publisher:
     async def _feed(self, connection: socket.socket) -> None:
         sent = SnapshotVersion()
         with connection, suppress(OSError):
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, wire.BUFFER_BYTES)
             while True:
                 request: UpdateRequest = await wire.receive(connection)
                 if request.version == self._snapshot.version:

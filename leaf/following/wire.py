@@ -19,6 +19,8 @@ from alder.contract.arrow_ipc import to_memory
 
 SMALL_ROWS: Final = 2_000
 """Tables with fewer rows are handled on the event loop, which is faster than using a thread."""
+BUFFER_BYTES: Final = 1 << 20
+"""The socket buffer to ask for, so that the update of a live stream fits into one write."""
 _HEAD: Final = struct.Struct("<QQ")
 """The header of a message part: its size, and the number of parts that follow it."""
 
@@ -48,11 +50,20 @@ async def send(connection: socket.socket, message: object) -> None:
     """Sends a pickled message, followed by its Arrow tables. Raises OSError."""
     pickled, tables = io.BytesIO(), list[pa.Table]()
     _Pickler(pickled, tables).dump(message)
-    await _send(connection, pickled.getbuffer(), len(tables))
+    loop = asyncio.get_running_loop()
+    # Small parts are sent together, because each write wakes the receiver.
+    unsent = bytearray(_HEAD.pack(pickled.tell(), len(tables)) + pickled.getvalue())
     for number, table in enumerate(tables, 1):
         small = table.num_rows < SMALL_ROWS
         piece = to_memory(table) if small else await asyncio.to_thread(to_memory, table)
-        await _send(connection, piece, len(tables) - number)
+        unsent += _HEAD.pack(len(piece), len(tables) - number)
+        if len(unsent) + len(piece) <= BUFFER_BYTES:
+            unsent += piece
+        else:
+            await loop.sock_sendall(connection, unsent)
+            await loop.sock_sendall(connection, piece)
+            unsent = bytearray()
+    await loop.sock_sendall(connection, unsent)
 
 
 async def receive(connection: socket.socket) -> Any:
@@ -62,12 +73,6 @@ async def receive(connection: socket.socket) -> Any:
         size_bytes, following = _HEAD.unpack(await _receive(connection, _HEAD.size))
         pieces.append(await _receive(connection, size_bytes))
     return _Unpickler(pieces).load()
-
-
-async def _send(connection: socket.socket, piece: memoryview, following: int) -> None:
-    loop = asyncio.get_running_loop()
-    await loop.sock_sendall(connection, _HEAD.pack(len(piece), following))
-    await loop.sock_sendall(connection, piece)
 
 
 async def _receive(connection: socket.socket, size_bytes: int) -> memoryview:

@@ -5,8 +5,8 @@ IPC stream, covered by one checksum. Blocks are numbered consecutively, because 
 the only way to detect that RocksDB lost writes from the middle of an unsynced write-ahead log.
 
 In memory, the live tail is a few Arrow tables, called chunks. Each chunk adds overhead to a query,
-so small chunks are merged into larger ones. A chunk is merged into the previous chunk only if the
-newer chunk is at least half as large, in rows. So each row is copied a logarithmic number of times.
+so small chunks are merged into larger ones. A chunk takes part in a merge only if the newer chunks
+together have at least half as many rows. So each row is copied a logarithmic number of times.
 A large push becomes a chunk in a mapped file instead, which is never copied again.
 """
 
@@ -39,6 +39,8 @@ TAIL_FORMAT: Final = 2
 _NUMBERS: Final = itertools.count()
 MERGED_BYTES_MAX: Final = 16 << 20
 """Chunks are merged only up to this size. Beyond it, merging costs more than queries gain."""
+MERGED_CHUNKS_MIN: Final = 4
+"""A merge has a fixed cost for each column, so it waits for this many chunks."""
 COMPRESSED_BYTES_MIN: Final = 64 << 10
 """Smaller blocks are not compressed, because the saved bytes are not worth the time."""
 
@@ -190,15 +192,15 @@ def appended(
     merged. They must stay separate from newer rows, so that the new segment can replace exactly
     those chunks.
     """
-    chunks = [*tail, chunk]
-    while len(chunks) > 1:
-        earlier, later = chunks[-2], chunks[-1]
-        too_large = (
-            earlier.rows > 2 * later.rows
-            or earlier.size_bytes + later.size_bytes > MERGED_BYTES_MAX
-        )
-        if earlier.first_block < merge_from_block or too_large or earlier.file or later.file:
+    begin, rows, size_bytes = len(tail), chunk.rows, chunk.size_bytes
+    for earlier in () if chunk.file else reversed(tail):
+        size_bytes += earlier.size_bytes
+        too_large = earlier.rows > 2 * rows or size_bytes > MERGED_BYTES_MAX
+        if earlier.first_block < merge_from_block or too_large or earlier.file:
             break
-        merged = pa.concat_tables([earlier.table, later.table], promote_options="default")
-        chunks[-2:] = [MemtableChunk(earlier.first_block, merged.combine_chunks(), chunks[-2:])]
-    return tuple(chunks)
+        begin, rows = begin - 1, rows + earlier.rows
+    parts = (*tail[begin:], chunk)
+    if len(parts) < MERGED_CHUNKS_MIN:
+        return (*tail, chunk)
+    merged = pa.concat_tables([part.table for part in parts], promote_options="default")
+    return (*tail[:begin], MemtableChunk(parts[0].first_block, merged.combine_chunks(), parts))

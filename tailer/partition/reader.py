@@ -21,7 +21,7 @@ from tailer.partition.encoded_range import PreparedRange, prepare
 from tailer.rows.row_builder import Builder, Rows
 from tailer.sources.model import PartitionSource, RawBatch, TimesUs
 
-TICK_FACTOR: Final = 5.0
+TICK_FACTOR: Final = 2.0
 TICK_S_MAX: Final = 0.025
 """The longest pause between two reads once the reader has caught up with the partition.
 

@@ -272,9 +272,9 @@ def test_members_with_the_same_placeholder_are_kept_apart(segments):
 
 
 def test_concatenated_chunks_are_not_parsed_again(parsed):
-    first, second = (MemtableChunk(0, table_of(carts(rows))) for rows in (4000, 2500))
+    first, *later, last = (MemtableChunk(0, table_of(carts(n))) for n in (4000, 900, 800, 800))
     assert SKU in first.members("f").structure
-    (both,) = appended((first,), second, 0)
+    (both,) = appended((first, *later), last, 0)
     assert both.members("f").column(SKU, range(7999, 8001)).to_pylist() == ["s2", "s1"]
     assert parsed == [4000, 2500]
 

@@ -166,6 +166,8 @@ def test_a_seal_takes_one_segments_worth_of_rows(tmp_path: Path) -> None:
     assert [record.offset for record in kept.quarantine.page(Page(9, 100))] == [9]
     kept.close()
     assert seal_now(shard)
+    assert shard.view.tail_rows == 4
+    assert seal_now(shard)
     assert not shard.view.tail
     assert content(shard.view)[:14] == expected
     shard.close()
