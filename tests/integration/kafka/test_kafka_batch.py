@@ -17,6 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+import proofs
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -187,10 +188,12 @@ def check_equal(target: str, connection: Connection, urls: Mapping[str, str], se
     found = {}
     for name, url in urls.items():
         source = "kafka1" if url.startswith("kafka") else "file1"
-        own = kept_digest(target, connection, name)
-        # The running digest of typed rows covers their values instead of their text.
-        is_of_texts = own == births(connection, name, source)
-        assert is_of_texts != url.endswith(".parquet"), f"seed {seed}: {name}"
+        if url.endswith(".parquet"):
+            # The running digest of typed rows covers their values, so a replay must confirm it.
+            proofs.check_equal(proofs.verified(target, name), connection.status().rows(name))
+        else:
+            own = kept_digest(target, connection, name)
+            assert own == births(connection, name, source), f"seed {seed}: {name}"
         found[name] = births(connection, name, "any"), columns(connection, name)
     first, *others = found
     assert len(found[first][1]) > 9
