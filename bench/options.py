@@ -13,7 +13,7 @@ RESULTS: Final = Path(__file__).parent / "results"
 ROWS: Final = (
     *(f"B{number}" for number in range(1, 12)),
     *(f"A{number}" for number in range(1, 8)),
-    *(f"T{number}" for number in range(1, 8)),
+    *(f"T{number}" for number in range(1, 9)),
     *(f"L{number}" for number in (*range(1, 7), 9, 10)),
     *(f"S{number}" for number in range(1, 8)),
 )

@@ -67,6 +67,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "T5": parquet.files,
     "T6": loads.parquet,
     "T7": loads.varied_json,
+    "T8": loads.ten_times,
     "A6": protocol.postgres,
     "A7": clients.authenticated,
     "L1": small_appends.queries_during_ingest,

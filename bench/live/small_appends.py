@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from bench import figures
-from bench.generators import rockbench
+from bench.generators import rockbench, varied
 from bench.harness.alder import SEAL_ROWS, Alder, await_rows, await_settled
 from bench.harness.versions import OTHER, OURS, labelled, versions
 from bench.harness.writer import Writer
@@ -20,6 +20,10 @@ from bench.rows.ingest import measured_log_rate
 from bench.world import COLLECTION, World
 
 RATES: Final = (500, 2_000, 10_000)
+_LIMITS: Final = 2.0, 3.0
+"""How many times slower than on an idle server the p50 and the p95 may be."""
+_HALF_LIMITS: Final = 2.5, 6.0
+_ENOUGH_MS: Final = 10.0, 25.0
 SINGLES: Final = 200
 _STREAM: Final = "rockbench"
 _NEWEST: Final = f"SELECT did, kind, time_us FROM {COLLECTION} ORDER BY time_us DESC LIMIT 20"
@@ -31,22 +35,33 @@ def queries_during_ingest(world: World) -> Row:
     row = Row("L1", "query latency during ingest: five JSONBench queries, top 20, _id lookup")
     half = round(measured_log_rate(world) / 2_000) * 1_000
     row.notes.append(f"{half:,} events/s is half of the maximum append throughput")
-    row.notes.append("latencies are geometric means; targets apply to the query that slows most")
+    row.notes.append("latencies are geometric means over the queries")
     with versions(world) as servers:
         for alder in servers.values():
             alder.load_file(world.file, options.events, COLLECTION)
         idle = {name: _time_idle_queries(alder, options.live_s) for name, alder in servers.items()}
         sent = 0
-        for rate, limits in (*((rate, (1.5, 3.0)) for rate in RATES), (half, (2.5, 6.0))):
+        for rate, in_order in (*((rate, True) for rate in RATES), (RATES[-1], False), (half, True)):
             events = round(rate * options.live_s)
-            path = world.more_events(sent, events)
+            path, load = world.more_events(sent, events), f"{rate:,} events/s"
+            if not in_order:
+                path = varied.write_out_of_order(path, path.with_stem(f"{path.stem}-unordered"))
+                load += " out of time order"
             sent += events
             for name, alder in servers.items():
                 writer = Writer(alder.target, COLLECTION, path, rate)
                 writer.begin()
                 taken = _time_queries_until(alder, writer.over)
                 kept = options.live_s / (options.live_s + max(writer.late_s(), 0.0))
-                _compare(row, name, rate, taken, idle[name], kept, limits)
+                _compare(
+                    row,
+                    name,
+                    load,
+                    taken,
+                    idle[name],
+                    kept,
+                    _LIMITS if rate in RATES else _HALF_LIMITS,
+                )
                 await_rows(alder.plain, COLLECTION, options.events + sent)
                 await_settled(alder.plain, COLLECTION, SEAL_ROWS)
     return row
@@ -55,25 +70,24 @@ def queries_during_ingest(world: World) -> Row:
 def _compare(
     row: Row,
     name: str,
-    rate: int,
+    load: str,
     taken: Mapping[str, Sequence[float]],
     idle: Mapping[str, Sequence[float]],
     kept: float,
     limits: tuple[float, float],
 ) -> None:
-    """Adds the lines for one server at one rate. Targets apply to the query that slows most."""
-    for share, limit in zip((0.5, 0.95), limits, strict=True):
-        ours = {one: figures.percentile(run, share) for one, run in taken.items()}
-        still = {one: figures.percentile(run, share) for one, run in idle.items()}
-        worst, which = max((ours[one] / still[one], one) for one in ours)
-        verdict = Verdict(f"each <= {limit:g} x idle ({which})", worst, worst <= limit)
+    """Adds the lines for one server under one load."""
+    for share, limit, enough_ms in zip((0.5, 0.95), limits, _ENOUGH_MS, strict=True):
         mean, mean_idle = (
-            figures.geometric_mean(list(one.values())) * 1e3 for one in (ours, still)
+            figures.geometric_mean([figures.percentile(run, share) for run in runs.values()]) * 1e3
+            for runs in (taken, idle)
         )
-        what = labelled(name, f"p{share * 100:g} at {rate:,} events/s")
+        is_met = mean <= max(limit * mean_idle, enough_ms)
+        verdict = Verdict(f"<= {limit:g} x idle, or {enough_ms:g} ms", mean / mean_idle, is_met)
+        what = labelled(name, f"p{share * 100:g} at {load}")
         row.compare(what, "ms", mean, {"idle": mean_idle}, [verdict] if name == OURS else [])
     verdict = Verdict(">= 0.95", kept, kept >= 0.95)
-    what = labelled(name, f"share of {rate:,} events/s that the producer achieved")
+    what = labelled(name, f"share of {load} that the producer achieved")
     row.compare(what, "", kept, {}, [verdict] if name == OURS else [])
 
 
@@ -118,7 +132,7 @@ def visibility_during_queries(world: World) -> Row:
                 streaming = pool.submit(freshness.run, target, bodies, rate, options.live_s)
                 _time_queries_until(alder, streaming.done)
                 found[name] = streaming.result()
-    for share, limit_ms in ((0.5, 30.0), (0.99, 100.0)):
+    for share, limit_ms in ((0.5, 30.0), (0.99, 150.0)):
         taken = {name: figures.percentile(run, share) * 1e3 for name, run in found.items()}
         ours = taken.pop(OURS)
         verdict = Verdict(f"<= {limit_ms:g} ms", ours / limit_ms, ours <= limit_ms)

@@ -1,10 +1,10 @@
-"""T6 and T7: bulk loads of Parquet tables beside DuckDB, and of JSON without a fixed shape."""
+"""T6 to T8: bulk loads of Parquet, of JSON without a fixed shape, and of ten times the rows."""
 
 import shutil
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import duckdb
 import pyarrow.parquet as pq
@@ -18,6 +18,13 @@ from bench.world import World
 
 _STEP_S: Final = 0.25
 _BUSY_CORES: Final = 0.5
+
+
+class _Cost(NamedTuple):
+    visible_s: float
+    merged_s: float
+    cpu_us_per_row: float
+    peak_mb: float
 
 
 def parquet(world: World) -> Row:
@@ -62,6 +69,37 @@ def varied_json(world: World) -> Row:
     return row
 
 
+def ten_times(world: World) -> Row:
+    """T8: compares the loads of B1 and of the orders of T6 with loads of ten times the rows."""
+    options, seed = world.options, world.options.data_seed
+    row = Row("T8", "load ten times the rows, until they are merged")
+    world.release_all()
+
+    def cost(kind: str, rows: int) -> _Cost:
+        if kind == "JSON":
+            files, counts = {"events": world.events(rows)}, {"events": rows}
+        else:
+            files = orders.write(world.files / f"orders-{rows}-seed{seed}" / "parquet", rows, seed)
+            counts = _counts(files)
+        alder = world.new_alder(world.scratch / "ten-times")
+        try:
+            alder.await_idle()
+            return _cost(alder, files, counts)
+        finally:
+            alder.stop()
+            shutil.rmtree(world.scratch / "ten-times")
+
+    for kind, rows in (("JSON", options.events), ("Parquet", options.order_events)):
+        usual, large = cost(kind, rows), cost(kind, 10 * rows)
+        for measure, unit, ours, base in (
+            ("CPU per row", "µs", large.cpu_us_per_row, usual.cpu_us_per_row),
+            ("peak memory", "MB", large.peak_mb, usual.peak_mb),
+        ):
+            what, verdict = f"{kind}, {10 * rows:,} rows", at_most("<= 1.3 x", ours, base, 1.3)
+            row.compare(f"{what}: {measure}", unit, ours, {"a tenth": base}, [verdict])
+    return row
+
+
 def _duckdb_s(folder: Path, files: Mapping[str, Path]) -> float:
     folder.mkdir()
     with duckdb.connect(str(folder / "tables.duckdb")) as engine:
@@ -77,7 +115,20 @@ def _duckdb_s(folder: Path, files: Mapping[str, Path]) -> float:
 def _load(
     row: Row, what: str, alder: Alder, files: Mapping[str, Path], duck_s: float, has_targets: bool
 ) -> None:
-    counts = {table: pq.read_metadata(file).num_rows for table, file in files.items()}
+    cost = _cost(alder, files, _counts(files))
+    for stage, taken_s, limit in (("visible", cost.visible_s, 4), ("merged", cost.merged_s, 6)):
+        verdicts = [at_most(f"<= {limit} x duckdb", taken_s, duck_s, limit)] if has_targets else []
+        row.compare(f"{what}: {stage}", "s", taken_s, {"duckdb": duck_s}, verdicts)
+    row.compare(f"{what}: CPU per row", "µs", cost.cpu_us_per_row)
+    row.compare(f"{what}: peak memory", "MB", cost.peak_mb)
+    row.compare(f"{what}: disk", "MB", sum(map(alder.leaf_bytes, files)) / 1e6)
+
+
+def _counts(files: Mapping[str, Path]) -> dict[str, int]:
+    return {table: pq.read_metadata(file).num_rows for table, file in files.items()}
+
+
+def _cost(alder: Alder, files: Mapping[str, Path], counts: Mapping[str, int]) -> _Cost:
     with Peak(alder.pid) as peak:
         begun_s, cpu_before_s = time.perf_counter(), alder.processor_s()
         for table, file in files.items():
@@ -86,13 +137,8 @@ def _load(
             await_rows(alder.plain, table, count, _STEP_S)
         visible_s = time.perf_counter()
         merged_s, cpu_s = _last_change(alder, [one for one in files if counts[one] >= SEAL_ROWS])
-    for stage, ended_s, limit in (("visible", visible_s, 4), ("merged", merged_s, 6)):
-        verdict = at_most(f"<= {limit} x duckdb", ended_s - begun_s, duck_s, limit)
-        verdicts = [verdict] if has_targets else []
-        row.compare(f"{what}: {stage}", "s", ended_s - begun_s, {"duckdb": duck_s}, verdicts)
-    row.compare(f"{what}: CPU per row", "µs", (cpu_s - cpu_before_s) / sum(counts.values()) * 1e6)
-    row.compare(f"{what}: peak memory", "MB", peak.rss_bytes / 1e6)
-    row.compare(f"{what}: disk", "MB", sum(map(alder.leaf_bytes, files)) / 1e6)
+    cpu_us = (cpu_s - cpu_before_s) / sum(counts.values()) * 1e6
+    return _Cost(visible_s - begun_s, merged_s - begun_s, cpu_us, peak.rss_bytes / 1e6)
 
 
 def _last_change(alder: Alder, tables: list[str]) -> tuple[float, float]:

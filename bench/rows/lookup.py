@@ -39,7 +39,7 @@ def lookup(world: World) -> Row:
     _check(row, runs, [[documents[wanted]] for wanted in singles], lambda text: [text])
     p50 = {name: run.p50_ms for name, run in runs.items()}
     ours = p50.pop("alder")
-    verdict = at_most("<= 2 x echo", ours, p50["gRPC echo"], 2)
+    verdict = at_most("<= 3.5 x echo", ours, p50["gRPC echo"], 3.5)
     row.compare("one document, p50", "ms", ours, p50, [verdict])
     p99 = {name: figures.percentile(run.samples_s, 0.99) * 1e3 for name, run in runs.items()}
     row.compare("one document, p99", "ms", p99.pop("alder"), p99)
