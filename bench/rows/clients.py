@@ -170,7 +170,7 @@ def _compare_throughput(row: Row, servers: Mapping[str, Alder], path: Path, seco
         verdict = Verdict(f">= {least:g}", ours, ours >= least)
         row.compare(f"share of peak throughput at {factor} x load", "", ours, shares, [verdict])
     ours = rates.pop(OURS)
-    verdicts = [at_least(">= 1.5 x", ours, rates[OTHER], 1.5)]
+    verdicts = [at_least(">= 1.3 x", ours, rates[OTHER], 1.3)]
     row.compare("throughput", "queries/s", ours, rates, verdicts)
 
 

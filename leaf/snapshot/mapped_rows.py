@@ -26,7 +26,9 @@ class MappedRows:
         self.remove: Final = weakref.finalize(self, _remove, self.path)
         try:
             self.path.touch(0o600)
-            with pa.OSFile(os.fspath(self.path), "wb") as file:
+            # Don't truncate: ext4 writes a truncated file to disk as soon as it is closed
+            # (auto_da_alloc), and the log's next fsync would have to wait for that.
+            with pa.OSFile(os.fspath(self.path), "ab") as file:
                 for table in tables:
                     with pa.ipc.new_stream(file, table.schema) as writer:
                         writer.write_table(table)
