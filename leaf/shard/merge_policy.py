@@ -13,7 +13,7 @@ its tier.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from leaf.format.keyspace import SegmentEntry
@@ -110,7 +110,8 @@ def _group_at_rest(
     """Chooses the segments of an idle shard to merge, regardless of their size tiers.
 
     Segments are added to the group from the smallest up, until a size limit is reached. A segment
-    that is much larger than the whole group so far starts a new group instead.
+    that is much larger than the whole group so far starts a new group instead. The smaller
+    segments still join that group if they fit, because its rows are rewritten anyway.
     """
     rows = size_bytes = 0
     group: set[int] = set()
@@ -122,4 +123,8 @@ def _group_at_rest(
         if rows > policy.rows_max or size_bytes > policy.bytes_max:
             break
         group.add(entry.segment)
+    largest = max((entry.rows for entry in segments if entry.segment in group), default=0)
+    extended = tuple(one for one in segments if one.segment in group or one.rows < largest)
+    if len(group) > 1 and _group(extended, replace(policy, factor=len(extended))) == extended:
+        return extended
     return tuple(entry for entry in segments if entry.segment in group)

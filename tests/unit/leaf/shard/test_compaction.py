@@ -120,6 +120,8 @@ def test_in_an_idle_shard_segments_of_all_tiers_become_one() -> None:
     entries += [SegmentEntry(n, 72_000, 1) for n in range(1, 7)]
     assert choose_merges(entries, policy, {}) == []
     assert choose_merges(entries, policy, {}, at_rest=True) == [tuple(entries)]
+    with_rest = [*entries, SegmentEntry(7, 5_000, 1)]
+    assert choose_merges(with_rest, policy, {}, at_rest=True) == [tuple(with_rest)]
     lone = [SegmentEntry(0, 574_916, 1), SegmentEntry(1, 100_000, 1)]
     assert choose_merges(lone, policy, {}, at_rest=True) == []
     assert choose_merges(entries, replace(policy, factor=0), {}, at_rest=True) == []
