@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -105,7 +105,9 @@ class _Caller:
     def __init__(self, channel: grpc.aio.Channel, limit_s: float, outcome: Outcome) -> None:
         service = query_pb2.DESCRIPTOR.services_by_name["Query"]
         method = next(one for one in methods(service) if one.name == "execute")
-        self._call = method.on(channel)
+        # The generator shares the server's cores. These results fit into one message, so it can
+        # make unary calls, which look the same on the wire and cost much less than streams.
+        self._call = replace(method, server_streaming=False).on(channel)
         token = os.environ.get(_TOKEN_VARIABLE)
         self._metadata = (("authorization", f"Bearer {token}"),) if token else None
         self._limit_s = limit_s
@@ -113,18 +115,16 @@ class _Caller:
 
     async def run_query(self, sql: str, due: float) -> None:
         outcome = self._outcome
-        try:
-            request = query_pb2.ExecuteRequest(sql=sql)
-            async for _ in self._call(request, timeout=self._limit_s, metadata=self._metadata):
-                continue
-        except grpc.aio.AioRpcError as error:
-            kept = {_REFUSED: outcome.refused_ms, _DROPPED: outcome.dropped_ms}.get(
-                error.code(), outcome.failed_ms
-            )
-            if kept is outcome.failed_ms and len(outcome.messages) < MESSAGES_MAX:
-                outcome.messages.append(f"{error.code().name}: {error.details()} ({sql:.200})")
-        else:
-            kept = outcome.completed_ms
+        request = query_pb2.ExecuteRequest(sql=sql)
+        call = self._call(request, timeout=self._limit_s, metadata=self._metadata)
+        code = await call.code()
+        kept = {
+            grpc.StatusCode.OK: outcome.completed_ms,
+            _REFUSED: outcome.refused_ms,
+            _DROPPED: outcome.dropped_ms,
+        }.get(code, outcome.failed_ms)
+        if kept is outcome.failed_ms and len(outcome.messages) < MESSAGES_MAX:
+            outcome.messages.append(f"{code.name}: {await call.details()} ({sql:.200})")
         kept.append((time.perf_counter() - due) * 1e3)
 
 
@@ -144,13 +144,12 @@ async def _open(
 ) -> None:
     rng = random.Random(1)
     begun = time.perf_counter()
-    pending = []
-    for number in range(round(seconds * rate)):
-        due = begun + number / rate
-        await asyncio.sleep(max(due - time.perf_counter(), 0))
-        caller = callers[number % len(callers)]
-        pending.append(asyncio.ensure_future(caller.run_query(rng.choice(statements), due)))
-    await asyncio.gather(*pending)
+    async with asyncio.TaskGroup() as pending:
+        for number in range(round(seconds * rate)):
+            due = begun + number / rate
+            await asyncio.sleep(max(due - time.perf_counter(), 0))
+            caller = callers[number % len(callers)]
+            pending.create_task(caller.run_query(rng.choice(statements), due))
 
 
 async def _main(statements: Sequence[str], arguments: Sequence[str]) -> None:
