@@ -28,6 +28,7 @@ _SLOW_FOLDERS: Final = (Path(__file__).parent / "integration", Path(__file__).pa
 
 # Test servers must not take default ports, and test clients must not use the user's credentials.
 os.environ.update(ALDER_PG_PORT="off", ALDER_CREDENTIALS="")
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 for _name in ("TOKEN", "TOKEN_FILE", "TLS_CA", "TLS_CERT", "TLS_KEY"):
     os.environ.pop(f"ALDER_{_name}", None)
 # Otherwise each worker would compile all tests, and each node of an earlier release all its code.

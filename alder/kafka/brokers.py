@@ -30,6 +30,7 @@ from alder.catalog.kafka_url import TopicUrl
 from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError, Reason
 from alder.kafka.client_errors import LastConnectionError
+from alder.kafka.client_lifetime import destroy_when_unused
 from alder.kafka.logins import Login, login_of
 from alder.kafka.msk_iam import with_iam_login
 from alder.kafka.shared_call import SharedCall
@@ -255,9 +256,12 @@ class Brokers:
     ) -> T:
         settings = with_iam_login(properties, url.brokers)
         try:
-            return kind(settings, logger=logger, error_cb=self._last_errors[url.brokers].record)
+            client = kind(settings, logger=logger, error_cb=self._last_errors[url.brokers].record)
         except KafkaException as error:
             raise _refused(url, login, error) from error
+        if "oauth_cb" in settings:
+            destroy_when_unused(client)
+        return client
 
 
 def unreadable(url: TopicUrl, why: str) -> AlderError:
