@@ -177,11 +177,18 @@ class Postgres:
         return self._local.connection.cursor()
 
     def _run(self, program: str, *arguments: str) -> None:
+        # With the argument `user`, subprocess would call fork instead of vfork. That runs gRPC's
+        # fork handlers, whose threads can abort the child before it starts the program.
+        as_user = []
+        if user := self._user:
+            as_user = [
+                "setpriv",
+                f"--reuid={user.pw_uid}",
+                f"--regid={user.pw_gid}",
+                "--clear-groups",
+            ]
         done = subprocess.run(
-            [self._programs / program, *arguments],
-            user=None if self._user is None else self._user.pw_uid,
-            group=None if self._user is None else self._user.pw_gid,
-            extra_groups=None if self._user is None else [],
+            [*as_user, self._programs / program, *arguments],
             cwd="/",
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
