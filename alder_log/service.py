@@ -19,7 +19,7 @@ from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
 from alder.runtime import metrics
 from alder.runtime.latency import LATENCIES, Timed
-from alder.runtime.store.rocksdb import directory_bytes
+from alder.runtime.store.sizes import directory_bytes
 from alder.v1 import common_pb2, log_pb2
 from alder_log.appending import ANY_PARTITION, AppendCall, Payload, Submission, payloads, token_of
 from alder_log.budget import ByteBudget

@@ -30,7 +30,7 @@ from alder.contract.interfaces import CatalogClient, LogReader, PushClient
 from alder.contract.log_read import Read, ReadFields
 from alder.contract.push import PushFields
 from alder.errors import AlderError, Reason
-from alder.runtime.store.rocksdb import file_bytes
+from alder.runtime.store.sizes import file_bytes
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2, quarantine_pb2, tailer_pb2
 from alder_server.verify.model import Coverage, Range
 from leaf.calls.proof import VerifyCalls

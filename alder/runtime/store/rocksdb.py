@@ -10,7 +10,6 @@ No other folder imports rocksdict. These rules avoid the pitfalls:
   fsync.
 """
 
-import stat
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
@@ -41,6 +40,7 @@ from alder.runtime.store.options import (
     read_options,
     unlogged_options,
 )
+from alder.runtime.store.sizes import directory_bytes
 from alder.runtime.store.suspension import Suspension
 
 _DEFAULT: Final = "default"
@@ -401,32 +401,7 @@ class Store:
             raise store_failure(self._path, done, error) from error
 
 
-def repair_files(path: Path) -> None:
-    """Runs RocksDB's repair, which rebuilds the manifest from the data files. Raises AlderError."""
-    try:
-        Rdict.repair(str(path), options_of(FamilyOptions(), None))
-    except Exception as error:
-        raise store_failure(path, "repaired", error) from error
-
-
-def file_bytes(path: Path) -> int:
-    """The size of a file; 0 if it does not exist, because RocksDB may remove files at any time."""
-    try:
-        found = path.stat()
-    except FileNotFoundError:
-        return 0
-    return found.st_size if stat.S_ISREG(found.st_mode) else 0
-
-
 def prefix_end(prefix: bytes) -> bytes | None:
     """The smallest key after all keys that begin with ``prefix``; None if there is none."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None
-
-
-def directory_bytes(path: Path) -> int:
-    """The total file size of an open or closed store; 0 if the files can't be listed."""
-    try:
-        return sum(map(file_bytes, path.iterdir()))
-    except OSError:
-        return 0

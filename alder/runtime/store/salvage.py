@@ -6,12 +6,14 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from rocksdict import Rdict
+
 from alder.common_errors import ignoring
 from alder.errors import Reason
-from alder.runtime.store.failures import FIRST_FILE, in_use
+from alder.runtime.store.failures import FIRST_FILE, in_use, store_failure
 from alder.runtime.store.opening import LOCK_FILE
-from alder.runtime.store.options import FamilyOptions
-from alder.runtime.store.rocksdb import Store, repair_files
+from alder.runtime.store.options import FamilyOptions, options_of
+from alder.runtime.store.rocksdb import Store
 
 
 @contextmanager
@@ -35,7 +37,7 @@ def readable_copies(path: Path, families: Mapping[str, FamilyOptions]) -> Iterat
             stores.append(Store(named, families, read_only=True))
         repaired = _linked(path, Path(scratch, "repaired"), "*.sst", "*.log")
         with unless_damaged():
-            repair_files(repaired)
+            _repair_files(repaired)
             stores.append(opened.enter_context(closing(Store(repaired, families))))
         yield stores
 
@@ -65,3 +67,11 @@ def _locked(path: Path) -> Iterator[None]:
         except BlockingIOError as error:
             raise in_use(path) from error
         yield
+
+
+def _repair_files(path: Path) -> None:
+    """Runs RocksDB's repair, which rebuilds the manifest from the data files. Raises AlderError."""
+    try:
+        Rdict.repair(str(path), options_of(FamilyOptions(), None))
+    except Exception as error:
+        raise store_failure(path, "repaired", error) from error

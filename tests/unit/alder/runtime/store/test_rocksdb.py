@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from alder.errors import AlderError, Reason
 from alder.runtime.store.mark import MARK_FILE
 from alder.runtime.store.options import FamilyOptions
-from alder.runtime.store.rocksdb import Store, file_bytes, prefix_end
+from alder.runtime.store.rocksdb import Store, prefix_end
+from alder.runtime.store.sizes import file_bytes
 
 NOT_SYNCED = shutil.ignore_patterns(MARK_FILE)
 """A crash can tear only writes that were not synced; test_store_mark.py has the others."""
