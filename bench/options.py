@@ -15,7 +15,7 @@ ROWS: Final = (
     *(f"A{number}" for number in range(1, 8)),
     *(f"T{number}" for number in range(1, 9)),
     *(f"L{number}" for number in (*range(1, 7), 9, 10)),
-    *(f"S{number}" for number in range(1, 8)),
+    *(f"S{number}" for number in range(1, 10)),
 )
 
 
@@ -64,8 +64,8 @@ class Options:
     live_s: float = _size(60.0, "seconds per rate in L1; also sets the duration of L3, L4 and L9")
     collections: int = _size(1_000, "collections in L9")
     clients_s: float = _size(60.0, "seconds of queries in A4; also scales A5, A7 and L6")
-    web_rows: int = _size(4_000_000, "page views in S1 and T6")
-    order_events: int = _size(5_000_000, "events in S2, S5 and T6")
+    web_rows: int = _size(4_000_000, "page views in S1, S8 and T6")
+    order_events: int = _size(5_000_000, "events in S2, S5, S9 and T6")
     log_lines: int = _size(5_000_000, "log lines in S3")
     scan_tpch_scale: float = _size(1.0, "scale factor of S4: 6 million line items at 1")
     list_documents: int = _size(1_000_000, "carts, and traces, in S6 and S7")

@@ -82,6 +82,8 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "S3": scans.logs,
     "S4": scans.tpch,
     "S5": scans.equalities,
+    "S8": scans.web_on_leaves,
+    "S9": scans.orders_on_leaves,
     "S7": lists.load,
     "S6": lists.statements,
 }

@@ -44,12 +44,19 @@ class Alder:
     """An Alder server under test. ``pid`` is the root of its process tree."""
 
     def __init__(
-        self, folder: Path, checkout: Path | None = None, arguments: Sequence[str] = ()
+        self,
+        folder: Path,
+        checkout: Path | None = None,
+        arguments: Sequence[str] = (),
+        leaves: int = 0,
     ) -> None:
-        """Starts the server, from ``checkout`` if that is given and else from this checkout."""
+        """Starts the server, from ``checkout`` if that is given and else from this checkout.
+
+        With ``leaves``, it starts a cluster with so many leaf processes.
+        """
         self.data = folder / "alder"
         folder.mkdir(parents=True, exist_ok=True)
-        self._server = Server(self.data, arguments, checkout)
+        self._server = Server(self.data, arguments, checkout, leaves)
         self.target = self._server.target
         self.pid = self._server.start()
         self.token = self._new_token() if AUTH in arguments else ""

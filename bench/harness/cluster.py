@@ -1,5 +1,6 @@
 """Runs a benchmark cluster as processes: a controller, leaves, a tailer and an aggregator."""
 
+import signal
 import socket
 import subprocess
 import sys
@@ -14,10 +15,10 @@ STOP_S_MAX: Final = 30
 
 
 @contextmanager
-def cluster(folder: Path, leaves: int) -> Iterator[str]:
+def cluster(folder: Path, leaves: int, target: str = "") -> Iterator[str]:
     """Starts a cluster and yields its aggregator's address. Stops all nodes on exit."""
     folder.mkdir(parents=True, exist_ok=True)
-    controller, target = _address(), _address()
+    controller, target = _address(), target or _address()
     roles = [("controller", controller), *(("leaf", _address()) for _ in range(leaves))]
     roles += [("tailer", _address()), ("aggregator", target)]
     with ExitStack() as stack:
@@ -64,3 +65,15 @@ def _address() -> str:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def main(folder: str, leaves: str, target: str) -> None:
+    """Runs a cluster until SIGTERM, so that its nodes can be measured as one process tree."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    with cluster(Path(folder), int(leaves), target):
+        print(f"cluster ready on {target}", flush=True)
+        signal.pause()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -42,7 +42,8 @@ class Tables:
 
     ``indexes`` has Alder's index settings by table, and ``sort_keys`` has ClickHouse's sort keys,
     which are the order of the files. Alder loads a table from ``json_files`` if it is there.
-    ``for_duckdb`` rewrites a statement to the form that DuckDB runs fastest.
+    ``for_duckdb`` rewrites a statement to the form that DuckDB runs fastest. With ``leaves``, Alder
+    is a cluster with so many leaf processes.
     """
 
     folder: Path
@@ -51,11 +52,12 @@ class Tables:
     sort_keys: Mapping[str, str]
     json_files: Mapping[str, Path] = field(default_factory=dict)
     for_duckdb: Callable[[str], str] = str
+    leaves: int = 0
 
 
 @contextmanager
 def alder(tables: Tables, start: Callable[[Path], Alder]) -> Iterator[Alder]:
-    """Yields a server with one shard per table, whose segments are sealed and merged."""
+    """Yields a server with one shard per table and leaf, whose segments are sealed and merged."""
 
     def load(folder: Path) -> None:
         server = start(folder)
@@ -64,6 +66,7 @@ def alder(tables: Tables, start: Callable[[Path], Alder]) -> Iterator[Alder]:
                 indexes = tuple(map(IndexSetting.parse, tables.indexes.get(table, ())))
                 server.plain.create_collection(
                     table,
+                    shards=tables.leaves or 1,
                     source_urls=[f"file://{tables.json_files.get(table, file)}"],
                     settings=CollectionSettings(indexes=indexes),
                 )
@@ -72,7 +75,8 @@ def alder(tables: Tables, start: Callable[[Path], Alder]) -> Iterator[Alder]:
         finally:
             server.stop()
 
-    server = start(_loaded(tables.folder / "alder", load))
+    name = f"alder-{tables.leaves}-leaves" if tables.leaves else "alder"
+    server = start(_loaded(tables.folder / name, load))
     try:
         yield server
     finally:

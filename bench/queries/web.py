@@ -10,6 +10,16 @@ _WEEK: Final = "seen_on BETWEEN {date} AND {week_end}"
 _SITE: Final = "site_id = {site}"
 _STATEMENTS: Final = {
     "totals": "SELECT count(*), sum(spent_cents), avg(stay_s), max(seen) FROM views",
+    "date_range": "SELECT min(seen_on), max(seen_on) FROM views",
+    "visitors": "SELECT count(DISTINCT visitor_id) FROM views",
+    # Any ten groups are correct, so only their number can be compared.
+    "some_groups": "SELECT count(n) FROM (SELECT count(*) AS n FROM views "
+    "GROUP BY visitor_id, phrase LIMIT 10) AS picked",
+    "narrow_segment": f"SELECT browser, count(*) FROM views WHERE {_SITE} AND {_WEEK} "
+    "AND is_bot = 0 AND uses_vpn = 0 AND channel = 'search' GROUP BY browser ORDER BY browser",
+    "first_titles": "SELECT title, view_id FROM views ORDER BY title, view_id LIMIT 10",
+    "slowest_paints": "SELECT view_id, url FROM views "
+    "ORDER BY paint_ms - first_byte_ms DESC, view_id LIMIT 10",
     "failures": "SELECT status, count(*) FROM views WHERE status >= 400 "
     "GROUP BY status ORDER BY status",
     "consent": "SELECT avg(consent_ads), avg(consent_stats), avg(do_not_track), avg(has_adblock) "

@@ -1,4 +1,4 @@
-"""S1 to S5: ad-hoc statements over large tables, on their first run after a start and hot.
+"""S1 to S5, S8 and S9: ad-hoc statements over large tables, first after a start and then hot.
 
 The tables stay loaded below ``--scratch``, in a folder for each data set, size and seed.
 """
@@ -8,9 +8,11 @@ import math
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import date
 from decimal import Decimal
+from functools import partial
+from pathlib import Path
 from typing import Final
 
 from rich.table import Table
@@ -21,6 +23,7 @@ from bench.generators import orders as orders_data
 from bench.generators import tpch as tpch_data
 from bench.generators import web as web_data
 from bench.harness import tables
+from bench.harness.alder import Alder
 from bench.harness.memory import Peak
 from bench.harness.tables import Run, Tables
 from bench.peers.base import MissingError, Rows
@@ -33,7 +36,7 @@ from bench.world import World
 
 SHIFT_MS: Final = 10.0
 """Added to each time before it is compared, so that the fastest statements don't dominate."""
-HOT_RUNS: Final = 3
+HOT_RUNS: Final = 2
 WORST_MAX: Final = 8.0
 RARE_MAX: Final = 0.2
 EQUALITIES: Final = 100
@@ -41,6 +44,8 @@ EQUALITY_MS_MAX: Final = 200.0
 LOG_INDEXES: Final = ("message=ngram", "message=text")
 FIRST: Final = "first run"
 HOT: Final = "hot"
+SETTLED: Final = "after background builds"
+LEAVES: Final = 2
 
 
 @dataclass(slots=True)
@@ -49,7 +54,7 @@ class Measured:
 
     ms: dict[str, dict[str, dict[str, float]]] = field(default_factory=lambda: {FIRST: {}, HOT: {}})
     rss_bytes_max: int = 0
-    await_idle: Callable[[], None] = lambda: None
+    await_idle: Callable[[], None] | None = None
     """Waits for Alder's work in the background, which would slow the next run of any system."""
 
     def ratios(self, phase: str, peer: str) -> dict[str, float]:
@@ -65,23 +70,48 @@ class Measured:
 
 def web(world: World) -> Row:
     """S1: one wide table of page views."""
-    rows, seed = world.options.web_rows, world.options.data_seed
-    folder = world.files / f"web-{rows}-seed{seed}"
-    files = web_data.write(folder / "parquet", rows, seed)
-    row = Row("S1", f"web analytics, {rows:,} rows of 105 columns")
-    statements = web_queries.statements(rows, world.options.literal_seed)
-    limits = {(HOT, "duckdb"): 1.0, (HOT, "chdb"): 1.6, (FIRST, "duckdb"): 2.5}
-    compare(world, row, Tables(folder, files, {}, {"views": "seen"}), statements, limits)
-    return row
+    limits = {(HOT, "duckdb"): 0.85, (HOT, "chdb"): 1.5, (FIRST, "duckdb"): 1.6}
+    return _web_row(world, "S1", limits, leaves=0)
 
 
 def orders(world: World) -> Row:
     """S2: five tables of a shop, with joins."""
-    events = world.options.order_events
-    row = Row("S2", f"orders, five tables, {events:,} events")
-    statements = orders_queries.statements(events, world.options.literal_seed)
-    compare(world, row, _orders(world), statements, {(HOT, "duckdb"): 1.8, (FIRST, "duckdb"): 3.0})
+    return _orders_row(world, "S2", {(HOT, "duckdb"): 1.3, (FIRST, "duckdb"): 2.3}, leaves=0)
+
+
+def web_on_leaves(world: World) -> Row:
+    """S8: the statements of S1 on a cluster."""
+    return _web_row(world, "S8", {(HOT, "duckdb"): 1.3}, LEAVES)
+
+
+def orders_on_leaves(world: World) -> Row:
+    """S9: the statements of S2 on a cluster."""
+    return _orders_row(world, "S9", {(HOT, "duckdb"): 2.0}, LEAVES)
+
+
+def _web_row(world: World, name: str, limits: Mapping[tuple[str, str], float], leaves: int) -> Row:
+    rows, seed = world.options.web_rows, world.options.data_seed
+    folder = world.files / f"web-{rows}-seed{seed}"
+    files = web_data.write(folder / "parquet", rows, seed)
+    row = Row(name, f"web analytics, {rows:,} rows of 105 columns{_deployment(leaves)}")
+    statements = web_queries.statements(rows, world.options.literal_seed)
+    loaded = Tables(folder, files, {}, {"views": "seen"}, leaves=leaves)
+    compare(world, row, loaded, statements, limits, chdb=not leaves)
     return row
+
+
+def _orders_row(
+    world: World, name: str, limits: Mapping[tuple[str, str], float], leaves: int
+) -> Row:
+    events = world.options.order_events
+    row = Row(name, f"orders, five tables, {events:,} events{_deployment(leaves)}")
+    statements = orders_queries.statements(events, world.options.literal_seed)
+    compare(world, row, replace(_orders(world), leaves=leaves), statements, limits, chdb=not leaves)
+    return row
+
+
+def _deployment(leaves: int) -> str:
+    return f", {leaves} leaf processes" if leaves else ""
 
 
 def logs(world: World) -> Row:
@@ -140,11 +170,10 @@ def measure(
     expected: Rows | None = None
     for system, run in systems.items():
         try:
-            runs = []
-            for number in range(1 + hot_runs):
-                runs.append(figures.timed_s(lambda run=run: run(sql)))
-                if system == "alder" and number in {1, hot_runs} - {0}:
-                    measured.await_idle()
+            runs = [figures.timed_s(partial(run, sql)) for _ in range(1 + hot_runs)]
+            if system == "alder" and hot_runs and measured.await_idle:
+                measured.await_idle()
+                runs += [figures.timed_s(partial(run, sql)) for _ in range(hot_runs)]
         except Exception as error:  # noqa: BLE001 - each system has its own errors
             row.errors.append(f"{system}: {name} failed: {error!s:.300}")
             if expected is None:
@@ -158,7 +187,10 @@ def measure(
         first_ms, *hot_ms = (taken_s * 1e3 for taken_s, _ in runs)
         measured.ms[FIRST].setdefault(system, {})[name] = first_ms
         if hot_ms:
-            measured.ms[HOT].setdefault(system, {})[name] = min(hot_ms)
+            measured.ms[HOT].setdefault(system, {})[name] = min(hot_ms[:hot_runs])
+        if hot_ms and measured.await_idle:
+            settled = measured.ms.setdefault(SETTLED, {})
+            settled.setdefault(system, {})[name] = min(hot_ms[-hot_runs:])
 
 
 def summarize(
@@ -244,9 +276,10 @@ def compare(
         world.console.print(_table(measured))
     row.notes.append(
         f"all systems are restarted before {'each' if options.restart_each else 'the first'} "
-        f"statement, with their files in the operating system's cache; hot is the best of the "
-        f"next {HOT_RUNS} runs; Alder: partials off, with a pause after its second run for what "
-        f"it builds in the background; peers: in process, on their own tables"
+        f"statement, with their files in the operating system's cache; hot is the better of the "
+        "second and third run, with no pause; Alder then runs twice more once it is idle; Alder: "
+        "partials off, but decoded and computed columns are cached; peers: in process, on their "
+        "own tables"
     )
     return measured
 
@@ -258,6 +291,12 @@ def started(
     """Starts the systems, DuckDB first, and records the peak memory of Alder's server."""
     world.release_all()
     arguments = shlex.split(world.options.serve_arguments)
+
+    def start(folder: Path) -> Alder:
+        if loaded.leaves:
+            return Alder(folder, leaves=loaded.leaves)
+        return world.new_alder(folder, *arguments)
+
     with ExitStack() as stack:
         duck = stack.enter_context(tables.duck(loaded))
         systems: dict[str, Run] = {"duckdb": lambda sql: duck(loaded.for_duckdb(sql))}
@@ -266,9 +305,7 @@ def started(
                 systems["chdb"] = stack.enter_context(tables.clickhouse(loaded))
             except MissingError as error:
                 world.missing["chdb"] = str(error)
-        server = stack.enter_context(
-            tables.alder(loaded, lambda folder: world.new_alder(folder, *arguments))
-        )
+        server = stack.enter_context(tables.alder(loaded, start))
         systems["alder"] = lambda sql: server.plain.execute(sql).fetchall()
         measured.await_idle = server.await_idle
         for run in systems.values():
