@@ -30,6 +30,7 @@ from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.fragment_answer import FixedRows
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
+from alder.runtime.prepared_connection import PreparedConnection
 from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, engine_error
 from alder.sql.size_bounds import TOO_LARGE
@@ -106,9 +107,14 @@ class Session:
     ``sources`` are the streams that the running statement reads.
     """
 
-    cursor: duckdb.DuckDBPyConnection
+    prepared: PreparedConnection
     copies: Copies
     sources: list[StreamSource] = field(default_factory=list)
+
+    @property
+    def cursor(self) -> duckdb.DuckDBPyConnection:
+        """The underlying cursor, which later queries use too."""
+        return self.prepared.duckdb
 
     def interrupt(self) -> None:
         """Interrupts the running statement. Any thread may call it."""
@@ -128,10 +134,11 @@ class Session:
             raise StreamError(error.reason, error.message) from error
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Database:
     connection: duckdb.DuckDBPyConnection
     copies: Copies
+    prepared: PreparedConnection | None = None
 
 
 class Engine:
@@ -183,19 +190,20 @@ class Engine:
         """
         with self._lock:
             database = self._idle.pop() if self._idle else self._connect()
-        cursor = database.connection.cursor()
-        healthy = False
+        prepared = database.prepared or PreparedConnection(database.connection.cursor())
+        database.prepared, healthy = None, False
         try:
-            if zone:
-                duckdb_engine.set_zone(cursor, zone)
-            yield Session(cursor, database.copies)
-            healthy = True
+            prepared.set_zone(zone)
+            yield Session(prepared, database.copies)
+            database.prepared, healthy = prepared, True
         except AlderError as error:
             # An internal error of DuckDB may have invalidated the database.
             healthy = error.reason is not Reason.INTERNAL
             raise
         finally:
-            cursor.close()
+            prepared.detach_all()
+            if database.prepared is None:
+                prepared.duckdb.close()  # A failed query may have left its result open.
             if healthy:
                 with self._lock:
                     self._idle.append(database)
@@ -257,7 +265,7 @@ def _result(
     session.copies.prepare(cursor, [(part, one.rows) for one in pending for part in one.fixed])
     sql = with_tables(sql, {one.name: _query(session, one) for one in inputs})
     try:
-        relation = cursor.sql(sql)
+        relation = session.prepared.relation(sql)
         names = list(relation.columns)
         types = [str(entry) for entry in relation.types]
         if any("\0" in one for one in types):
@@ -267,7 +275,7 @@ def _result(
                 "with to_json"
             )
         if conversion := converted(sql, types):
-            relation = cursor.sql(conversion)
+            relation = session.prepared.relation(conversion)
         reader = (relation.limit(0) if only_columns else relation).to_arrow_reader(BATCH_ROWS)
         table = collected(
             reader.schema,
@@ -290,7 +298,7 @@ def _query(session: Session, entry: Input) -> str:
     """Returns the SELECT that produces an input table, with the SQL types it had on the leaf."""
     parts = []
     if entry.rows is not None:
-        session.cursor.register(f"{entry.name}_raw", entry.rows)
+        session.prepared.attach(f"{entry.name}_raw", entry.rows)
         parts.append(selected(entry.columns, quote(f"{entry.name}_raw")))
     for number, pending in enumerate(entry.pending):
         query = pending.query(_source(session, pending, f"{entry.name}_raw{number}"))
@@ -312,7 +320,7 @@ def _source(session: Session, pending: Pending, name: str) -> str:
     """Builds the FROM clause for a fragment's rows, using cached copies where they exist."""
     if pending.stream is not None:
         session.sources.append(StreamSource(pending.stream))
-        session.cursor.register(name, session.sources[-1])
+        session.prepared.attach(name, session.sources[-1])
         return quote(name)
     rows, copied = pending.rows, list[str]()
     rest = [rows.slice(sum(fixed.rows for fixed in pending.fixed))]
@@ -324,7 +332,7 @@ def _source(session: Session, pending: Pending, name: str) -> str:
             copied.append(copy)
     others = pa.concat_tables(rest) if copied else rows
     if not copied or others.num_rows:
-        session.cursor.register(name, others)
+        session.prepared.attach(name, others)
         copied.append(quote(name))
     if len(copied) == 1:
         return copied[0]

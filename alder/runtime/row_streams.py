@@ -11,12 +11,6 @@ import pyarrow as pa
 from alder.common_errors import over_memory
 from alder.errors import AlderError, Reason
 
-try:
-    # Only through this private class can a stream tell DuckDB its size, which decides join orders.
-    from duckdb._sources import ArrowScanSource as _Source
-except ImportError:
-    _Source = object  # type: ignore[assignment,misc]
-
 _KINDS: Final[Mapping[str, type[duckdb.Error]]] = {
     "Out of Memory": duckdb.OutOfMemoryException,
     "INTERRUPT": duckdb.InterruptException,
@@ -46,24 +40,22 @@ class RowStream(Protocol):
         """Makes the batches that are being read fail soon. Any thread may call it."""
 
 
-class StreamSource(_Source):
-    """A stream as a table for one statement, to be registered with a DuckDB connection.
+class StreamSource:
+    """A stream as a table for one statement, to be attached to a DuckDB connection.
 
     DuckDB turns an exception of the stream into an error of its own, so :meth:`close` raises the
     original one.
     """
 
     def __init__(self, stream: RowStream) -> None:
-        self.obj = self
+        self.schema: Final = stream.schema
+        self.num_rows: Final = stream.rows_max
+        """The number of rows that DuckDB should plan for."""
         self._stream = stream
         self._lock = threading.Lock()
         self._readers: list[Generator[pa.RecordBatch, None, None]] = []
         self._stopped = self._closed = False
         self._error: Exception | None = None
-
-    def rows(self) -> int:
-        """The number of rows that DuckDB should plan for."""
-        return self._stream.rows_max
 
     def __enter__(self) -> "StreamSource":
         return self
@@ -71,11 +63,8 @@ class StreamSource(_Source):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def __arrow_c_schema__(self) -> object:
-        return self._stream.schema.__arrow_c_schema__()
-
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        reader = pa.RecordBatchReader.from_batches(self._stream.schema, self._batches())
+        reader = pa.RecordBatchReader.from_batches(self.schema, self._batches())
         return reader.__arrow_c_stream__(requested_schema)
 
     def interrupt(self) -> None:

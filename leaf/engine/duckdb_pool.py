@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Protocol, cast
+from typing import Final
 
 import duckdb
 import pyarrow as pa
@@ -22,7 +22,7 @@ from alder.catalog.field_types import quote
 from alder.common_errors import forbidden, invalid, over_limit, over_memory
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
-from alder.runtime.lru import LruCache
+from alder.runtime.prepared_connection import PreparedConnection
 from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, bounded_table, engine_error
 from alder.sql.size_bounds import TOO_LARGE
@@ -30,12 +30,8 @@ from leaf.engine.projection import TABLE
 
 ROWS: Final = "rows"
 """The table that fragments read."""
-_RELATIONS_MAX: Final = 64
-_KEPT_SQL_MAX: Final = 1 << 13
-"""The maximum length of a cached statement. Longer ones hold value lists and rarely repeat."""
 _SPILL_PREFIX: Final = "spill-"
 _BATCH_ROWS: Final = 1 << 16
-_NOTHING: Final = pa.table({"nothing": pa.array([], pa.bool_())})
 
 
 class Cancellation:
@@ -79,21 +75,6 @@ class Cancellation:
                 self._running.remove(connection)
 
 
-class _CurrentTable:
-    """A replaceable reference to the Arrow table that the current query reads.
-
-    The reference is registered with DuckDB once per connection, and each query only swaps the table
-    behind it. Registering a table for every query would take a third of the time of a small query.
-    """
-
-    def __init__(self) -> None:
-        self.table = _NOTHING
-
-    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        """Exports the table as an Arrow stream (PyCapsule). DuckDB calls this for each scan."""
-        return self.table.__arrow_c_stream__(requested_schema)
-
-
 @dataclass(frozen=True, slots=True)
 class EngineInput:
     """A table that a fragment reads in addition to the shard's rows, such as one side of a join.
@@ -109,40 +90,6 @@ class EngineInput:
     def registered_as(self) -> str:
         """The name under which the Arrow table is registered with DuckDB."""
         return f"{TABLE}:{self.name}"
-
-
-class _Relation(Protocol):
-    """The type annotation for a DuckDB relation, because the ``duckdb`` package provides none."""
-
-    def to_arrow_table(self) -> pa.Table: ...
-
-    def to_arrow_reader(self, batch_size: int) -> pa.RecordBatchReader: ...
-
-
-@dataclass(slots=True)
-class _Connection:
-    """A DuckDB connection with its registered table and its cache of prepared relations."""
-
-    duckdb: duckdb.DuckDBPyConnection
-    rows: _CurrentTable
-    bound: LruCache[tuple[str, str], tuple[pa.Schema, _Relation]]
-    zone: str = ""
-
-    def relation(self, sql: str) -> _Relation | None:
-        """Prepares a SELECT statement as a DuckDB relation, and caches the relation for reuse.
-
-        The statement may read only the connection's current Arrow table. The relation scans that
-        table again on every run, so it stays valid for later tables with the same schema. Caching
-        pays off because preparing takes a third of the time of a small query.
-        """
-        schema, known = self.rows.table.schema, self.bound.get((sql, self.zone))
-        if known is not None and known[0].equals(schema):
-            return known[1]
-        made = self.duckdb.sql(sql)
-        # Any other kind of relation has already run, and would return the same rows again.
-        if made is not None and made.type == "QUERY_RELATION":
-            self.bound.put((sql, self.zone), (schema, made))
-        return cast(_Relation | None, made)
 
 
 class Engine:
@@ -164,7 +111,7 @@ class Engine:
         self._directory = directory
         self._spill_bytes_max = spill_bytes_max
         self._lock = threading.Lock()
-        self._idle: dict[bool, list[_Connection]] = {False: [], True: []}
+        self._idle: dict[bool, list[PreparedConnection]] = {False: [], True: []}
         """The connections for tables (False) and for streams (True)."""
         self._limited: dict[int, Engine] = {}
 
@@ -202,25 +149,17 @@ class Engine:
         with self._lock:
             connection = self._idle[streams].pop() if self._idle[streams] else None
         connection = connection or self._connect(streams)
-        tables = {entry.registered_as: entry.physical for entry in inputs}
+        tables = {entry.registered_as: entry.physical for entry in inputs} | {TABLE: physical}
         healthy = False
         try:
             with ExitStack() as sources, cancellation.running(connection.duckdb):
-                if zone != connection.zone:
-                    duckdb_engine.set_zone(connection.duckdb, zone)
-                    connection.zone = zone
-                if streams:
-                    tables[TABLE] = physical
-                else:
-                    connection.rows.table = physical
+                connection.set_zone(zone)
                 for name, rows in tables.items():
                     if not isinstance(rows, pa.Table):
                         rows = sources.enter_context(StreamSource(rows))
-                    connection.duckdb.register(name, rows)
+                    connection.attach(name, rows)
                 bytes_max = result_bytes_max if streams else None
                 result = _result(connection, projection_sql, sql, inputs, bytes_max)
-            for name in tables:
-                connection.duckdb.unregister(name)
             healthy = True
         except duckdb.Error as error:
             raise query_error(error, self._memory_bytes) from error
@@ -229,7 +168,7 @@ class Engine:
                 f"the query result is too large ({error}); read fewer rows or columns"
             ) from error
         finally:
-            connection.rows.table = _NOTHING
+            connection.detach_all()
             if healthy:
                 with self._lock:
                     self._idle[streams].append(connection)
@@ -251,8 +190,7 @@ class Engine:
                 while idle:
                     idle.pop().duckdb.close()
 
-    def _connect(self, streams: bool) -> _Connection:
-        rows = _CurrentTable()
+    def _connect(self, streams: bool) -> PreparedConnection:
         if streams:
             spill = self._directory and self._directory / f"{_SPILL_PREFIX}{uuid.uuid4().hex}"
             connection = duckdb_engine.connect(
@@ -263,12 +201,11 @@ class Engine:
             )
         else:
             connection = duckdb_engine.connect(memory_bytes=self._memory_bytes, zones=True)
-            connection.register(TABLE, rows)
-        return _Connection(connection, rows, LruCache(_RELATIONS_MAX))
+        return PreparedConnection(connection)
 
 
 def _result(
-    connection: _Connection,
+    connection: PreparedConnection,
     projection_sql: str,
     sql: str,
     inputs: Sequence[EngineInput],
@@ -292,10 +229,7 @@ def _result(
     else:
         for name, query in tables.items():
             connection.duckdb.execute(f"CREATE OR REPLACE TEMP VIEW {quote(name)} AS {query}")
-    kept = plain and not inputs and bytes_max is None and len(sql) <= _KEPT_SQL_MAX
-    relation = connection.relation(sql) if kept else connection.duckdb.sql(sql)
-    if relation is None:
-        raise invalid("the SQL of a fragment must be a SELECT statement")
+    relation = connection.relation(sql, cached=plain)
     if bytes_max is None:
         result: pa.Table = relation.to_arrow_table()
     else:
