@@ -223,6 +223,8 @@ def _add_leaves(branch: Branch, answer: Gathered) -> None:
     for entry in slowest_first:
         slowest = len(slowest_first) > 1 and entry is slowest_first[0]
         leaf = branch.add(_leaf_line(entry) + (", the slowest" if slowest else ""))
+        for operator in dict.fromkeys(one for at in entry.shards for one in scans[at].operators):
+            leaf.add(f"operator {operator}")
         for shard in sorted(entry.shards):
             if shown < SHARDS_MAX:
                 leaf.add(shard_line(scans[shard]))

@@ -33,6 +33,7 @@ from alder.runtime import duckdb_engine
 from alder.runtime.prepared_connection import PreparedConnection
 from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, engine_error
+from alder.sql import integer_ranges
 from alder.sql.size_bounds import TOO_LARGE
 
 BATCH_ROWS: Final = 1 << 16
@@ -115,6 +116,11 @@ class Session:
     def cursor(self) -> duckdb.DuckDBPyConnection:
         """The underlying cursor, which later queries use too."""
         return self.prepared.duckdb
+
+    def attach(self, name: str, rows: pa.Table, ranges: bool) -> str:
+        """Returns a FROM clause for some rows, optionally with the ranges of their integers."""
+        self.prepared.attach(name, rows)
+        return integer_ranges.with_ranges(quote(name), rows) if ranges else quote(name)
 
     def interrupt(self) -> None:
         """Interrupts the running statement. Any thread may call it."""
@@ -263,7 +269,10 @@ def _result(
     cursor, settings = session.cursor, engine.settings
     pending = [one for entry in inputs for one in entry.pending]
     session.copies.prepare(cursor, [(part, one.rows) for one in pending for part in one.fixed])
-    sql = with_tables(sql, {one.name: _query(session, one) for one in inputs})
+    sizes = [one.stream.rows_max if one.stream else len(one.rows) for one in pending]
+    sizes += [len(one.rows) for one in inputs if one.rows is not None]
+    is_large_join = len(inputs) > 1 and max(sizes, default=0) >= integer_ranges.ROWS_MIN
+    sql = with_tables(sql, {one.name: _query(session, one, is_large_join) for one in inputs})
     try:
         relation = session.prepared.relation(sql)
         names = list(relation.columns)
@@ -294,14 +303,15 @@ def _result(
     return pa.Table.from_arrays(table.columns, schema=pa.schema(fields))
 
 
-def _query(session: Session, entry: Input) -> str:
+def _query(session: Session, entry: Input, ranges: bool) -> str:
     """Returns the SELECT that produces an input table, with the SQL types it had on the leaf."""
     parts = []
     if entry.rows is not None:
-        session.prepared.attach(f"{entry.name}_raw", entry.rows)
-        parts.append(selected(entry.columns, quote(f"{entry.name}_raw")))
+        parts.append(
+            selected(entry.columns, session.attach(f"{entry.name}_raw", entry.rows, ranges))
+        )
     for number, pending in enumerate(entry.pending):
-        query = pending.query(_source(session, pending, f"{entry.name}_raw{number}"))
+        query = pending.query(_source(session, pending, f"{entry.name}_raw{number}", ranges))
         alone = entry.rows is None and len(entry.pending) == 1
         parts.append(query if alone else selected(entry.columns, f"({query})"))
     return " UNION ALL ".join(parts)
@@ -316,7 +326,7 @@ def selected(columns: Sequence[tuple[str, str]], source: str) -> str:
     return f"SELECT {', '.join(items)} FROM {source}"
 
 
-def _source(session: Session, pending: Pending, name: str) -> str:
+def _source(session: Session, pending: Pending, name: str, ranges: bool) -> str:
     """Builds the FROM clause for a fragment's rows, using cached copies where they exist."""
     if pending.stream is not None:
         session.sources.append(StreamSource(pending.stream))
@@ -332,8 +342,7 @@ def _source(session: Session, pending: Pending, name: str) -> str:
             copied.append(copy)
     others = pa.concat_tables(rest) if copied else rows
     if not copied or others.num_rows:
-        session.prepared.attach(name, others)
-        copied.append(quote(name))
+        copied.append(session.attach(name, others, ranges))
     if len(copied) == 1:
         return copied[0]
     columns = ", ".join(map(quote, rows.column_names))

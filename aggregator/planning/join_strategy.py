@@ -29,7 +29,7 @@ class JoinLimits:
     """
 
     keys_max: int = 1_000_000
-    broadcast_rows_max: int = 200_000
+    broadcast_rows_max: int = 1_000_000
     broadcast_bytes_max: int = 16 << 20
 
 

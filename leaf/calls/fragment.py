@@ -42,7 +42,7 @@ from leaf.node.served import ServedShard, ServedShards
 from leaf.node.threads import in_turn
 from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, JoinedCollection
-from leaf.query.scan_threads import ScanThreads
+from leaf.scan.threads import ScanThreads
 from leaf.settings import LeafSettings
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.spellings import StoredSpellings
@@ -256,7 +256,7 @@ class FragmentCalls:
             not request.no_direct_lookup,
             frozenset(request.no_index_kinds),
             unfinished,
-            hurried=True,
+            defers_builds=True,
         )
 
         def answer(cancellation: Cancellation) -> tuple[T, FragmentResult]:

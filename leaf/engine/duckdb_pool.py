@@ -25,6 +25,7 @@ from alder.runtime import duckdb_engine
 from alder.runtime.prepared_connection import PreparedConnection
 from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, bounded_table, engine_error
+from alder.sql.integer_ranges import with_ranges
 from alder.sql.size_bounds import TOO_LARGE
 from leaf.engine.projection import TABLE
 
@@ -90,6 +91,13 @@ class EngineInput:
     def registered_as(self) -> str:
         """The name under which the Arrow table is registered with DuckDB."""
         return f"{TABLE}:{self.name}"
+
+    def query(self, joins_stream: bool) -> str:
+        """The SELECT that defines the table."""
+        source = quote(self.registered_as)
+        if joins_stream and isinstance(self.physical, pa.Table):
+            source = with_ranges(source, self.physical)
+        return f"SELECT {self.select_list} FROM {source}"
 
 
 class Engine:
@@ -217,10 +225,7 @@ def _result(
     views, which cost more. ``bytes_max`` limits the result of a query over a stream; it is None for
     a query over a table.
     """
-    tables = {
-        entry.name: f"SELECT {entry.select_list} FROM {quote(entry.registered_as)}"
-        for entry in inputs
-    }
+    tables = {entry.name: entry.query(bytes_max is not None) for entry in inputs}
     tables[ROWS] = projection_sql
     plain = sql.startswith("SELECT ")
     if plain:

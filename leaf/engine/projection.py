@@ -18,6 +18,7 @@ from alder.catalog.field_types import NULL_TYPE, column_name, quote, value_expre
 from alder.catalog.paths import CAUSES, SYSTEM_FIELDS, json_pointer, split
 from alder.common_errors import invalid
 from alder.contract.flat_rows import ORDINALITY, UNNEST
+from alder.sql.integer_ranges import with_range
 from alder.v1 import leaf_pb2
 from leaf.snapshot.selection import ORDINAL, ColumnNeeds, MemberColumn, list_paths
 
@@ -94,12 +95,13 @@ def projection(
     columns: Sequence[leaf_pb2.ColumnBinding],
     fields: Mapping[str, Iterable[str]],
     keyed: bool,
+    bounds: Mapping[str, Sequence[object]] | None = None,
 ) -> Projection:
     """Builds the SQL that computes a fragment's input table ``rows`` from stored columns.
 
     ``columns`` describes each column of ``rows``: its name, its path and its types. ``fields`` maps
-    each path to the types that the shard stores for it. Raises AlderError(INVALID_ARGUMENT) if a
-    column description is invalid.
+    each path to the types that the shard stores for it. ``bounds`` has the minima and maxima of
+    stored integer columns. Raises AlderError(INVALID_ARGUMENT) if a column description is invalid.
     """
     present = [sorted(set(fields.get(one.path, ())) & set(one.types)) for one in columns]
     watched = watched_columns(columns, fields)
@@ -123,6 +125,8 @@ def projection(
     names = needs.schema().names
     names[len(names) - len(listed) :] = [one.name for one in listed]
     known_as = dict(zip(names, engine_names(len(names)), strict=True))
+    for name, own in (bounds or {}).items():
+        known_as[name] = with_range(known_as[name], own)
     terms = [
         f"{_expression(binding, tags, keyed, known_as)} AS {quote(binding.name)}"
         for binding, tags in reads

@@ -122,9 +122,14 @@ def validity(values: pa.Array) -> NDArray[np.bool_]:
     """Returns a mask that is True for each non-null value and False for each null."""
     if not values.null_count:
         return np.ones(len(values), np.bool_)
-    flags = values.is_valid()
+    return true_mask(values.is_valid())
+
+
+def true_mask(flags: pa.Array) -> NDArray[np.bool_]:
+    """Converts booleans to a mask, with False for NULL."""
+    flags = flags.fill_null(False) if flags.null_count else flags
     # Arrow's own conversion is ten times slower.
-    bits = np.frombuffer(flags.buffers()[1], np.uint8)[flags.offset // 8 :]
+    bits = np.frombuffer(flags.buffers()[1] or b"", np.uint8)[flags.offset // 8 :]
     skipped = flags.offset % 8
     return np.unpackbits(bits, count=skipped + len(flags), bitorder="little")[skipped:].view(bool)
 

@@ -26,7 +26,6 @@ from leaf.kernels.grouping import (
     DistinctFlags,
     Numbers,
     Reducer,
-    Unsupported,
     combinations_of,
     combined_codes,
     merged,
@@ -39,6 +38,7 @@ from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.ranking import NO_RANKING, Ranking, ranking_of
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups, order_of, top_groups
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
 FLAGS_MAX: Final = 1 << 26

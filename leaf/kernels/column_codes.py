@@ -2,27 +2,32 @@
 
 A column that is stored as terms and codes is cheap: an expression over it runs once per term and
 not once per row, and codes of the segment are mapped to codes of the shared dictionary. Any other
-column is read whole, once (:mod:`leaf.kernels.row_values`).
+column is read whole, once (:mod:`leaf.scan.row_values`).
 """
 
 import threading
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
+from operator import call
 from typing import Final, cast
 from weakref import WeakKeyDictionary
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.runtime.lru import CacheUsage, LruCache
+from leaf.compiled import loops
 from leaf.engine.duckdb_pool import Engine
+from leaf.format.buffers import true_mask, validity
 from leaf.kernels.global_dictionaries import Dictionaries, GlobalDictionary
-from leaf.kernels.grouping import Codes, Unsupported
+from leaf.kernels.grouping import Codes
 from leaf.kernels.numbering import TERMS_FEW, counts_of, numbered_values, used_terms
-from leaf.kernels.row_values import ReadContext, RowValue, ShardPart, ValueReader
 from leaf.kernels.states import Values, values_of
+from leaf.scan.batches import Batch, Part
+from leaf.scan.row_values import ReadContext, RowValue, ShardPart, ValueReader
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
@@ -31,7 +36,6 @@ _SHARE_OF_ROWS: Final = 4
 """Up to one row in so many of a part are few: then only their values are numbered."""
 _ASKED_MAX: Final = 4096
 """Columns of parts that are remembered as asked for once; the next time all rows are numbered."""
-_FLAG_BYTES: Final = 32
 NUMBERS: Final = "numbers"
 FLAGS: Final = "flags"
 PRESENCE: Final = "presence"
@@ -70,6 +74,11 @@ class ColumnCodes:
     def dictionary(self, value: RowValue, kind: pa.DataType) -> GlobalDictionary:
         """The dictionary of a value whose Arrow type is known. Raises Unsupported."""
         return self._dictionaries.get(value.key, kind)
+
+    def batch(self, shard_part: ShardPart) -> Batch:
+        """All rows of a part, for the row filter."""
+        data = shard_part.data
+        return Batch(Part(data, shard_part.streams, self._cache), range(data.rows))
 
     def has(
         self, shard_part: ShardPart, value: RowValue, form: int | str, context: ReadContext
@@ -114,17 +123,17 @@ class ColumnCodes:
             self._dictionaries.trim()
             return [made]
         codes: list[Codes | None] = []
-        missing: list[_LocalCodes] = []
+        loads: list[Callable[[], _LocalCodes]] = []
         for shard_part, rows in wanted:
             cache, scope = self._cache_of(shard_part)
             key = (*scope, value.key, dictionary.scope, context.keyed)
             found = cache.get(key)
             codes.append(found if isinstance(found, np.ndarray) else None)
             if codes[-1] is None:
-                part = self._local_codes(key, shard_part, rows, value, context)
-                if part.terms.type != dictionary.kind:
-                    raise Unsupported
-                missing.append(part)
+                loads.append(partial(self._local_codes, key, shard_part, rows, value, context))
+        missing = context.map(call, loads, sum(one.data.rows for one, _ in wanted))
+        if any(part.terms.type != dictionary.kind for part in missing):
+            raise Unsupported
         numbered = iter(list(_numbered(missing, dictionary)))
         self._dictionaries.trim()
         result = []
@@ -136,7 +145,7 @@ class ColumnCodes:
                     continue
                 cache, _ = self._cache_of(shard_part)
                 cache.put(part.key, found, found.nbytes, replace=False, owner=shard_part.data)
-            result.append(found if rows is None else found[rows])
+            result.append(found if rows is None else found.take(rows))
         return result
 
     def all_codes(
@@ -158,7 +167,7 @@ class ColumnCodes:
         key = (*scope, value.key, NUMBERS, context.keyed)
         return cache.get_or_load(
             key,
-            lambda: values_of(self.values.column(shard_part, value, context)).narrowed(),
+            lambda: values_of(self._compact(shard_part, value, context)).narrowed(),
             lambda values: values.size_bytes,
             shard_part.data,
         )
@@ -186,8 +195,8 @@ class ColumnCodes:
         key = (*scope, value.key, PRESENCE, context.keyed)
 
         def load() -> tuple[NDArray[np.bool_] | None]:
-            column = self.values.column(shard_part, value, context)
-            return (np.asarray(column.is_valid()) if column.null_count else None,)
+            column = self._compact(shard_part, value, context)
+            return (validity(column) if column.null_count else None,)
 
         (valid,) = cache.get_or_load(
             key, load, lambda found: 0 if found[0] is None else found[0].nbytes, shard_part.data
@@ -216,45 +225,12 @@ class ColumnCodes:
 
         return cache.get_or_load(key, load, lambda counts: counts.nbytes, shard_part.data)
 
-    def ascends(
-        self,
-        shard_part: ShardPart,
-        value: RowValue,
-        dictionary: GlobalDictionary,
-        context: ReadContext,
-    ) -> bool:
-        """True if the rows are in the order of their codes."""
-        cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, dictionary.scope, "ascends", context.keyed)
-
-        def load() -> bool:
-            codes = self.all_codes(shard_part, value, dictionary, context)
-            return bool((codes[1:] >= codes[:-1]).all())
-
-        return cache.get_or_load(key, load, lambda _: _FLAG_BYTES, shard_part.data)
-
-    def truth(
-        self,
-        value: RowValue,
-        dictionary: GlobalDictionary,
-        context: ReadContext,
-        equal_to: pa.Array | None = None,
-    ) -> NDArray[np.bool_]:
-        """For each code of the value's column, whether the condition is true of it.
-
-        ``equal_to``: the strings of which the condition is true, where that is all it says.
-        """
-        size = dictionary.size
-        key = ("truth", value.key, dictionary.scope, size)
-
-        def load() -> NDArray[np.bool_]:
-            values = dictionary.values().slice(0, size - 1)
-            column = pa.concat_arrays([pa.nulls(1, dictionary.kind), values])
-            if equal_to is not None:
-                return np.asarray(pc.is_in(column, equal_to))
-            return _true(self.values.evaluated(value, column, context))
-
-        return self._cache.get_or_load(key, load, lambda truth: truth.nbytes)
+    def _compact(self, shard_part: ShardPart, value: RowValue, context: ReadContext) -> pa.Array:
+        """The values of all rows. Stored integers keep their narrow type, so none is copied."""
+        segment, name = shard_part.data, "" if value.sql else value.stored or ""
+        if isinstance(segment, Segment) and name.startswith("int:") and segment.has(name):
+            return segment.whole(name)
+        return self.values.column(shard_part, value, context)
 
     def _counts_of_terms(
         self, shard_part: ShardPart, value: RowValue, dictionary: GlobalDictionary
@@ -333,9 +309,8 @@ class ColumnCodes:
     ) -> tuple[pa.Array, NDArray[np.integer]]:
         if not value.sql:
             return terms, numbers
-        column = pa.concat_arrays([pa.nulls(1, terms.type), terms])
-        results, of_term = numbered_values(self.values.evaluated(value, column, context))
-        return results, of_term[numbers]
+        results, of_term = numbered_values(self.values.of_terms(value, terms, context))
+        return results, loops.take(of_term, numbers)
 
 
 def _has_few_terms(shard_part: ShardPart, value: RowValue) -> bool:
@@ -354,6 +329,8 @@ def _numbered(
     if len(parts) == 1:
         together = dictionary.codes_of(parts[0].terms)
     elif parts:
+        if sum(part.terms.nbytes for part in parts) >= 1 << 31:
+            raise Unsupported("the keys are too large for one dictionary")
         unique = pa.concat_arrays([part.terms for part in parts]).dictionary_encode()
         together = dictionary.codes_of(unique.dictionary)[np.asarray(unique.indices)]
     begin = 0
@@ -368,10 +345,10 @@ def _numbered(
         if (known == np.arange(len(known))).all():
             yield part, part.numbers.astype(kind, copy=False)
         else:
-            yield part, known.astype(kind, copy=False)[part.numbers]
+            yield part, loops.take(known.astype(kind, copy=False), part.numbers)
 
 
 def _true(column: pa.Array) -> NDArray[np.bool_]:
     if not pa.types.is_boolean(column.type):
         raise Unsupported
-    return np.asarray(column.fill_null(False))
+    return true_mask(column)

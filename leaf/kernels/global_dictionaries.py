@@ -20,7 +20,7 @@ from alder.runtime.lru import CacheUsage, LruCache
 from leaf.format.growing_array import GrowingArray
 from leaf.format.hashing import hash_strings_wide
 from leaf.format.pages import integers_of, is_integral
-from leaf.kernels.grouping import Unsupported
+from leaf.scan.unsupported import Unsupported
 
 Codes = NDArray[np.int32]
 VALUES_MAX: Final = 1 << 22
@@ -148,7 +148,7 @@ class GlobalDictionary:
     def _check_room(self, values: pa.Array) -> None:
         added_bytes = values.nbytes + len(values) * _LOOKUP_BYTES
         if self.size + len(values) > VALUES_MAX or self.size_bytes + added_bytes > self._bytes_max:
-            raise Unsupported
+            raise Unsupported("a key has too many distinct values")
 
     def _add(self, values: pa.Array, hashes: NDArray[np.uint64]) -> Codes:
         self._check_room(values)

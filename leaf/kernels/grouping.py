@@ -16,10 +16,9 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-
-class Unsupported(Exception):
-    """The kernels can't give what the engine would; nothing has been answered yet."""
-
+from leaf.compiled import loops
+from leaf.format.sorting import run_starts, sorted_pairs
+from leaf.scan.unsupported import Unsupported
 
 Codes = NDArray[np.integer]
 Numbers = NDArray[np.signedinteger | np.float64]
@@ -31,7 +30,6 @@ _DENSE_MIN: Final = 1 << 12
 _DENSE_PER_ROW: Final = 4
 """Combinations per row up to which that pays."""
 _COMBINED_MAX: Final = 1 << 62
-_EXACT_IN_DOUBLE: Final = 1 << 53
 _ABSORBED_MIN: Final = 4
 """If one partial has so many times the groups of another, those of the other are inserted."""
 
@@ -100,16 +98,7 @@ def grouped(
     combinations = combinations_of(sizes)
     if not is_dense(sizes, rows):
         return _grouped_by_order(keys, sizes, slots, kept)
-    combined = places_of(keys, sizes, rows, kept)
-    counts = np.bincount(combined, minlength=combinations + 1)
-    counts[0] = 0
-    found = np.flatnonzero(counts)
-    reduced = tuple(
-        counts[found] * slot.each
-        if slot.values is None and slot.valid is None
-        else _reduced(slot, combined, combinations + 1)[found]
-        for slot in slots
-    )
+    found, reduced = _reduced_slots(slots, places_of(keys, sizes, rows, kept), combinations + 1)
     return CodePartial(_separated(found - 1, keys, sizes), reduced, len(found))
 
 
@@ -143,7 +132,7 @@ def combined_codes(keys: Sequence[Codes], sizes: Sequence[int]) -> Codes:
 
 def places_of(
     keys: Sequence[Codes], sizes: Sequence[int], rows: int, kept: NDArray[np.bool_] | None
-) -> Places:
+) -> Codes:
     """One more than the combined code of each row, 0 for a row that isn't kept.
 
     Multiplying has no branch to predict: on a random mask it is many times as fast as assigning.
@@ -152,7 +141,7 @@ def places_of(
     combined += 1
     if kept is not None:
         combined *= kept.view(np.uint8)
-    return combined.astype(np.intp)
+    return combined
 
 
 def both(left: Mask | None, right: Mask | None) -> Mask | None:
@@ -168,20 +157,19 @@ def _grouped_by_order(
     slots: Sequence[Slot],
     kept: NDArray[np.bool_] | None,
 ) -> CodePartial:
-    if kept is not None:
-        keys = [codes[kept] for codes in keys]
-        slots = [
-            Slot(
-                slot.reducer,
-                None if slot.values is None else slot.values[kept],
-                None if slot.valid is None else slot.valid[kept],
-                slot.each,
-            )
-            for slot in slots
-        ]
-    found, places = np.unique(combined_codes(keys, sizes), return_inverse=True)
-    reduced = tuple(_reduced(slot, places, len(found)) for slot in slots)
-    return CodePartial(_separated(found, keys, sizes), reduced, len(found))
+    combined = combined_codes(keys, sizes).astype(np.int64, copy=False)
+    rows = None if kept is None else np.flatnonzero(kept)
+    ordered, order = sorted_pairs(combined if rows is None else combined.take(rows))
+    order = order.astype(np.intp) if rows is None else rows.take(order)
+    starts = run_starts(ordered)
+    reduced: tuple[Numbers, ...] = ()
+    if slots:
+        numbers, places = np.zeros(len(order), np.int32), np.zeros(len(combined), np.int32)
+        numbers[starts] = 1
+        places[order] = np.cumsum(numbers, out=numbers)
+        _, reduced = _reduced_slots(slots, places, len(starts) + 1)
+    firsts = order.take(starts)
+    return CodePartial(tuple(codes.take(firsts) for codes in keys), reduced, len(starts))
 
 
 def merged(
@@ -190,24 +178,17 @@ def merged(
     """One partial of several with the same keys and slots; at least one."""
     if len(partials) == 1:
         return partials[0]
-    if not sizes:
-        slots = _reduced_runs(partials, reducers, None, np.zeros(1, dtype=np.intp))
-        return CodePartial((), slots, 1)
-    combined = [combined_codes(one.keys, sizes) for one in partials]
-    if len(partials) == 2:
-        large, small = (0, 1) if partials[0].groups >= partials[1].groups else (1, 0)
-        if partials[small].groups * _ABSORBED_MIN <= partials[large].groups:
-            pair = partials[large], partials[small]
-            return _with_few_more(*pair, combined[large], combined[small], reducers)
-    together = np.concatenate(combined)
-    order = np.argsort(together, kind="stable")
-    together = together[order]
-    starts = _starts(together)
-    keys = tuple(
-        np.concatenate(codes)[order][starts]
-        for codes in zip(*(one.keys for one in partials), strict=True)
-    )
-    return CodePartial(keys, _reduced_runs(partials, reducers, order, starts), len(starts))
+    if sizes and len(partials) == 2:
+        small, large = sorted(partials, key=lambda one: one.groups)
+        if small.groups * _ABSORBED_MIN <= large.groups:
+            combined = combined_codes(large.keys, sizes), combined_codes(small.keys, sizes)
+            return _with_few_more(large, small, *combined, reducers)
+    keys = [np.concatenate(own) for own in zip(*(one.keys for one in partials), strict=True)]
+    slots = [
+        Slot(reducer, np.concatenate([one.slots[number] for one in partials]))
+        for number, reducer in enumerate(reducers)
+    ]
+    return grouped(keys, sizes, slots, sum(one.groups for one in partials))
 
 
 def shared_groups(own: Codes, others: Codes) -> tuple[Places, Mask]:
@@ -244,8 +225,12 @@ def without_last_key(
         starts = starts[: partial.groups]
     else:
         starts = np.zeros(1, dtype=np.intp)
-    widened = CodePartial(keys, (*partial.slots, present), partial.groups)
-    slots = _reduced_runs([widened], [*reducers, Reducer.SUM], None, starts)
+    slots = tuple(
+        _OPERATIONS[reducer].reduceat(slot, starts)
+        if len(slot)
+        else np.zeros(len(starts), slot.dtype)
+        for reducer, slot in zip([*reducers, Reducer.SUM], [*partial.slots, present], strict=True)
+    )
     return CodePartial(tuple(codes[starts] for codes in keys), slots, len(starts))
 
 
@@ -284,32 +269,6 @@ def _places_among(ascending: Codes, codes: Codes) -> tuple[Places, Mask]:
     return places, ascending.take(places, mode="clip") == codes
 
 
-def _starts(ascending: Codes) -> Places:
-    """Where each distinct value of an ascending array begins."""
-    changes = np.flatnonzero(ascending[1:] != ascending[:-1]) + 1
-    return np.concatenate([np.zeros(1, np.intp), changes])[: len(ascending)]
-
-
-def _reduced_runs(
-    partials: Sequence[CodePartial],
-    reducers: Sequence[Reducer],
-    order: Places | None,
-    starts: Places,
-) -> tuple[Numbers, ...]:
-    """The slots of rows, put in order, reduced over the runs that begin at ``starts``.
-
-    Without any row there is one run of nothing where a run is asked for.
-    """
-    slots: list[Numbers] = []
-    for number, reducer in enumerate(reducers):
-        values = np.concatenate([one.slots[number] for one in partials])
-        if not len(values) and len(starts):
-            values = np.zeros(1, dtype=values.dtype)
-        values = values if order is None else values[order]
-        slots.append(_OPERATIONS[reducer].reduceat(values, starts) if len(starts) else values)
-    return tuple(slots)
-
-
 def _separated(found: Codes, keys: Sequence[Codes], sizes: Sequence[int]) -> tuple[Codes, ...]:
     if not keys:
         return ()
@@ -322,19 +281,27 @@ def _separated(found: Codes, keys: Sequence[Codes], sizes: Sequence[int]) -> tup
     return tuple(reversed(separated))
 
 
-def _reduced(slot: Slot, places: Codes, groups: int) -> Numbers:
-    values = slot.values
-    if slot.valid is not None:
-        places = places[slot.valid]
-        values = None if values is None else values[slot.valid]
-    if values is None:
-        return np.bincount(places, minlength=groups) * slot.each
-    if slot.reducer is Reducer.SUM:
-        return _summed(values, places, groups)
-    wide = _slot_type(values)
-    extremes = np.full(groups, _neutral(slot.reducer, wide), dtype=wide)
-    _OPERATIONS[slot.reducer].at(extremes, places, values.astype(wide, copy=False))
-    return extremes
+def _reduced_slots(
+    slots: Sequence[Slot], places: Codes, size: int
+) -> tuple[Places, tuple[Numbers, ...]]:
+    """The groups that have rows, and their slots. Group 0 collects the rows that don't count."""
+    counts = loops.count_by_group(places, size)
+    found = np.flatnonzero(counts[1:] != 0) + 1
+    by_mask = {id(None): (places, counts.take(found))}
+    reduced = []
+    for slot in slots:
+        if slot.valid is not None and id(slot.valid) not in by_mask:
+            own = places * slot.valid.view(np.uint8)
+            by_mask[id(slot.valid)] = own, loops.count_by_group(own, size).take(found)
+        own, counts = by_mask[id(slot.valid)]
+        if slot.values is None:
+            reduced.append(counts * slot.each)
+            continue
+        wide = _slot_type(slot.values)
+        totals = np.full(size, _neutral(slot.reducer, wide), wide)
+        loops.reduce_by_group(_OPERATIONS[slot.reducer], totals, own, slot.values)
+        reduced.append(totals.take(found))
+    return found, tuple(reduced)
 
 
 def _reduced_whole(slot: Slot, rows: int, kept: NDArray[np.bool_] | None) -> Numbers:
@@ -362,19 +329,10 @@ def _slot_type(values: Numbers) -> Kind:
     return np.dtype(np.float64 if values.dtype == np.float64 else np.int64)
 
 
-def _summed(values: Numbers, places: Codes, groups: int) -> Numbers:
-    if values.dtype == np.float64:
-        return np.bincount(places, weights=values, minlength=groups)
-    largest = int(max(values.max(initial=0), -int(values.min(initial=0))))
-    if largest * len(values) < _EXACT_IN_DOUBLE:
-        return np.bincount(places, weights=values, minlength=groups).astype(np.int64)
-    sums = np.zeros(groups, dtype=np.int64)
-    np.add.at(sums, places, values)
-    return sums
-
-
 def _neutral(reducer: Reducer, kind: Kind) -> int | float:
-    """The number that changes no minimum or maximum."""
+    """The number that changes no sum, minimum or maximum."""
+    if reducer is Reducer.SUM:
+        return 0
     high = reducer is Reducer.MIN
     if kind == np.float64:
         return np.inf if high else -np.inf
@@ -392,12 +350,12 @@ class DistinctFlags:
 
     def add(self, keys: Sequence[Codes], rows: int, kept: NDArray[np.bool_] | None) -> None:
         """Marks the pairs of the rows that are kept."""
-        self._flags[places_of(keys, self._sizes, rows, kept)] = True
+        loops.mark(self._flags, places_of(keys, self._sizes, rows, kept))
 
     def counts(self, groups: CodePartial) -> NDArray[np.int64]:
         """How many distinct values, without NULL, each group has."""
         pairs = self._flags[1:].reshape(-1, self._sizes[-1])
-        by_group: NDArray[np.int64] = np.count_nonzero(pairs[:, 1:], axis=1).astype(np.int64)
+        by_group: NDArray[np.int64] = loops.count_in_rows(pairs) - pairs[:, 0]
         if not groups.keys:
             return by_group
         found: NDArray[np.int64] = by_group[combined_codes(groups.keys, self._sizes[:-1])]

@@ -8,18 +8,19 @@ from typing import Final
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from leaf.format.buffers import validity
+from leaf.compiled import loops
+from leaf.format.buffers import numbers_of, validity
 from leaf.format.dictionary import encode
-from leaf.format.pages import integers_of, is_integral
-from leaf.kernels.grouping import Codes, Unsupported
+from leaf.format.pages import is_integral
+from leaf.format.zonemap import zone_of
+from leaf.kernels.grouping import Codes
+from leaf.scan.unsupported import Unsupported
 
 TERMS_FEW: Final = 1 << 14
 """Up to so many distinct values are few."""
 _ORDERED_MIN: Final = 1 << 10
-_COUNTED_ROWS: Final = 1 << 16
 
 
 def numbered_values(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]]:
@@ -52,11 +53,14 @@ def numbered_values(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]]:
 def _numbers_near(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]] | None:
     """Numbers integers that lie close together, which need no hashing; None if they don't."""
     plain = pa.int32() if column.type.bit_width == 32 else pa.int64()
-    low, high = (bound.as_py() for bound in pc.min_max(column.view(plain)).values())
-    if low is None or high - low >= TERMS_FEW:
+    zone = zone_of(column)
+    low, high = zone.low, zone.high
+    if not isinstance(low, int) or not isinstance(high, int):
+        return None
+    if high - low >= max(TERMS_FEW, len(column)):
         return None
     null = high - low + 1
-    places = (integers_of(column) - low).astype(np.uint16)
+    places = np.subtract(numbers_of(column), low, dtype=np.intp)
     if column.null_count:
         places[~validity(column)] = null
     used = np.zeros(null + 1, dtype=bool)
@@ -64,20 +68,12 @@ def _numbers_near(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]] | None
     used[null] = False
     numbers = np.cumsum(used, dtype=np.int32) * used
     terms = pa.array(np.flatnonzero(used) + low, plain)
-    return terms.view(column.type), numbers[places]
+    return terms.view(column.type), numbers.take(places)
 
 
 def counts_of(codes: Codes) -> NDArray[np.intp]:
-    """How many rows have each code.
-
-    Narrow codes are counted in runs, since counting begins with a copy in the width of an address.
-    """
-    if codes.dtype.itemsize > 2:
-        return np.bincount(codes)
-    counts = np.zeros(int(codes.max(initial=0)) + 1, dtype=np.intp)
-    for begin in range(0, len(codes), _COUNTED_ROWS):
-        counts += np.bincount(codes[begin : begin + _COUNTED_ROWS], minlength=len(counts))
-    return counts
+    """How many rows have each code."""
+    return loops.count_by_group(codes, int(codes.max(initial=0)) + 1)
 
 
 def used_terms(terms: pa.Array, numbers: NDArray[np.integer]) -> tuple[pa.Array, NDArray[np.int32]]:

@@ -2,7 +2,7 @@
 
 Codes are those of dictionaries that the whole leaf shares, so all partials merge by grouping
 integers once more. Rows are grouped in batches across segments, so that a query over many segments
-needs memory for one batch and its groups only.
+needs memory for a few batches and their groups only.
 """
 
 from collections.abc import Hashable, Sequence
@@ -14,30 +14,32 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from leaf.kernels.column_codes import NUMBERS, PRESENCE, ColumnCodes
-from leaf.kernels.filters import MatchingRows, input_of, mask_of, matching_rows
+from leaf.kernels.filters import MatchingRows, is_cached, mask_of, matching_rows
 from leaf.kernels.global_dictionaries import GlobalDictionary
 from leaf.kernels.grouping import (
     CodePartial,
     Codes,
     DistinctFlags,
     Slot,
-    Unsupported,
     both,
     grouped,
     is_dense,
     merged,
 )
 from leaf.kernels.plan import Call, KernelPlan
-from leaf.kernels.row_values import ReadContext, RowValue, ShardPart
 from leaf.kernels.states import Values
 from leaf.kernels.tail_partials import ScanTask
+from leaf.scan.row_values import ReadContext, RowValue, ShardPart
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
 Rows = NDArray[np.intp]
 Chosen = tuple[ShardPart, MatchingRows]
 _SORTED_ROWS_MAX: Final = 1 << 18
-BATCH_ROWS: Final = 1 << 20
-"""Rows that are grouped at once: bounds the memory of a query over many segments."""
+BATCH_ROWS: Final = 1 << 18
+"""A thread groups at least this many rows at once."""
+_WAVE_ROWS: Final = 1 << 23
+"""About this many rows are filtered before they are grouped, which bounds a query's memory."""
 
 
 class PartialBuilder:
@@ -69,43 +71,53 @@ class PartialBuilder:
 
         Raises Unsupported, CORRUPT, DEADLINE, LIMIT.
         """
-        partials = []
-        chosen: list[Chosen] = []
-        rows = 0
-        for task in tasks:
-            self.context.cancellation.check()
-            if task.pruned:
-                continue
-            self._leave_searches_to_their_index(task.shard_part)
-            matches = matching_rows(
-                task.shard_part,
-                None if task.selected.rows is None else task.selected.rows.astype(np.intp),
-                self.plan.conditions,
-                self._columns,
-                self.context,
-            )
-            task.rows_matched = matches.count
-            whole = matches.rows is None and matches.mask is None
-            counted = self._counted(task.shard_part) if whole and distinct is None else None
-            if counted is not None:
-                partials.append(counted)
-            elif task.rows_matched:
-                chosen.append((task.shard_part, matches))
-                rows += _considered(task.shard_part, matches)
-                if rows >= BATCH_ROWS:
-                    partials.append(self._grouped(chosen, distinct))
-                    chosen, rows = [], 0
-        if chosen or not partials:
-            partials.append(self._grouped(chosen, distinct))
-        return partials
+        partials: list[CodePartial] = []
+        left = [task for task in tasks if not task.pruned]
+        for wave in _runs([task.shard_part.data.rows for task in left], _WAVE_ROWS):
+            partials += self._of_wave(left[wave], distinct)
+        return partials or [self._grouped([], [], distinct)]
+
+    def _of_wave(
+        self, tasks: Sequence[ScanTask], distinct: DistinctFlags | None
+    ) -> list[CodePartial]:
+        """Filters some parts, looks up the codes of all their keys together, and groups them."""
+        context, rows = self.context, sum(task.shard_part.data.rows for task in tasks)
+        found = context.map(self._matching, tasks, rows if self.plan.conditions else 0)
+        partials, chosen = [], list[Chosen]()
+        for task, matches in zip(tasks, found, strict=True):
+            part, known = task.shard_part, None
+            if matches.count == part.data.rows and distinct is None:
+                known = self._of_metadata(part) or self._counted(part)
+            if known is not None:
+                partials.append(known)
+            elif matches.count:
+                chosen.append((part, matches))
+        if not chosen:
+            return partials
+        codes = [self.codes(number, chosen) for number in range(len(self.dictionaries))]
+        counts = [_considered(*one) for one in chosen]
+        return partials + context.map(
+            lambda run: self._grouped(chosen[run], [own[run] for own in codes], distinct),
+            _runs(counts, BATCH_ROWS),
+            sum(counts),
+        )
+
+    def _matching(self, task: ScanTask) -> MatchingRows:
+        self.context.cancellation.check()
+        part, rows = task.shard_part, task.selected.rows
+        self._leave_searches_to_their_index(part)
+        matches = matching_rows(part, rows, self.plan.conditions, self._columns, self.context)
+        task.rows_matched = matches.count
+        return matches
 
     def missing_inputs(self, task: ScanTask) -> list[Hashable]:
         """Names the inputs for a segment's partial that are not cached. Raises Unsupported."""
         part, plan, columns, context = task.shard_part, self.plan, self._columns, self.context
         self._leave_searches_to_their_index(part)
-        if task.pruned:
+        is_whole = not plan.conditions and task.selected.rows is None
+        if task.pruned or (is_whole and self._of_metadata(part)):
             return []
-        counts = self._only_counts(part) and not plan.conditions and task.selected.rows is None
+        counts = is_whole and self._only_counts(part)
         if counts and columns.has_counts(part, plan.grouped_by[0], self.dictionaries[0], context):
             return []
         inputs: list[tuple[RowValue, int | str]] = [
@@ -118,8 +130,14 @@ class PartialBuilder:
             if call.argument is not None
         ]
         conditions = [*plan.conditions, *(call.only for call in plan.states if call.only)]
-        inputs += [input_of(part, condition, columns) for condition in conditions]
-        return [one.key for one, form in inputs if not columns.has(part, one, form, context)]
+        return [
+            *(one.key for one, form in inputs if not columns.has(part, one, form, context)),
+            *(
+                one.value.column.key
+                for one in conditions
+                if not is_cached(part, one, columns, context)
+            ),
+        ]
 
     def codes(self, number: int, chosen: Sequence[Chosen]) -> list[Codes]:
         """The codes of one key, for the rows that are looked at."""
@@ -146,7 +164,29 @@ class PartialBuilder:
             segment.has(column) and segment.has_index(column, kind)
             for column, kind in self.plan.searched
         ):
-            raise Unsupported
+            raise Unsupported("an index finds the rows faster")
+
+    def _of_metadata(self, shard_part: ShardPart) -> CodePartial | None:
+        """The counts, minima and maxima of a whole segment, if its zone maps have all of them."""
+        segment, numbers = shard_part.data, list[object]()
+        if self.plan.grouped_by or not isinstance(segment, Segment):
+            return None
+        for call in self.plan.states:
+            function, value = call.state.function, call.argument
+            if call.only or function in {"sum", "avg"}:
+                return None
+            if value is None:
+                numbers.append(segment.rows)
+                continue
+            if value.sql or value.stored is None or not segment.has(value.stored):
+                return None
+            zone = segment.bounds(value.stored)
+            numbers.append(segment.rows - zone.nulls)
+            if function != "count":
+                numbers.append(zone.low if function == "min" else zone.high)
+        if not all(isinstance(one, int | float) for one in numbers):
+            return None
+        return CodePartial((), tuple(np.asarray([one]) for one in numbers), 1)
 
     def _only_counts(self, shard_part: ShardPart) -> bool:
         """True if the partial of all rows follows from the number of rows with each code."""
@@ -172,7 +212,8 @@ class PartialBuilder:
     def _slots(self, call: Call, shard_part: ShardPart, rows: Rows | None) -> list[Slot]:
         argument, only = call.argument, None
         if call.only is not None:
-            only = mask_of(shard_part, rows, call.only, self._columns, self.context)
+            only = mask_of(shard_part, call.only, self._columns, self.context)
+            only = only if rows is None else only.take(rows)
         if argument is None:
             return call.state.slots(None, only)
         if call.state.function == "count":
@@ -183,13 +224,19 @@ class PartialBuilder:
         values = values if rows is None else values.taken(rows)
         return call.state.slots(values, both(values.valid, only))
 
-    def _grouped(self, chosen: Sequence[Chosen], distinct: DistinctFlags | None) -> CodePartial:
+    def _grouped(
+        self,
+        chosen: Sequence[Chosen],
+        codes: Sequence[Sequence[Codes]],
+        distinct: DistinctFlags | None,
+    ) -> CodePartial:
+        self.context.cancellation.check()
         plan, counts = self.plan, [_considered(shard_part, one) for shard_part, one in chosen]
         keys: list[Codes] = [np.empty(0, dtype=np.int32) for _ in plan.grouped_by]
         slots = [slot for call in plan.states for slot in _no_slots(call)]
         kept = None
         if chosen:
-            keys = [np.concatenate(self.codes(number, chosen)) for number in range(len(keys))]
+            keys = [own[0] if len(own) == 1 else np.concatenate(own) for own in codes]
             parts = [self._slots_of(shard_part, one.rows) for shard_part, one in chosen]
             slots = [_joined(own, counts) for own in zip(*parts, strict=True)]
             kept = _flags([one.mask for _, one in chosen], counts)
@@ -198,14 +245,23 @@ class PartialBuilder:
             distinct.add(keys, sum(counts), kept)
             keys, sizes = keys[:-1], sizes[:-1]
         rows = sum(counts)
-        # With several keys, many groups need a sort, at which DuckDB's hash table is faster.
-        sorts = len(keys) > 1 and rows > _SORTED_ROWS_MAX and not is_dense(sizes, rows)
-        if sorts and not self._cached:
-            raise Unsupported
         partial = grouped(keys, sizes, slots, rows, kept)
-        if sorts and 2 * partial.groups > rows:
-            raise Unsupported
+        # Such groups are merged by sorting, and DuckDB's hash table is faster and can spill.
+        is_sparse = len(keys) > 1 and rows > _SORTED_ROWS_MAX and not is_dense(sizes, rows)
+        if is_sparse and partial.groups * (2 if self._cached else 4) > rows:
+            raise Unsupported("most rows are in a group of their own")
         return partial
+
+
+def _runs(counts: Sequence[int], rows_min: int) -> list[slice]:
+    """Divides parts with these row counts into runs that have ``rows_min`` rows, but the last."""
+    runs, begin, rows = [], 0, 0
+    for end, count in enumerate(counts, 1):
+        rows += count
+        if rows >= rows_min or end == len(counts):
+            runs.append(slice(begin, end))
+            begin, rows = end, 0
+    return runs
 
 
 def _considered(shard_part: ShardPart, matches: MatchingRows) -> int:
@@ -215,6 +271,8 @@ def _considered(shard_part: ShardPart, matches: MatchingRows) -> int:
 
 def _joined(parts: Sequence[Slot], counts: Sequence[int]) -> Slot:
     """The slots of several parts as one; ``counts`` are their rows."""
+    if len(parts) == 1:
+        return parts[0]
     valid = _flags([part.valid for part in parts], counts)
     if all(part.values is None for part in parts):
         return replace(parts[0], valid=valid)
@@ -229,8 +287,8 @@ def _flags(
     parts: Sequence[NDArray[np.bool_] | None], counts: Sequence[int]
 ) -> NDArray[np.bool_] | None:
     """The flags of several parts as one array. None stands for true everywhere."""
-    if all(part is None for part in parts):
-        return None
+    if len(parts) == 1 or all(part is None for part in parts):
+        return parts[0]
     return np.concatenate(
         [
             np.ones(count, dtype=bool) if part is None else part

@@ -11,10 +11,11 @@ from alder.sql import geo_points, text_search
 from alder.v1 import leaf_pb2
 from leaf.format.segment_meta import Index
 from leaf.indexes import ngrams
-from leaf.kernels.filters import RowCondition
-from leaf.kernels.grouping import Reducer, Unsupported
-from leaf.kernels.row_values import RowValue
+from leaf.kernels.grouping import Reducer
 from leaf.kernels.states import State, state_of
+from leaf.scan.row_filter import RowCondition
+from leaf.scan.row_values import RowValue
+from leaf.scan.unsupported import Unsupported
 
 _AGGREGATES_MAX: Final = 8
 _SEARCHED: Final[Mapping[str, tuple[tuple[str, Index], ...]]] = {
@@ -73,7 +74,7 @@ def is_too_wide(aggregation: leaf_pb2.Aggregation) -> bool:
     return len(aggregation.aggregates) > _AGGREGATES_MAX
 
 
-def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema) -> KernelPlan:
+def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema, keyed: bool) -> KernelPlan:
     """The plan for a fragment whose result has this schema.
 
     Raises Unsupported for what the kernels don't do.
@@ -89,7 +90,7 @@ def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema) -> KernelPlan:
         return RowValue(read, message.sql, fragment.time_zone)
 
     def condition(message: leaf_pb2.RowCondition) -> RowCondition:
-        return RowCondition(value(message.value), tuple(message.terms))
+        return RowCondition.of(message, bindings, fragment.time_zone, keyed)
 
     wanted = fragment.aggregation
     names = [entry.name for entry in wanted.keys] + [entry.name for entry in wanted.aggregates]
@@ -107,14 +108,14 @@ def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema) -> KernelPlan:
         if entry.function != "count" or argument is None or only or kind != pa.int64():
             raise Unsupported
         if distinct is not None and distinct.key != argument.key:
-            raise Unsupported
+            raise Unsupported("several values are counted with DISTINCT")
         distinct = argument
         calls.append(None)
     return KernelPlan(
         keys=tuple(value(entry.value) for entry in wanted.keys),
         distinct=distinct,
         calls=tuple(calls),
-        conditions=tuple(condition(entry) for entry in wanted.conditions),
+        conditions=tuple(sorted(map(condition, wanted.conditions), key=RowCondition.cost)),
         schema=schema,
         top=wanted.top if wanted.HasField("top") else None,
         searched=tuple(

@@ -1,15 +1,13 @@
-"""The entry to the kernels: gives the result of a fragment, or None for what DuckDB must run.
+"""The entry to the kernels: gives the result of a fragment, unless DuckDB must run it.
 
 Plans are cached. So is the fact that the kernels can't run a fragment, or are slower at it than
 DuckDB, which costs time to find out.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
-
-import pyarrow as pa
 
 from alder.runtime.lru import CacheUsage, LruCache
 from alder.v1 import leaf_pb2
@@ -17,13 +15,13 @@ from leaf.engine.duckdb_pool import Engine
 from leaf.engine.projection import Projection, engine_names
 from leaf.kernels.aggregation import Aggregated, Aggregation
 from leaf.kernels.column_codes import ColumnCodes
-from leaf.kernels.grouping import Unsupported
 from leaf.kernels.memoised import FragmentCache, MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.plan import KernelPlan, is_too_wide, kernel_plan
-from leaf.kernels.row_values import ReadContext
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
+from leaf.scan.row_values import ReadContext
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import PartialCache
 
@@ -45,7 +43,7 @@ class Kernels:
         self.partials: Final = partials
         self.codes_bytes: Final = codes_bytes
         self.columns: Final = ColumnCodes(engine, codes_bytes, dictionary_bytes)
-        self.plans: LruCache[Hashable, KernelPlan | Unsupported] = LruCache(_PLANS_MAX)
+        self.plans: LruCache[Hashable, KernelPlan | str] = LruCache(_PLANS_MAX)
         self.misses: LruCache[Hashable, int] = LruCache(_VALUES_MAX)
         """For each input, how many queries have missed it."""
         self.builds: LruCache[Hashable, int] = LruCache(_VALUES_MAX)
@@ -72,7 +70,8 @@ class MissingInputs:
 class KernelJob:
     """One aggregation over some parts of shards. ``name`` is the fragment's fingerprint.
 
-    Calls may block on the store and the engine, and raise AlderError: CORRUPT, DEADLINE.
+    Calls may block on the store and the engine, and raise Unsupported and AlderError: CORRUPT,
+    DEADLINE.
     """
 
     kernels: Kernels
@@ -83,16 +82,13 @@ class KernelJob:
     context: ReadContext
     memoise: bool
 
-    def run(self, requested: RequestedGroups = NONE_REQUESTED) -> Aggregated | None:
-        """The result, or None. Each task notes its matching rows and whether it was cached."""
+    def run(self, requested: RequestedGroups = NONE_REQUESTED) -> Aggregated:
+        """The result. Each task notes its matching rows and whether it was cached."""
         kernels = self.kernels
-        try:
+        with self._remembering_refusal():
             cache = self._cache() if self.memoise else None
-            builder = PartialBuilder(self._plan(), kernels.columns, self.context, self.memoise)
+            builder = PartialBuilder(self.plan(), kernels.columns, self.context, self.memoise)
             return Aggregation(builder, kernels.engine, requested).run(self.tasks, cache)
-        except (Unsupported, pa.ArrowException):
-            self._refuse()
-            return None
 
     def has_all_partials(self) -> bool:
         """True if the partials of all sealed segments are cached."""
@@ -103,25 +99,26 @@ class KernelJob:
                 return not MemoisedPartials(builder, self._cache()).lacking(self.tasks)
         return False
 
-    def missing(self) -> MissingInputs | None:
-        """What a run would have to build first; None if the kernels should not run this at all."""
-        try:
-            if is_too_wide(self.fragment.aggregation):
-                raise Unsupported
-            builder = PartialBuilder(self._plan(), self.kernels.columns, self.context)
+    def missing(self) -> MissingInputs:
+        """What a run would have to build first."""
+        if is_too_wide(self.fragment.aggregation):
+            raise Unsupported("there are too many aggregates")
+        with self._remembering_refusal():
+            builder = PartialBuilder(self.plan(), self.kernels.columns, self.context)
             tasks = [task for task in self.tasks if isinstance(task.shard_part.data, Segment)]
             if self.memoise:
                 tasks = MemoisedPartials(builder, self._cache()).lacking(tasks)
             found = [(task.shard_part.data, builder.missing_inputs(task)) for task in tasks]
-        except (Unsupported, pa.ArrowException):
-            self._refuse()
-            return None
         segments = [one for one, inputs in found if inputs and isinstance(one, Segment)]
         return MissingInputs(
             frozenset(name for _, inputs in found for name in inputs),
             sum(segment.rows for segment in segments),
             max(segments, key=lambda one: one.rows).scope if segments else 0,
         )
+
+    def fits(self, missing: MissingInputs) -> bool:
+        """True if the cache can hold the missing inputs beside those of other queries."""
+        return 2 * missing.rows * len(missing.inputs) * _INPUT_BYTES <= self.kernels.codes_bytes
 
     def is_worth_building(self, missing: MissingInputs) -> bool:
         """Notes a miss. True if all inputs were missed before, and the cache can hold them."""
@@ -130,29 +127,36 @@ class KernelJob:
         misses = [kernels.misses.get(name) or 0 for name in names]
         for name, count in zip(names, misses, strict=True):
             kernels.misses.put(name, count + 1)
-        size_bytes = missing.rows * len(names) * _INPUT_BYTES
         built = kernels.builds.get((self.name, missing.largest)) or 0
-        return all(misses) and 2 * size_bytes <= kernels.codes_bytes and built < _BUILDS_MAX
+        return all(misses) and self.fits(missing) and built < _BUILDS_MAX
 
     def build(self) -> None:
         """Builds the missing inputs, and the partials if they are wanted, for later queries."""
-        missing = self.missing()
-        if missing is not None and missing.rows:
-            key = self.name, missing.largest
-            self.kernels.builds.put(key, 1 + (self.kernels.builds.get(key) or 0))
-            self.run()
+        with suppress(Unsupported):  # The next query reports the reason.
+            if (missing := self.missing()).rows:
+                key = self.name, missing.largest
+                self.kernels.builds.put(key, 1 + (self.kernels.builds.get(key) or 0))
+                self.run()
 
     def _cache(self) -> FragmentCache:
         return FragmentCache(self.kernels.partials, self.name, self.projected.needs.stored)
 
-    def _refuse(self) -> None:
-        self.kernels.plans.put((self.name, self.memoise), Unsupported())
+    @contextmanager
+    def _remembering_refusal(self) -> Iterator[None]:
+        try:
+            yield
+        except Unsupported as refusal:
+            self.kernels.plans.put((self.name, self.memoise), str(refusal))
+            raise
 
-    def _plan(self) -> KernelPlan:
+    def plan(self) -> KernelPlan:
+        """The fragment, translated for the kernels."""
         plans, fragment, projected = self.kernels.plans, self.fragment, self.projected
         known = plans.get((self.name, self.memoise))
-        if isinstance(known, Unsupported) or projected.needs.reads_lists:
-            raise Unsupported
+        if isinstance(known, str):
+            raise Unsupported(known)
+        if projected.needs.reads_lists:
+            raise Unsupported("the fragment reads lists of objects")
         if known is None:
             nothing = projected.needs.schema().empty_table()
             nothing = nothing.rename_columns(engine_names(nothing.num_columns))
@@ -160,6 +164,6 @@ class KernelJob:
             result = self.kernels.engine.run(
                 nothing, projected.sql, fragment.sql, cancellation, zone=fragment.time_zone
             )
-            known = kernel_plan(fragment, result.schema)
+            known = kernel_plan(fragment, result.schema, self.context.keyed)
             plans.put((self.name, self.memoise), known)
         return known

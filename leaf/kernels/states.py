@@ -15,7 +15,9 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.kernels.grouping import Numbers, Reducer, Slot, Unsupported
+from leaf.format.buffers import numbers_of, validity
+from leaf.kernels.grouping import Numbers, Reducer, Slot
+from leaf.scan.unsupported import Unsupported
 
 _HALF_BITS: Final = 32
 _HALF_MASK: Final = (1 << _HALF_BITS) - 1
@@ -34,7 +36,9 @@ class Values:
 
     def taken(self, rows: NDArray[np.intp]) -> "Values":
         """The values of some rows."""
-        return Values(self.numbers[rows], None if self.valid is None else self.valid[rows])
+        return Values(
+            self.numbers.take(rows), None if self.valid is None else self.valid.take(rows)
+        )
 
     def narrowed(self) -> "Values":
         """The same numbers, integers in the narrowest width."""
@@ -82,7 +86,7 @@ class State:
         if self.function in {"min", "max"}:
             return [count, Slot(self.reducers[1], values.numbers, valid)]
         if len(self.reducers) == 2:
-            return [count, Slot(Reducer.SUM, values.numbers.astype(np.float64), valid)]
+            return [count, Slot(Reducer.SUM, values.numbers.astype(np.float64, copy=False), valid)]
         if not np.issubdtype(values.numbers.dtype, np.integer):
             raise Unsupported
         if values.numbers.dtype.itemsize * 8 <= _HALF_BITS:
@@ -157,17 +161,15 @@ def values_of(column: pa.Array) -> Values:
     kind = column.type
     if not is_number(kind):
         raise Unsupported
-    valid = np.asarray(column.is_valid()) if column.null_count else None
+    valid = validity(column) if column.null_count else None
     if pa.types.is_floating(kind):
         floats = np.asarray(column.fill_null(0.0) if column.null_count else column)
-        floats = floats.astype(np.float64)
+        floats = floats.astype(np.float64, copy=False)
         if not np.isfinite(floats).all():
-            raise Unsupported
+            raise Unsupported("a value is NaN or infinite")
         return Values(floats, valid)
-    raw = column.view(pa.int32()) if kind == pa.date32() else column
-    raw = raw.view(pa.int64()) if pa.types.is_timestamp(kind) else raw
-    filled = raw.fill_null(0) if raw.null_count else raw
-    return Values(np.asarray(filled).astype(np.int64, copy=False), valid)
+    numbers = numbers_of(column)
+    return Values(numbers if valid is None else numbers * valid, valid)
 
 
 def _decimals(high: Numbers, low: Numbers, present: NDArray[np.bool_]) -> pa.Array:

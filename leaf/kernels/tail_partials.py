@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 import pyarrow as pa
 
 from leaf.kernels.grouping import CodePartial
-from leaf.kernels.row_values import ShardPart
+from leaf.scan.row_values import ShardPart
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import SelectedRows
 

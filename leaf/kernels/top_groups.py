@@ -22,8 +22,8 @@ from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, engine_names
 from leaf.format.buffers import single_array
-from leaf.kernels.grouping import Unsupported
 from leaf.kernels.states import Values, values_of
+from leaf.scan.unsupported import Unsupported
 
 SUM_MAX: Final = 1 << 53
 _SELECTED_MIN: Final = 256

@@ -16,19 +16,20 @@ import pyarrow as pa
 
 from alder.catalog.schema import Schema
 from alder.errors import AlderError, Reason
+from alder.sql import integer_ranges
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.engine.input_tables import filtered_sql
 from leaf.engine.projection import Projection, projection
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query import handover
-from leaf.query.conditions import conditions
 from leaf.query.kernel_choice import is_selective
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
-from leaf.query.point_lookup import accepts_any_rows
-from leaf.query.row_filter import RowFilter
+from leaf.query.plan import accepts_any_rows
 from leaf.query.scan import INLINE_ROWS_MAX, Scan, ScanPart
 from leaf.query.shard_read import Filtering, ShardAtCut
+from leaf.scan.conditions import conditions
+from leaf.scan.row_filter import RowFilter
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import rows_key
 from leaf.snapshot.selection import SelectedRows
@@ -39,7 +40,7 @@ from leaf.snapshot.view import ShardView
 class EngineScan:
     """A fragment, and how DuckDB is to run it.
 
-    ``name``: if not empty, the partials of segments are cached under this name. ``unfinished``: the
+    ``name``: if not empty, the partials of segments are cached under this name. ``hands_over``: the
     rows themselves may be the result. ``repeats``: if the query comes again, DuckDB runs it again,
     so a copy of a small collection may pay.
     """
@@ -51,18 +52,29 @@ class EngineScan:
     tools: FragmentTools
     cancellation: Cancellation
     name: bytes = b""
-    unfinished: bool = False
+    hands_over: bool = False
     repeats: bool = True
 
     def scan(self, parts: Sequence[ScanPart]) -> Scan:
         """Prepares to read the fragment's columns from these rows."""
         return Scan(parts, self.plan, self.row_filter, self.tools, self.cancellation)
 
+    def with_ranges(self, scan: Scan) -> Projection:
+        """The projection, with the ranges of integers if DuckDB can profit from them."""
+        fragment, is_small = self.fragment, scan.rows_max < integer_ranges.ROWS_MIN
+        selects = fragment.HasField("selection") and (
+            fragment.selection.orders or not self.hands_over
+        )
+        if self.row_filter is None or is_small or selects:
+            return self.plan
+        context = self.row_filter.context
+        return projection(fragment.columns, context.fields, context.keyed, scan.integer_bounds())
+
     def run(self, scan: Scan) -> pa.Table:
         """Runs the fragment over the rows of a scan."""
         tools, fragment = self.tools, self.fragment
         rows = scan if scan.rows_max > INLINE_ROWS_MAX else scan.table(tools.scan_bytes_max)
-        projected = filtered_sql(self.plan.sql, fragment.key_filters)
+        projected = filtered_sql(self.with_ranges(scan).sql, fragment.key_filters)
         return tools.engine.run(
             rows,
             projected,
@@ -75,20 +87,20 @@ class EngineScan:
 
 
 def engine_result(shards: Sequence[ShardAtCut], context: EngineScan) -> FragmentResult:
-    """The result of DuckDB; or the rows, if ``unfinished`` allows it.
+    """The result of DuckDB; or the rows, if ``hands_over`` allows it.
 
     Raises AlderError: SCHEMA_CHANGED, LIMIT, CORRUPT, and what :meth:`Engine.run` raises.
     """
     for shard in shards:
         shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
     partials, rest = _partials_and_rest(shards, context)
-    unfinished = context.unfinished and not partials and not context.plan.watched
-    copies = unfinished and context.repeats
+    hands_over = context.hands_over and not partials and not context.plan.watched
+    copies = hands_over and context.repeats
     if copies and handover.is_small(shards, context.plan.needs, context.fragment):
         return handover.as_table(shards, context.plan, context.cancellation)
     scan = context.scan(_candidates(rest, context))
-    if unfinished:
-        return handover.as_stream(scan, context.plan, context.cancellation)
+    if hands_over:
+        return handover.as_stream(scan, context.with_ranges(scan), context.cancellation)
     if scan.rows_max or not partials:
         partials.append(context.run(scan))
     return FragmentResult(pa.concat_tables(partials))

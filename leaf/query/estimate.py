@@ -12,10 +12,10 @@ import pyarrow as pa
 from alder.catalog.field_types import column_name
 from alder.v1 import leaf_pb2
 from leaf.format.dictionary import TERMS_MAX
-from leaf.query.conditions import Condition
 from leaf.query.index_filter import IndexScope, filter_by_indexes
 from leaf.query.model import FragmentResult
 from leaf.query.shard_read import ShardAtCut
+from leaf.scan.conditions import Condition
 from leaf.segment.reader import Segment
 
 
@@ -38,7 +38,9 @@ def estimated(shards: Sequence[ShardAtCut], fragment: leaf_pb2.Fragment) -> Frag
     for binding in fragment.columns:
         if binding.name in fragment.estimate.columns:
             names = [column_name(tag, binding.path) for tag in binding.types]
-            result[binding.name] = [max((_distinct(segments, one) for one in names), default=0)]
+            result[binding.name] = [
+                max((distinct_values(segments, one) for one in names), default=0)
+            ]
     return FragmentResult(pa.table(result))
 
 
@@ -70,7 +72,7 @@ def _values(segment: Segment, name: str) -> int:
     return segment.rows - segment.bounds(name).nulls if segment.has(name) else 0
 
 
-def _distinct(segments: Sequence[Segment], name: str) -> int:
+def distinct_values(segments: Sequence[Segment], name: str) -> int:
     """The distinct values of a column in the segment with the most values, at a low estimate."""
     segment = max(segments, key=lambda one: _values(one, name), default=None)
     if segment is None or not segment.has(name) or not name.startswith(("int:", "string:")):

@@ -18,26 +18,25 @@ import numpy as np
 from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
-from leaf.engine.projection import Projection, unnested_path, watched_columns
+from leaf.engine.projection import Projection, unnested_path
 from leaf.format.buffers import numbers_of, validity
 from leaf.format.zonemap import Zone
-from leaf.kernels.row_values import ReadContext, RowValue
 from leaf.kernels.tail_partials import ScanTask
-from leaf.query.batches import Batch
 from leaf.query.model import FragmentTools
-from leaf.query.row_filter import Comparison, RowFilter
 from leaf.query.scan import Scan, ScanPart
 from leaf.query.shard_read import ShardAtCut
+from leaf.scan.batches import Batch
+from leaf.scan.checks import Comparison
+from leaf.scan.row_filter import RowFilter
+from leaf.scan.row_values import ReadContext, plain_column
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import Rows, SelectedRows
 
-ROWS_MIN: Final = 1 << 15
-"""Fewer rows are read whole in less time."""
 _TAGS: Final = frozenset({"int", "float", "timestamp", "date"})
 _GROWTH: Final = 4
 _ZONES_MAX: Final = 256
 _NO_ROWS: Final[Rows] = np.empty(0, dtype=np.int64)
-_TIME: Final = "_time"
 Values = NDArray[np.int64] | NDArray[np.float64]
 
 
@@ -97,30 +96,23 @@ class _Found:
     exact: bool
 
 
-class _NotOrdered(Exception):
-    """The column has NaN, which only SQL can put in order."""
-
-
 def keep_first_rows(
     shards: Sequence[ShardAtCut],
     fragment: leaf_pb2.Fragment,
-    context: ReadContext,
+    row_filter: RowFilter,
     tools: FragmentTools,
-) -> bool:
-    """Takes the rows out of the shards' tasks that can't be in the result; False if it can't tell.
+) -> None:
+    """Takes the rows out of the shards' tasks that can't be in the result.
 
-    Raises AlderError (CORRUPT, DEADLINE).
+    Raises Unsupported, and AlderError: CORRUPT, DEADLINE.
     """
-    column = _ordering_column(fragment)
-    if column is None or sum(shard.rows_total for shard in shards) < ROWS_MIN:
-        return False
-    row_filter = RowFilter(fragment, (), context, tools.engine)
-    decided = row_filter.complete or all(shard.decides(fragment) for shard in shards)
-    if not decided or watched_columns(fragment.columns, context.fields):
-        return False
-    selection = fragment.selection
+    column, selection, context = _ordering_column(fragment), fragment.selection, row_filter.context
+    if column is None:
+        raise Unsupported("the first sort key is not a column of numbers or times")
+    if not row_filter.complete and not all(shard.decides(fragment) for shard in shards):
+        raise Unsupported("a condition needs DuckDB")
     if fragment.terms and not _more_may_match(shards, selection.limit):
-        return False
+        return
     first = _First(selection.limit, selection.orders[0].descending, len(selection.orders) == 1)
     search = _Search(fragment, column, first, row_filter, context, tools)
     tasks = [
@@ -130,20 +122,16 @@ def keep_first_rows(
     ]
     tasks.sort(key=lambda one: one[0], reverse=first.descending)
     found: list[_Found] = []
-    try:
-        for best, shard, task in tasks:
-            context.cancellation.check()
-            if not first.may_need(best):
-                break
-            found += search.of_task(shard, task)
-    except _NotOrdered:
-        return False
+    for best, shard, task in tasks:
+        context.cancellation.check()
+        if not first.may_need(best):
+            break
+        found += search.of_task(shard, task)
     for _, _, task in tasks:
         task.selected = SelectedRows(task.selected.part, _NO_ROWS)
     _select(found, first)
     for shard in shards:
         shard.access_paths[f"order({column.partition(':')[2] or column})"] = None
-    return True
 
 
 @dataclass(slots=True)
@@ -162,7 +150,7 @@ class _Search:
     zones: int = 1
 
     def of_task(self, shard: ShardAtCut, task: ScanTask) -> Iterator[_Found]:
-        """Yields the rows of a task that may be needed. Raises _NotOrdered."""
+        """Yields the rows of a task that may be needed. Raises Unsupported."""
         candidates, exact = shard.filter.matching(task.selected)
         exact = exact and shard.decides(self.fragment)
         needs = self.row_filter.needs
@@ -203,7 +191,7 @@ class _Search:
     def _of_batch(self, task: ScanTask, part: ScanPart, batch: Batch) -> _Found | None:
         first, last = self.first, self.first.last
         operator = (">" if first.descending else "<") + ("" if first.alone else "=")
-        threshold = [] if last is None else [Comparison(self.column, operator, [last])]
+        threshold = [] if last is None else [Comparison(self.column, operator, (last,))]
         left, exact = self.row_filter.matching(batch, threshold, part.exact)
         if left is None:
             return None
@@ -215,7 +203,7 @@ class _Search:
         if values.dtype.kind == "i":
             values = values.astype(np.int64, copy=False)
         elif np.isnan(values).any():
-            raise _NotOrdered
+            raise Unsupported("the sort key has NaN")
         if exact and len(values) > first.limit:
             # Only the batch's own best rows are kept, so that memory does not grow with the scan.
             place = len(values) - first.limit if first.descending else first.limit - 1
@@ -266,17 +254,11 @@ def _select(found: Sequence[_Found], first: _First) -> None:
 
 def _ordering_column(fragment: leaf_pb2.Fragment) -> str | None:
     """The stored column of numbers or times by which rows are ordered first."""
-    selection = fragment.selection
-    if not selection.orders or selection.limit <= 0 or fragment.key_filters:
-        return None
-    name = selection.orders[0].column
+    name = fragment.selection.orders[0].column
     binding = next((one for one in fragment.columns if one.name == name), None)
     if binding is None or unnested_path(fragment.columns):
         return None
-    if binding.path == _TIME:
-        return _TIME
-    stored = RowValue((binding,), "").stored
-    return stored if stored is not None and binding.types[0] in _TAGS else None
+    return plain_column(binding) if _TAGS.issuperset(binding.types) else None
 
 
 def _bounds(task: ScanTask, column: str) -> Zone | None:

@@ -15,11 +15,11 @@ from alder.contract.fragment_answer import FixedRows
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import Projection, engine_names
-from leaf.query.batches import row_bytes
 from leaf.query.model import FragmentResult
-from leaf.query.point_lookup import accepts_any_rows
+from leaf.query.plan import PICKED_SHARE, WHOLE_ROWS_MAX, accepts_any_rows
 from leaf.query.scan import Scan
 from leaf.query.shard_read import ShardAtCut
+from leaf.scan.batches import row_bytes
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, whole_table
@@ -27,10 +27,6 @@ from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, w
 TABLE_ROWS_MAX: Final = 1 << 20
 TABLE_BYTES_MAX: Final = 64 << 20
 """The limits for a collection, and for its needed columns, to be handed over as a table."""
-PICKED_SHARE: Final = 8
-"""Picking more than 1/N of a segment's rows costs more than handing over all of them."""
-WHOLE_ROWS_MAX: Final = 1 << 15
-"""Up to this many rows are handed over whole, because an index lookup would cost more."""
 
 
 class _Kind(IntEnum):

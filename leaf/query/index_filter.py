@@ -25,7 +25,8 @@ from leaf.indexes import zones
 from leaf.indexes.base import Candidates, ColumnIndex
 from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, of_ranges, union
 from leaf.indexes.search_values import SearchValues
-from leaf.query.conditions import (
+from leaf.rows.row_ids import Streams, is_id, parse_ids
+from leaf.scan.conditions import (
     EQUAL_OR_IN,
     NULL_TESTS,
     Condition,
@@ -33,7 +34,6 @@ from leaf.query.conditions import (
     microseconds,
     stored_values,
 )
-from leaf.rows.row_ids import Streams, is_id, parse_ids
 from leaf.segment.members import Members
 from leaf.segment.reader import Segment
 

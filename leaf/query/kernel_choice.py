@@ -1,60 +1,65 @@
 """Chooses between the kernels and DuckDB for an aggregation that both can run.
 
-The kernels win if their inputs are cached: whole columns as codes of dictionaries that the leaf
-shares. Building these takes several times as long as a scan, so no query does it for many rows.
-DuckDB runs the query instead, and inputs that are needed again are built in the background.
+The kernels read whole columns, with keys as codes of dictionaries that the leaf shares, and cache
+these inputs. A query builds missing inputs itself if that costs about as much as a scan. If indexes
+leave few rows, or the keys may have too many values, DuckDB runs the query instead, and inputs that
+are needed again are built in the background.
 """
 
 from collections.abc import Sequence
 from enum import Enum
+from math import prod
 from typing import Final
 
 from leaf.kernels.runner import KernelJob
+from leaf.query.estimate import distinct_values
 from leaf.query.shard_read import ShardAtCut
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
 BUILT_ROWS_MAX: Final = 1 << 18
 """A query may always build the inputs for this many rows, such as those of new segments."""
 _BUILT_SHARE: Final = 8
 """It may also build them for 1/N of the rows that DuckDB would have to scan."""
-_DISTINCT_FACTOR: Final = 8
-"""With DISTINCT, building beats a scan, so a query may build for this many times more rows."""
+_SCANNED_SHARE: Final = 4
+"""With few groups, building beats a scan of 1/N of the rows."""
+_BUILT_FACTOR: Final = 64
+"""Bounds the work that is lost if the kernels give up, as a multiple of BUILT_ROWS_MAX."""
 _SELECTIVE_SHARE: Final = 32
+_GROUPS_FEW: Final = 1 << 16
 _PASS_ROWS_MAX: Final = 1 << 23
 """Above this many rows, a scan of the 1/N that indexes leave beats a pass over cached columns."""
 
 
 class Choice(Enum):
-    """What runs an aggregation."""
+    """What runs an aggregation. The values for DuckDB give the reason."""
 
     KERNELS = "kernels"
-    ENGINE = "engine"
-    INPUTS_MISSING = "engine, because the kernels' inputs are missing"
-    BUILD_INPUTS = "engine, while the kernels' inputs are built"
+    INPUTS_MISSING = "a scan costs less than building the inputs"
+    BUILD_INPUTS = "the inputs are being built in the background"
 
 
 def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
     """Chooses how to run an aggregation, and marks the tasks that indexes rule out.
 
-    Raises AlderError: CORRUPT, DEADLINE.
+    Raises Unsupported, and AlderError: CORRUPT, DEADLINE.
     """
     rows = sum(shard.rows_total for shard in shards)
     if rows <= BUILT_ROWS_MAX or job.has_all_partials():
         return Choice.KERNELS
     candidates = _candidates(shards) if rows > _PASS_ROWS_MAX else None
     if candidates is not None and candidates * _SELECTIVE_SHARE <= rows:
-        return Choice.ENGINE
+        raise Unsupported("indexes leave few rows")
     missing = job.missing()
-    if missing is None:
-        return Choice.ENGINE
     if not missing.rows:
         return Choice.KERNELS
     if candidates is None:
         candidates = _candidates(shards)
-    is_distinct = any(call.distinct for call in job.fragment.aggregation.aggregates)
+        if any(task.pruned for task in job.tasks):
+            missing = job.missing()
     built_max = min(BUILT_ROWS_MAX, candidates * _SELECTIVE_SHARE)
-    if is_distinct:
-        built_max = max(built_max, min(BUILT_ROWS_MAX * _DISTINCT_FACTOR, 2 * candidates))
+    if missing.rows > built_max and job.fits(missing) and _has_few_groups(shards, job):
+        built_max = min(candidates * _SCANNED_SHARE, BUILT_ROWS_MAX * _BUILT_FACTOR)
     if missing.rows <= max(built_max, candidates // _BUILT_SHARE):
         return Choice.KERNELS
     return Choice.BUILD_INPUTS if job.is_worth_building(missing) else Choice.INPUTS_MISSING
@@ -64,6 +69,16 @@ def is_selective(shards: Sequence[ShardAtCut]) -> bool:
     """True if there are many rows, and indexes leave so few that no cache would save much."""
     rows = sum(shard.rows_total for shard in shards)
     return rows > BUILT_ROWS_MAX and _candidates(shards) * _SELECTIVE_SHARE <= rows
+
+
+def _has_few_groups(shards: Sequence[ShardAtCut], job: KernelJob) -> bool:
+    """False if several keys may combine to about as many groups as there are rows."""
+    keys = job.plan().keys
+    segments = [segment for shard in shards for segment in shard.view.segments]
+    names = (key.stored for key in keys if key.stored and not key.sql)
+    return (
+        len(keys) < 2 or prod(distinct_values(segments, one) or 1 for one in names) <= _GROUPS_FEW
+    )
 
 
 def _candidates(shards: Sequence[ShardAtCut]) -> int:

@@ -1,6 +1,6 @@
-"""The types that all ways to run a fragment share: tools, mode and result.
+"""The types that all operators share: tools, mode and result.
 
-Every way gives the same kind of result, so that one can replace another, and tests compare them.
+All operators give the same kind of result, so one can replace another, and tests compare them.
 """
 
 from collections.abc import Callable, Mapping
@@ -15,7 +15,8 @@ from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.kernels.aggregation import OmittedGroups, SealedGroups
 from leaf.kernels.runner import Kernels
-from leaf.query.scan_threads import ScanThreads
+from leaf.query.prepared import PreparedFragments
+from leaf.scan.threads import ScanThreads
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.view import ShardView
 
@@ -34,6 +35,7 @@ class FragmentTools:
     scan_bytes_max: int
     input_bytes_max: int = 32 << 20
     threads: ScanThreads = field(default_factory=lambda: ScanThreads(2))
+    prepared: PreparedFragments = field(default_factory=PreparedFragments)
 
     def limited_to(self, memory_bytes: int) -> "FragmentTools":
         """The tools for a fragment under a memory quota; 0 is no quota.
@@ -53,20 +55,20 @@ class FragmentTools:
 
 @dataclass(frozen=True, slots=True)
 class FragmentMode:
-    """Which ways to run a fragment are allowed. They all give the same rows.
+    """Which operators are allowed. They all give the same rows.
 
     ``memoise``: partials are cached and reused. ``excluded_indexes`` are the kinds of index that
-    are not used. ``unfinished``: the result may also be the rows that the fragment reads; the
-    caller then runs the fragment over them. ``hurried``: someone waits for the result, so the
-    kernels must not first build their inputs for many rows.
+    are not used. ``hands_over``: the result may also be the rows that the fragment reads; the
+    caller then runs the fragment over them. ``defers_builds``: someone waits for the result, so
+    the kernels leave costly inputs to a build in the background.
     """
 
     memoise: bool = True
     kernels: bool = True
     point_lookup: bool = True
     excluded_indexes: frozenset[str] = frozenset()
-    unfinished: bool = False
-    hurried: bool = False
+    hands_over: bool = False
+    defers_builds: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +78,7 @@ class FragmentResult:
     ``sealed_groups``: which rows are groups of sealed segments, if the caller asked for them
     separately. ``joined`` is how the shards of joined rows were read.
 
-    If the rows are unfinished, ``projection`` makes the columns of the fragment of them, and
+    If the rows are handed over, ``projection`` makes the columns of the fragment of them, and
     ``fixed`` names those that never change, so that the caller can keep them. They may come as a
     ``stream`` instead of the table; ``final_scans`` then gives the statistics after it was read.
     ``build`` fills the kernels' caches for the next such fragment; it should run in the background.

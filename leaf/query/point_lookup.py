@@ -6,11 +6,11 @@ compared again. Only to count rows nothing is read, if an index says that its co
 condition on `_id` need not be compared where rows were found by their row ids, because an id is a
 row id as text.
 
-Whatever may differ from SQL is refused before anything is answered: NaN, casts that may fail, too
-many rows. DuckDB then runs the fragment.
+Whatever may differ from SQL is refused before any row is returned: NaN in a sort key, casts that
+may fail, too many rows. DuckDB then runs the fragment.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -19,35 +19,30 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.catalog import members
 from alder.catalog.field_types import ROW_COLUMN
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import (
-    is_stored,
-    projection,
-    reads_lists,
     unnested_path,
-    watched_columns,
-    with_members,
 )
-from leaf.kernels.grouping import Unsupported
-from leaf.kernels.row_values import ReadContext
+from leaf.format.buffers import single_array
 from leaf.kernels.tail_partials import ScanTask
-from leaf.query.conditions import Condition
 from leaf.query.document_objects import is_object, objects_at
 from leaf.query.index_filter import CandidateRows, IndexScope
-from leaf.query.lookup_checks import TIME_TAGS, AnyElementCheck, Check, IdCheck, ValueCheck
-from leaf.query.lookup_values import BoundColumn, flat_rows
+from leaf.query.plan import accepts_any_rows
+from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_filter import ShardFilter
 from leaf.rows.row_ids import Streams
+from leaf.scan.checks import TAGS, AnyElement, Check, IdCheck
+from leaf.scan.list_reads import whole_batch
+from leaf.scan.lookup_values import BoundColumn, flat_rows
+from leaf.scan.row_filter import RowFilter
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
-from leaf.snapshot.selection import SelectedRows
+from leaf.snapshot.selection import SelectedRows, stored_column
 
-ROWS_MAX: Final = 1 << 15
-"""Rows of sealed segments that are read; for more, an engine costs little beside reading them."""
-_ORDERED: Final = frozenset({pa.string(), pa.int32(), pa.int64(), pa.float64(), *TIME_TAGS})
+_TOO_MANY: Final = "indexes leave too many rows"
 
 
 @dataclass(slots=True)
@@ -75,82 +70,37 @@ class _MatchedRows:
 
 
 def point_lookup(
-    fragment: leaf_pb2.Fragment,
+    prepared: PreparedFragment,
     shards: Sequence[LookupShard],
-    context: ReadContext,
+    row_filter: RowFilter,
     engine: Engine,
-) -> pa.Table | None:
-    """The result of a fragment; None where DuckDB must run it.
+) -> pa.Table:
+    """The result of a fragment that selects or counts rows.
 
-    Raises AlderError: CORRUPT, DEADLINE, INVALID_ARGUMENT, LIMIT.
+    Raises Unsupported, and AlderError: CORRUPT, DEADLINE, INVALID_ARGUMENT, LIMIT.
     """
-    simple = fragment.HasField("selection") or _only_counts(fragment.aggregation)
-    if not (simple and fragment.terms_exact and shards):
-        return None
-    try:
-        lookup = _Lookup(fragment, shards[0].filter.wanted, context.fields, context.keyed)
-        table = lookup.result(shards, context.cancellation)
-        return lookup.with_objects(table, engine, context.cancellation)
-    except (Unsupported, pa.ArrowNotImplementedError):
-        return None
-
-
-def narrows(fragment: leaf_pb2.Fragment) -> bool:
-    """True if conditions or a limit may leave only a few rows."""
-    return bool(fragment.terms) or accepts_any_rows(fragment)
-
-
-def accepts_any_rows(fragment: leaf_pb2.Fragment) -> bool:
-    """True for a LIMIT without ORDER BY: any rows that match are an answer."""
-    selection = fragment.selection
-    return selection.HasField("limit") and not selection.orders
+    lookup, cancellation = _Lookup(prepared, row_filter), row_filter.context.cancellation
+    return lookup.with_objects(lookup.result(shards, cancellation), engine, cancellation)
 
 
 class _Lookup:
     """A fragment that point lookup can run."""
 
-    def __init__(
-        self,
-        fragment: leaf_pb2.Fragment,
-        wanted: Sequence[Condition],
-        fields: Mapping[str, Iterable[str]],
-        keyed: bool,
-    ) -> None:
-        """Raises Unsupported for a fragment that is left to an engine."""
-        self._fragment = fragment
-        self._flat = None
-        if unnested_path(fragment.columns):
-            self._flat = projection(fragment.columns, fields, keyed).needs
+    def __init__(self, prepared: PreparedFragment, row_filter: RowFilter) -> None:
+        """Raises Unsupported for a fragment that is left to DuckDB."""
+        fragment = self._fragment = prepared.fragment
+        columns = prepared.columns
+        self._filter = row_filter
+        self._flat = columns.projection.needs if unnested_path(columns.bindings) else None
         self._accepts_any_rows = accepts_any_rows(fragment)
-        by_name = {one.name: one for one in fragment.columns}
-        by_path = {one.path: one for one in fragment.columns}
-        lists = [one for one in fragment.columns if reads_lists(one)]
-        if len(wanted) < len(fragment.terms) or watched_columns(lists, fields):
-            raise Unsupported
-
-        def values(binding: leaf_pb2.ColumnBinding | None) -> BoundColumn:
-            if binding is None:
-                raise Unsupported
-            tags = (
-                binding.types if members.is_member(binding.path) else fields.get(binding.path, ())
-            )
-            if is_stored(binding) and not set(tags) <= set(binding.types):
-                raise Unsupported
-            return BoundColumn(binding, tags, keyed)
-
-        self._checks: list[Check] = [
-            IdCheck(one)
-            if one.path == "_id" and not keyed
-            else ValueCheck(one, values(by_path.get(one.path)))
-            for one in wanted
-            if not one.tags
-        ]
-        by_member = {(one.path, tuple(one.types)): one for one in with_members(lists)}
-        on_members = [
-            (one, values(by_member.get((one.path, one.tags)))) for one in wanted if one.tags
-        ]
-        self._checks += [AnyElementCheck(*one) for one in on_members]
-        self._flat_checks = [ValueCheck(*one) for one in on_members if self._flat]
+        checks = None if fragment.key_filters else prepared.term_checks
+        self._terms_decide = checks is not None
+        if checks is None:
+            conditions = row_filter.conditions
+            if not row_filter.complete or not all(one.checks for one in conditions):
+                raise Unsupported("a condition needs DuckDB")
+            checks = [*row_filter.checks, *(check for one in conditions for check in one.checks)]
+        self._checks = checks
         selection = fragment.selection
         self._objects = {
             one.name: one.path
@@ -158,14 +108,14 @@ class _Lookup:
             if is_object(one) and one.name in selection.columns
         }
         self._columns = {
-            name: values(by_name.get(name))
-            for name in selection.columns
-            if name not in self._objects
+            name: columns.reader(name) for name in selection.columns if name not in self._objects
         }
         if self._objects:
-            self._columns[DOCUMENTS] = values(leaf_pb2.ColumnBinding(path=DOCUMENTS))
-        self._orders = [values(by_name.get(one.column)) for one in selection.orders]
-        if not all(one.kind in _ORDERED for one in self._orders):
+            self._columns[DOCUMENTS] = BoundColumn(
+                leaf_pb2.ColumnBinding(path=DOCUMENTS), (), False
+            )
+        self._orders = [columns.reader(one.column) for one in selection.orders]
+        if not all(one.kind in TAGS for one in self._orders):
             raise Unsupported
 
     def result(self, shards: Sequence[LookupShard], cancellation: Cancellation) -> pa.Table:
@@ -210,7 +160,7 @@ class _Lookup:
             for task in shard.tasks:
                 cancellation.check()
                 candidates = self._filter_by_indexes(task, shard)
-                is_whole = task.selected.rows is None and not self._flat
+                is_whole = task.selected.rows is None and not self._flat and self._terms_decide
                 if candidates is not None and candidates.exact and is_whole:
                     count += candidates.count
                 else:
@@ -241,14 +191,14 @@ class _Lookup:
         selected, checks = task.selected, self._checks
         if candidates is not None:
             if min(candidates.count, selected.rows_count) > shard.rows_max and limit is None:
-                raise Unsupported
+                raise Unsupported(_TOO_MANY)
             selected = selected.narrowed(candidates.rows)
-            if candidates.rows is not None:
+            if candidates.rows is not None and self._terms_decide:
                 checks = [one for one in checks if not _is_decided(one, shard.filter.scope)]
         elif limit is None:
             selected, exact = shard.filter.matching(selected)
-            checks = [] if exact else checks
-        if limit is None:
+            checks = [] if exact and self._terms_decide else checks
+        if limit is None or selected.rows_count <= limit:
             return self._checked(selected, shard, checks)
         begin, met, step = 0, 0, 2 * limit
         parts = [np.empty(0, dtype=np.int64)]
@@ -264,11 +214,18 @@ class _Lookup:
     ) -> SelectedRows:
         shard.rows_read += selected.rows_count
         if isinstance(selected.part, Segment) and shard.rows_read > shard.rows_max:
-            raise Unsupported
+            raise Unsupported(_TOO_MANY)
         streams = shard.filter.scope.streams
-        selected = _passing(selected, streams, checks)
+        if checks and selected.rows_count:
+            left, undecided = self._filter.checked(whole_batch(selected, streams), checks)
+            if undecided:
+                raise Unsupported(_TOO_MANY)
+            selected = selected.between(0, 0) if left is None else left.selected()
         if self._flat and selected.rows_count:
-            return _passing(flat_rows(selected, streams, self._flat), streams, self._flat_checks)
+            selected = flat_rows(selected, streams, self._flat)
+            for check in (one.comparison for one in self._checks if isinstance(one, AnyElement)):
+                met = check.of(single_array(stored_column(selected, check.column)))
+                selected = selected.taken(np.flatnonzero(met))
         return selected
 
     def _selected(self, found: Sequence[_MatchedRows]) -> pa.Table:
@@ -326,23 +283,6 @@ class _Lookup:
         return places[: selection.limit] if selection.HasField("limit") else places
 
 
-def _passing(selected: SelectedRows, streams: Streams, checks: Sequence[Check]) -> SelectedRows:
-    for check in checks:
-        if selected.rows_count:
-            selected = selected.taken(np.flatnonzero(check.mask(selected, streams)))
-    return selected
-
-
 def _is_decided(check: Check, scope: IndexScope) -> bool:
     """True for a condition on ids, if the segment found its rows by exactly these ids."""
     return isinstance(check, IdCheck) and scope.row_ids_of(check.condition) is not None
-
-
-def _only_counts(aggregation: leaf_pb2.Aggregation) -> bool:
-    """True if all rows are one group, and only counted, each of them by every call."""
-    calls = aggregation.aggregates
-    return (
-        not aggregation.keys
-        and bool(calls)
-        and all(call.function == "count_star" and not call.HasField("filter") for call in calls)
-    )

@@ -16,11 +16,11 @@ from alder.errors import AlderError, Reason
 from alder.runtime.row_streams import bounded_table
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import Projection, engine_names
-from leaf.query import list_reads
-from leaf.query.batches import Batch, Part, engine_schema, row_bytes
 from leaf.query.model import FragmentTools
-from leaf.query.row_filter import RowFilter
 from leaf.query.shard_read import ShardAtCut
+from leaf.scan import list_reads
+from leaf.scan.batches import Batch, Part, engine_schema, row_bytes
+from leaf.scan.row_filter import RowFilter
 from leaf.segment.read_counts import ReadCounts, counting_reads
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows
@@ -88,6 +88,15 @@ class Scan:
             for one, batch in results:
                 one.shard.rows_scanned += batch.num_rows
                 yield batch
+
+    def integer_bounds(self) -> dict[str, list[object]]:
+        """The minima and maxima of the integer columns in all parts."""
+        parts = [one.selected.part for one in self._parts]
+        found: dict[str, list[object]] = {}
+        for name in (one for one in self._plan.needs.stored if one.startswith("int:")):
+            zones = (part.bounds(name) for part in parts if part.has(name))
+            found[name] = [end for one in zones if not one.empty for end in (one.low, one.high)]
+        return found
 
     def interrupt(self) -> None:
         """Does nothing, because whoever owns the fragment's cancellation interrupts the scan."""

@@ -5,7 +5,6 @@ later ones. The live tail has no index, so its ids and values are compared.
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -14,9 +13,8 @@ import pyarrow.compute as pc
 
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.format.segment_meta import Index
-from leaf.indexes.search_values import SearchValues
-from leaf.query.conditions import Condition
 from leaf.query.index_filter import CandidateRows, IndexScope, filter_by_indexes, stored_equality
+from leaf.scan.conditions import Condition
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import Rows, SelectedRows
@@ -33,7 +31,7 @@ class ShardFilter:
         cancellation: Cancellation,
     ) -> None:
         self.segments: Final = segments
-        self.wanted: Final = [replace(one, values=SearchValues.of(one.values)) for one in wanted]
+        self.wanted: Final = wanted
         self.scope: Final = scope
         self._cancellation = cancellation
         self._equalities: dict[Condition, tuple[str, pa.Array] | None] = {}

@@ -14,14 +14,14 @@ from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
-from leaf.kernels.row_values import ShardPart
 from leaf.kernels.tail_partials import ScanTask
-from leaf.query.conditions import Condition
 from leaf.query.diff import Changes
 from leaf.query.index_filter import IndexScope
 from leaf.query.shard_filter import ShardFilter
 from leaf.rows.row_ids import cut_ends
 from leaf.rows.tombstones import Horizon, horizon
+from leaf.scan.conditions import Condition
+from leaf.scan.row_values import ShardPart
 from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
@@ -82,7 +82,8 @@ class ShardAtCut:
 
     def decides(self, fragment: leaf_pb2.Fragment) -> bool:
         """True if the conditions that the index filter knows are the fragment's whole WHERE."""
-        return fragment.terms_exact and len(self.filter.wanted) == len(fragment.terms)
+        is_exact = fragment.terms_exact and not fragment.key_filters
+        return is_exact and len(self.filter.wanted) == len(fragment.terms)
 
     def candidates(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:
         """The rows that indexes leave, and whether all of them surely meet the index conditions.
@@ -113,10 +114,11 @@ class ShardAtCut:
     def _scopes(self) -> frozenset[int]:
         return frozenset(segment.scope for segment in self.view.segments)
 
-    def scan(self) -> leaf_pb2.ShardScan:
+    def scan(self, operators: Sequence[str] = ()) -> leaf_pb2.ShardScan:
         """The statistics of what has been read so far."""
         return leaf_pb2.ShardScan(
             shard=self.number,
+            operators=operators,
             positions=self.view.positions.to_proto(),
             rows_total=self.rows_total,
             rows_candidate=self.rows_candidate,

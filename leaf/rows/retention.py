@@ -158,6 +158,8 @@ class LogTime:
         cut is permitted.
         """
         floor = self.floor()
+        if not len(floor):
+            return None
         lacking = np.flatnonzero(ends[: len(floor)] < floor)
         return int(lacking[0]) if len(lacking) else None
 

@@ -87,6 +87,16 @@ class SegmentBlocks:
             note_cached(self.scope)
         return found
 
+    def is_cached(self, key: bytes) -> bool:
+        """True if a value is cached under ``key``. This does not count as a use."""
+        return self._names + key in self._cache
+
+    def pop_cached(self, key: bytes) -> object | None:
+        """Removes the value under ``key`` from the cache and returns it; None on a miss."""
+        found = self.get_cached(key)
+        self._cache.remove(self._names + key)
+        return found
+
     def get_all_cached(self, keys: Sequence[bytes]) -> list[object | None]:
         """The values cached for this segment under each key, with None for each miss."""
         names = self._names

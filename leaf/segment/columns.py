@@ -57,6 +57,7 @@ class ColumnPages:
     def __init__(self, blocks: SegmentBlocks, columns: Mapping[str, ColumnMeta]) -> None:
         self._blocks = blocks
         self._columns = columns
+        self._whole_keys: dict[str, bytes] = {}
         self._gaps: dict[str, bool] = {}
         self._compact_types: dict[str, pa.DataType] = {}
 
@@ -68,14 +69,18 @@ class ColumnPages:
         return self.expanded(name, compact)
 
     def compact(self, name: str, rows: Rows | range) -> list[pa.Array]:
-        """Reads some rows of a column in the compact form, as one array for each span.
+        """Reads some rows of a column in the compact form, as at most one array for each span.
 
         ``rows`` must be ascending.
         """
         size = span_rows(self._columns[name])
         if not len(rows):
             return []
+        if (whole := self._cached_whole(name)) is not None:
+            return [_picked(whole, rows, 0)]
         first, last = int(rows[0]) // size, int(rows[-1]) // size
+        if len(rows) == 1 or (first < last and len(rows) <= _LOOKUP_ROWS_MAX):
+            return [self._compact_rows(name, np.asarray(rows))]
         if first == last:
             return [self._of_span(name, first * size, rows)]
         begins = range(first * size, (last + 1) * size, size)
@@ -96,7 +101,7 @@ class ColumnPages:
 
     def column(self, name: str, rows: Rows | range) -> list[pa.Array]:
         """Reads a column's values in the given ascending rows."""
-        if not isinstance(rows, range) and len(rows) <= _LOOKUP_ROWS_MAX:
+        if not (isinstance(rows, range) or len(rows) > _LOOKUP_ROWS_MAX or self.has_whole(name)):
             return self.rows([name], rows)
         return [self.expanded(name, compact) for compact in self.compact(name, rows)]
 
@@ -106,6 +111,28 @@ class ColumnPages:
         step = span_rows(meta) // meta.page_rows
         pages = range(meta.pages)
         return [self._decoded(name, pages[at : at + step]) for at in pages[::step]]
+
+    def whole(self, name: str) -> pa.Array:
+        """Reads and caches all rows of a column as one compact array, which replaces its spans."""
+        meta = self._columns[name]
+        pages, step = range(meta.pages), span_rows(meta) // meta.page_rows
+
+        def load() -> pa.Array:
+            parts = []
+            for span in (pages[at : at + step] for at in pages[::step]):
+                cached = self._blocks.pop_cached(_span_key(meta, span))
+                parts.append(self._decoded(name, span) if cached is None else cached)
+            return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+        key = self._whole_keys[name] = _span_key(meta, pages)
+        return self._blocks.cached(key, load, pa.Array.get_total_buffer_size)
+
+    def has_whole(self, name: str) -> bool:
+        """True if :meth:`whole` need not decode anything."""
+        return name in self._whole_keys and self._blocks.is_cached(self._whole_keys[name])
+
+    def _cached_whole(self, name: str) -> pa.Array | None:
+        return self._blocks.get_cached(self._whole_keys[name]) if self.has_whole(name) else None
 
     def _of_span(self, name: str, begin: int, rows: Rows | range) -> pa.Array:
         """Reads rows of the span that starts at row ``begin``."""
@@ -121,19 +148,19 @@ class ColumnPages:
                 if len(touched) * _TOUCHED_SHARE >= len(whole):
                     pages = whole
                 elif len(rows) * _DENSE_SHARE < len(touched) * meta.page_rows:
-                    (found,) = self._looked_up([name], rows)
-                    with decoding(self._what(name)):
-                        return self._checked(name, found.cast(self._compact_type(name)))
+                    return self._compact_rows(name, rows)
                 elif len(pages) > 2 * len(touched):
                     return self._of_pages(name, touched, rows)
             load = partial(self._decoded, name, pages)
             values = self._blocks.cached(
                 _span_key(meta, pages), load, pa.Array.get_total_buffer_size
             )
-        offset, span = pages.start * meta.page_rows, cast(pa.Array, values)
-        if end - first == len(rows):
-            return span if len(rows) == len(span) else span.slice(first - offset, len(rows))
-        return taken(span, np.asarray(rows) - offset)
+        return _picked(cast(pa.Array, values), rows, pages.start * meta.page_rows)
+
+    def _compact_rows(self, name: str, rows: Rows) -> pa.Array:
+        (found,) = self._looked_up([name], rows)
+        with decoding(self._what(name)):
+            return self._checked(name, found.cast(self._compact_type(name)))
 
     def _of_pages(self, name: str, pages: Rows, rows: Rows) -> pa.Array:
         """Reads many rows of a few pages that lie far apart, bypassing the cache."""
@@ -307,6 +334,15 @@ class ColumnPages:
 
 
 _CODES: Final = pa.int32()
+
+
+def _picked(values: pa.Array, rows: Rows | range, offset: int) -> pa.Array:
+    """The ascending rows of an array that starts at row ``offset``."""
+    if len(rows) == len(values):
+        return values
+    if rows[-1] - rows[0] + 1 == len(rows):
+        return values.slice(int(rows[0]) - offset, len(rows))
+    return taken(values, np.asarray(rows) - offset if offset else np.asarray(rows))
 
 
 def _values(pages: _Pages) -> list[Value]:

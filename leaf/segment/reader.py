@@ -36,6 +36,7 @@ from leaf.segment.stored_members import SegmentMembers
 
 _ROW_IDS_KEY = b"row ids"
 _TIMES_KEY = b"times"
+_NUMBER_COLUMNS: Final = ("int:", "float:", "timestamp:", "date:", "_time")
 _NUMBER_BYTES: Final = 8
 _CODED_BYTES: Final = 16
 _ZONES_FEW: Final = 16
@@ -231,14 +232,13 @@ class Segment:
         """Reads a column's dictionary, and the dictionary code of each row.
 
         Returns None if the column is not dictionary-encoded. Codes start at 1, and 0 stands for
-        NULL. This method does not cache the codes, because the caller caches its own data that it
-        derives from them. Raises AlderError(CORRUPT).
+        NULL. Raises AlderError(CORRUPT).
         """
         meta = self._meta.columns[name]
         if not meta.coded:
             return None
         terms = self.blocks.terms(name, meta)
-        stored = pa.concat_arrays(self._pages.uncached(name))
+        stored = self.whole(name)
         codes = numbers_of(stored).astype(_code_type(len(terms)))
         codes += validity(stored) if stored.null_count else 1
         return terms, codes
@@ -301,6 +301,18 @@ class Segment:
         """
         parts = self._pages.compact(name, rows)
         return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+    def whole(self, name: str) -> pa.Array:
+        """Like :meth:`compact` for all rows, and cached as one array. Use it for narrow columns."""
+        return self._pages.whole(name)
+
+    def has_cached(self, name: str) -> bool:
+        """True if :meth:`whole` need not decode anything."""
+        return self._pages.has_whole(name)
+
+    def is_narrow(self, name: str) -> bool:
+        """True if the segment has a column, and it holds numbers, times or dictionary codes."""
+        return self.is_coded(name) or (self.has(name) and name.startswith(_NUMBER_COLUMNS))
 
     def is_coded(self, name: str) -> bool:
         """True if a column is stored as codes of a dictionary."""

@@ -65,7 +65,7 @@ class ColumnNeeds:
 
     The attribute ``stored`` has the names of the columns to read from storage. Each flag requests a
     column that is computed from the row id. If ``unnested`` is the path of a list, there is one row
-    for each element. That and ``members`` are read by :mod:`leaf.query.list_reads`.
+    for each element. That and ``members`` are read by :mod:`leaf.scan.list_reads`.
     """
 
     stored: tuple[str, ...]

@@ -31,9 +31,9 @@ from leaf.engine.projection import engine_names, projection
 from leaf.format.segment_meta import Index
 from leaf.format.shredding import path_of
 from leaf.indexes import zones
-from leaf.query.conditions import conditions
 from leaf.query.index_filter import IndexScope, filter_by_indexes
 from leaf.query.model import FragmentTools
+from leaf.scan.conditions import conditions
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows, selected_table

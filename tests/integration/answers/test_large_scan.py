@@ -11,7 +11,7 @@ from listening_server import listening
 from waiting import eventually
 
 from alder_server.serve.standalone import StandaloneSettings
-from leaf.query.batches import Batch
+from leaf.scan.batches import Batch
 from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings
 

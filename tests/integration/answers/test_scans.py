@@ -22,8 +22,8 @@ from aggregator.execution.run_plan import PlanRunner
 from alder.common_errors import corrupt
 from alder.v1 import leaf_pb2
 from leaf.format.pages import PAGE_ROWS
-from leaf.query.batches import Batch
 from leaf.query.scan import Scan
+from leaf.scan.batches import Batch
 
 STATEMENTS, STATEMENTS_LONG = 160, 6000
 PAGES = 10
@@ -120,8 +120,8 @@ def test_a_range_of_times_reads_only_its_pages(work_of):
     ],
 )
 def test_limit_and_exists_stop_early(work_of, sql, monkeypatch):
-    monkeypatch.setattr("leaf.query.batches.PAGE_ROWS", 1024)
-    monkeypatch.setattr("leaf.query.batches.SPAN_ROWS_MAX", 1024)
+    monkeypatch.setattr("leaf.scan.batches.PAGE_ROWS", 1024)
+    monkeypatch.setattr("leaf.scan.batches.SPAN_ROWS_MAX", 1024)
     work = work_of(sql)
     assert 0 < work.values["small"] < ROWS / 2
     assert set(work.values) <= {"small", "gaps", "note"}
@@ -166,8 +166,8 @@ def test_a_repeated_aggregation_gets_the_kernels_without_building_their_inputs(w
 
 
 def test_the_memory_of_a_scan_is_that_of_a_few_batches(loaded, monkeypatch):
-    monkeypatch.setattr("leaf.query.batches.BATCH_BYTES_MAX", 0)
-    monkeypatch.setattr("leaf.query.batches.PAGE_ROWS", 1024)
+    monkeypatch.setattr("leaf.scan.batches.BATCH_BYTES_MAX", 0)
+    monkeypatch.setattr("leaf.scan.batches.PAGE_ROWS", 1024)
     with serving(loaded, cache_bytes=0, scan_bytes_max=1 << 16, scan_threads=2) as server:
         server.execute("SELECT min(note) FROM events WHERE id < 200").fetchall()
         tracemalloc.start()
@@ -227,8 +227,8 @@ def test_a_deadline_stops_a_stream(server, monkeypatch):
         return columns(self, shard, batch)
 
     with monkeypatch.context() as patch:
-        patch.setattr("leaf.query.batches.PAGE_ROWS", 128)
-        patch.setattr("leaf.query.batches.SPAN_ROWS_MAX", 128)
+        patch.setattr("leaf.scan.batches.PAGE_ROWS", 128)
+        patch.setattr("leaf.scan.batches.SPAN_ROWS_MAX", 128)
         patch.setattr(Scan, "_columns", slowly)
         with pytest.raises(alder.Error, match="deadline"):
             server.execute(

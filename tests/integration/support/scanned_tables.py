@@ -17,7 +17,7 @@ from waiting import eventually
 from aggregator.planning import join_order
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.calls import fragment
-from leaf.query.batches import Batch
+from leaf.scan.batches import Batch
 from leaf.segment.columns import ColumnPages
 from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings
@@ -50,15 +50,15 @@ _TABLES = {
 }
 _LOWERED = {
     "leaf.query.handover.TABLE_ROWS_MAX": 0,
-    "leaf.query.executor.WHOLE_ROWS_MAX": 0,
-    "leaf.query.executor.ROWS_MAX": 256,
+    "leaf.query.plan.WHOLE_ROWS_MAX": 0,
+    "leaf.query.plan.LOOKUP_ROWS_MAX": 256,
     "leaf.query.kernel_choice.BUILT_ROWS_MAX": 0,
-    "leaf.query.first_rows.ROWS_MIN": 0,
+    "leaf.query.plan.TOP_N_ROWS_MIN": 0,
     "leaf.query.scan.INLINE_ROWS_MAX": 100,
     "leaf.query.engine_scan.INLINE_ROWS_MAX": 100,
-    "leaf.query.row_filter._SAVED_BYTES_MIN": 0,
-    "leaf.query.row_filter.SPAN_ROWS_MAX": BATCH_ROWS,
-    "leaf.query.batches.SPAN_ROWS_MAX": BATCH_ROWS,
+    "leaf.scan.row_filter._SAVED_BYTES_MIN": 0,
+    "leaf.scan.checks.SPAN_ROWS_MAX": BATCH_ROWS,
+    "leaf.scan.batches.SPAN_ROWS_MAX": BATCH_ROWS,
     "leaf.segment.columns.SPAN_ROWS_MAX": BATCH_ROWS,
     "aggregator.gather.stages.SMALL_ROWS": 500,
     "aggregator.planning.join_order.SHARED_MEMORY": replace(

@@ -29,10 +29,10 @@ from leaf.format.segment_meta import Index
 from leaf.indexes import ngrams
 from leaf.indexes.base import Column
 from leaf.indexes.ngrams import OPERATOR, PATH, Ngrams
-from leaf.query.conditions import Condition
 from leaf.query.executor import run_fragment
 from leaf.query.index_filter import IndexScope, filter_by_indexes
 from leaf.query.model import FragmentMode
+from leaf.scan.conditions import Condition
 from leaf.segment import merge_job
 from leaf.verify.index_check import CheckContext, check_shard
 

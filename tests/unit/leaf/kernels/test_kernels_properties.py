@@ -24,7 +24,6 @@ from leaf.kernels.grouping import (
     DistinctFlags,
     Reducer,
     Slot,
-    Unsupported,
     combined_codes,
     grouped,
     merged,
@@ -36,6 +35,7 @@ from leaf.kernels.numbering import counts_of, numbered_values, used_terms
 from leaf.kernels.ranking import ranking_of
 from leaf.kernels.states import State, state_of, values_of
 from leaf.kernels.top_groups import top_groups
+from leaf.scan.unsupported import Unsupported
 
 SIZES = (4, 1000)
 REDUCERS = (Reducer.SUM, Reducer.SUM, Reducer.MIN, Reducer.MAX)

@@ -14,8 +14,8 @@ from leaf_model import push, rows_bytes
 
 from alder.catalog.positions import PositionVector
 from leaf.kernels.grouping import CodePartial
-from leaf.kernels.row_values import ShardPart
 from leaf.kernels.tail_partials import ScanTask, TailPartial, later_rows
+from leaf.scan.row_values import ShardPart
 from leaf.service import Leaf
 from leaf.snapshot.memtable import MemtableChunk, appended
 from leaf.snapshot.selection import SelectedRows

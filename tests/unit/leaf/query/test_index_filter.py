@@ -11,9 +11,9 @@ from leaf_model import bound, rows_bytes
 from shard_model import opened, seal_now
 
 from alder.v1 import leaf_pb2
-from leaf.query.conditions import conditions
 from leaf.query.index_filter import IndexScope, filter_by_indexes
 from leaf.rows.push_acceptance import PushHeader
+from leaf.scan.conditions import conditions
 from leaf.segment.reader import Segment
 from leaf.snapshot.view import ShardView
 

@@ -7,7 +7,7 @@ from leaf_model import bound
 from alder.catalog.members import ELEMENTS
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
-from leaf.query import list_reads
+from leaf.scan import list_reads
 
 ITEM = "items" + ELEMENTS
 SKU = bound("sku", f"{ITEM}.sku", "VARCHAR", "string")

@@ -14,13 +14,12 @@ from leaf.engine.duckdb_pool import Engine
 from leaf.format.pages import PAGE_ROWS
 from leaf.kernels import aggregation
 from leaf.kernels.column_codes import ColumnCodes
-from leaf.query import first_rows
-from leaf.query.batches import Batch
+from leaf.scan.batches import Batch
 
 
 @pytest.fixture
 def shard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[AskedShard]:
-    monkeypatch.setattr(first_rows, "ROWS_MIN", 0)
+    monkeypatch.setattr("leaf.query.plan.TOP_N_ROWS_MIN", 0)
     with asked_shard(tmp_path) as made:
         yield made
 

@@ -13,7 +13,6 @@ from lookup_model import Asker
 from aggregator.engine.engine import Engine, EngineSettings, Input, run
 from aggregator.reads.direct_finish import finished
 from alder.v1 import leaf_pb2
-from leaf.query import executor
 from leaf.service import Leaf
 
 STATEMENTS = volume.cases(120)
@@ -252,7 +251,7 @@ def test_what_an_engine_must_decide_is_left_to_it(
             "select n from c where kind = 'a' order by n nulls first limit 9",
         ]:
             assert not await looked_up(sql), sql
-        monkeypatch.setattr(executor, "ROWS_MAX", 50)
+        monkeypatch.setattr("leaf.query.plan.LOOKUP_ROWS_MAX", 50)
         assert not await looked_up("select n from c where n < 900")
 
     with_rows(tmp_path, [rows], body, seal_rows=1)

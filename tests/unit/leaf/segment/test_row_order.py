@@ -18,8 +18,8 @@ from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
-from leaf.query.conditions import Condition
 from leaf.query.index_filter import IndexScope, filter_by_indexes
+from leaf.scan.conditions import Condition
 from leaf.segment.row_order import key_columns, row_order
 from leaf.shard.shard import Shard
 from leaf.verify.index_check import CheckContext, check_shard

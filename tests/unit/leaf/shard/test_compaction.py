@@ -26,9 +26,9 @@ from leaf.format import keyspace
 from leaf.format.frame import unframed
 from leaf.format.keyspace import SegmentEntry
 from leaf.node.worker_processes import WorkerProcesses
-from leaf.query.conditions import Condition
 from leaf.query.index_filter import IndexScope, filter_by_indexes
 from leaf.rows.row_ids import PLACE_BITS
+from leaf.scan.conditions import Condition
 from leaf.segment import builder as sealing
 from leaf.segment import merge_job
 from leaf.segment.blocks import SegmentBlocks

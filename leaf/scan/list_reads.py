@@ -13,8 +13,8 @@ import pyarrow as pa
 from alder.catalog import members
 from alder.contract.flat_rows import ORDINALITY
 from leaf.format.buffers import offsets_buffer, taken, validity
-from leaf.query.batches import BATCH_BYTES_MAX, CODED, Batch, Part
 from leaf.rows.row_ids import Streams
+from leaf.scan.batches import BATCH_BYTES_MAX, CODED, Batch, Part
 from leaf.snapshot.selection import ColumnNeeds, MemberColumn, Rows, SelectedRows, list_paths
 
 _VALUE_BYTES: Final = 8

@@ -25,8 +25,10 @@ from leaf.rows.row_ids import Streams
 from leaf.segment.columns import SPAN_ROWS_MAX
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.members import Members
+from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.partial_cache import ENTRY_BYTES
 from leaf.snapshot.selection import (
     ColumnNeeds,
     MemberColumn,
@@ -50,10 +52,15 @@ _VIEW: Final = np.dtype("V16")
 class Part:
     """A segment or a chunk of the live tail, with what one scan has computed for all its batches.
 
-    Dictionaries are held here as well as in the cache, which may have no room for them.
+    Dictionaries are held here as well as in the cache, which may have no room for them. An operator
+    that reads all rows in every query passes ``cache``. Columns are then cached whole, and so is
+    what is derived from their dictionaries.
     """
 
-    def __init__(self, data: Segment | MemtableChunk, streams: Streams) -> None:
+    def __init__(
+        self, data: Segment | MemtableChunk, streams: Streams, cache: PageCache | None = None
+    ) -> None:
+        self.cache: Final = cache
         self.data: Final = data
         self.streams: Final = streams
         self._lock = threading.RLock()
@@ -66,6 +73,15 @@ class Part:
                 if key not in self._shared:
                     self._shared[key] = compute()
         return cast(T, self._shared[key])
+
+    def derived(self, key: Hashable, compute: Callable[[], T], size_bytes: int) -> T:
+        """Like :meth:`once`, but the result outlives the scan if the part has a cache."""
+        data = self.data
+        if self.cache is None or not isinstance(data, Segment):
+            return self.once(key, compute)
+        return self.cache.get_or_load(
+            (data.scope, key), compute, lambda _: size_bytes + ENTRY_BYTES + len(repr(key)), data
+        )
 
     def dictionary(self, name: str) -> pa.Array | None:
         """The terms of a column, or None if it is not stored as codes."""
@@ -152,9 +168,10 @@ class Batch:
             if own := self.part.members(name):
                 found = own.compact(name, self.rows)
             elif isinstance(data, Segment) and name != DOCUMENTS and data.has(name):
-                found = data.compact(name, self.rows)
+                is_whole = self.part.cache is not None and len(self) == data.rows
+                found = data.whole(name) if is_whole else data.compact(name, self.rows)
             else:
-                found = single_array(stored_column(self._selected(), name))
+                found = single_array(stored_column(self.selected(), name))
             self._columns[name] = found
         return found
 
@@ -198,7 +215,8 @@ class Batch:
                 found = self._columns[name] = taken(known, places)
         return found
 
-    def _selected(self) -> SelectedRows:
+    def selected(self) -> SelectedRows:
+        """The rows as a selection from their part."""
         whole = len(self) == self.part.data.rows
         return SelectedRows(self.part.data, None if whole else self.numbers())
 

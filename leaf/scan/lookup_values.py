@@ -22,10 +22,10 @@ from alder.catalog.field_types import (
 from alder.catalog.members import SCALARS
 from alder.v1 import leaf_pb2
 from leaf.engine.projection import is_stored, reads_lists
-from leaf.kernels.grouping import Unsupported
-from leaf.query import list_reads
-from leaf.query.batches import engine_schema
 from leaf.rows.row_ids import Streams
+from leaf.scan import list_reads
+from leaf.scan.batches import engine_schema
+from leaf.scan.unsupported import Unsupported
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, stored_column
 

@@ -19,6 +19,7 @@ from alder.sql import geo_points, text_search
 from alder.v1 import leaf_pb2
 from leaf.engine.projection import with_members
 from leaf.indexes import ngrams
+from leaf.indexes.search_values import SearchValues
 
 Scalar = str | int | float | bool
 EXACT_INT_MAX: Final = 1 << 53
@@ -87,7 +88,7 @@ def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
         is_member = members.is_member(term.path)
         tags = _member_tags(fragment, term, values) if is_member else ()
         if (tags if is_member else term.path in comparable) and fits and scalars:
-            found.append(Condition(term.path, term.operator, values, tags))
+            found.append(Condition(term.path, term.operator, SearchValues(values), tags))
     return tuple(found)
 
 

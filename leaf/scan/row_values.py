@@ -4,10 +4,11 @@ A value is a column of the fragment, or an SQL expression over some. DuckDB eval
 expression, so it means here what it means in a query that DuckDB runs alone.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextvars import copy_context
 from dataclasses import dataclass
-from functools import cached_property
-from typing import Final
+from functools import cached_property, partial
+from typing import Final, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -17,15 +18,19 @@ from alder.catalog.field_types import column_name, quote, single_sql_type
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
-from leaf.engine.projection import TABLE, engine_names, projection
-from leaf.format.buffers import single_array
-from leaf.kernels.grouping import Unsupported
+from leaf.engine.projection import TABLE, engine_names, is_stored, projection
+from leaf.format.buffers import converted, single_array
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
+from leaf.scan.threads import ScanThreads
+from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import SelectedRows, selected_table, stored_column
 
+T = TypeVar("T")
+R = TypeVar("R")
+PARALLEL_ROWS_MIN: Final = 1 << 19
 _PLAIN_TAGS: Final = frozenset({"string", "int", "bool", "float", "timestamp", "date"})
 _RESULT: Final = "result"
 Rows = NDArray[np.intp]
@@ -59,7 +64,7 @@ class RowValue:
         texts = tuple(binding.SerializeToString(deterministic=True) for binding in bindings)
         self.key: Final = texts, sql, self.zone
         """Equal for values that mean the same."""
-        self.stored: Final = _stored_column(bindings[0]) if len(bindings) == 1 else None
+        self.stored: Final = plain_column(bindings[0]) if len(bindings) == 1 else None
         """The one stored column that the only binding's column is; None if there is none."""
 
     @property
@@ -84,6 +89,13 @@ class ReadContext:
     keyed: bool
     cancellation: Cancellation
     builds: bool = False
+    threads: ScanThreads | None = None
+
+    def map(self, call: Callable[[T], R], items: Sequence[T], rows: int) -> list[R]:
+        """Calls a function for each item, on all cores if the items have many ``rows`` in all."""
+        if self.threads is None or self.builds or rows < PARALLEL_ROWS_MIN:
+            return list(map(call, items))
+        return list(self.threads.in_order(partial(copy_context().run, call, one) for one in items))
 
 
 class ValueReader:
@@ -100,7 +112,7 @@ class ValueReader:
         plan = projection(value.bindings, {}, context.keyed)
         nothing = plan.needs.schema().empty_table()
         nothing = nothing.rename_columns(engine_names(nothing.num_columns))
-        return self._run(nothing, plan.sql, value, context).type
+        return self.run(nothing, plan.sql, value, context).type
 
     def stored_codes(
         self, shard_part: ShardPart, value: RowValue
@@ -116,6 +128,11 @@ class ValueReader:
     ) -> pa.Array:
         """The value of each of the rows (None: all)."""
         selected = SelectedRows(shard_part.data, rows)
+        coded = self.stored_codes(shard_part, value) if value.sql and rows is None else None
+        if coded is not None:
+            results = self.of_terms(value, coded[0], context)
+            if pa.types.is_primitive(results.type):
+                return results.take(coded[1])
         if value.stored is not None:
             array = self._stored(selected, value.stored)
             return self.evaluated(value, array, context) if value.sql else array
@@ -124,15 +141,18 @@ class ValueReader:
             raise Unsupported
         table = selected_table(selected, shard_part.streams, plan.needs)
         table = table.rename_columns(engine_names(table.num_columns))
-        return self._run(table, plan.sql, value, context)
+        return self.run(table, plan.sql, value, context)
 
     def _stored(self, selected: SelectedRows, name: str) -> pa.Array:
-        segment, kind = selected.part, column_type(name)
-        whole = selected.rows is None and isinstance(segment, Segment) and segment.has(name)
-        plain = pa.types.is_int64(kind) or pa.types.is_timestamp(kind)
-        if whole and plain and isinstance(segment, Segment):
-            return segment.uncached(name)
-        return single_array(stored_column(selected, name))
+        segment = selected.part
+        is_whole = selected.rows is None and column_type(name) != pa.string()
+        if is_whole and isinstance(segment, Segment) and segment.is_narrow(name):
+            return converted(segment.whole(name), column_type(name))
+        return _joined(stored_column(selected, name))
+
+    def of_terms(self, value: RowValue, terms: pa.Array, context: ReadContext) -> pa.Array:
+        """The value's expression for NULL, and then for each term of its column's dictionary."""
+        return self.evaluated(value, pa.chunked_array([pa.nulls(1, terms.type), terms]), context)
 
     def evaluated(
         self, value: RowValue, column: pa.Array | pa.ChunkedArray, context: ReadContext
@@ -140,27 +160,39 @@ class ValueReader:
         """The value's expression over values of its only column, which is a stored one."""
         (name,) = engine_names(1)
         sql = f"SELECT {name} AS {quote(value.bindings[0].name)} FROM {TABLE}"
-        return self._run(pa.table({name: column}), sql, value, context)
+        return self.run(pa.table({name: column}), sql, value, context)
 
-    def _run(
+    def run(
         self, physical: pa.Table, projection_sql: str, value: RowValue, context: ReadContext
     ) -> pa.Array:
+        """Evaluates a value for each row of a table. Raises Unsupported if that fails."""
         sql = f"SELECT {value.expression} AS {_RESULT} FROM rows"
         try:
             result = self._engine.run(
                 physical, projection_sql, sql, context.cancellation, zone=value.zone
             )
         except AlderError as error:
-            if error.reason in {Reason.DEADLINE, Reason.CORRUPT}:
+            if error.reason in {Reason.DEADLINE, Reason.CORRUPT, Reason.INTERNAL}:
                 raise
-            raise Unsupported from error
+            raise Unsupported(
+                "an expression failed, perhaps on a row that is filtered out"
+            ) from error
         if result.num_rows != physical.num_rows:
             raise Unsupported
-        return single_array(result.column(_RESULT))
+        return _joined(result.column(_RESULT))
 
 
-def _stored_column(binding: leaf_pb2.ColumnBinding) -> str | None:
+def _joined(column: pa.ChunkedArray) -> pa.Array:
+    if column.num_chunks > 1 and column.nbytes >= 1 << 31:
+        raise Unsupported("a column is too large for one array")
+    return single_array(column)
+
+
+def plain_column(binding: leaf_pb2.ColumnBinding) -> str | None:
+    """The stored column that has a binding's values without any conversion, if there is one."""
     tags = binding.types
+    if binding.path == "_time" and not is_stored(binding):
+        return "_time"
     if len(tags) != 1 or binding.overflow or tags[0] not in _PLAIN_TAGS:
         return None
     plain = single_sql_type(tags[0]) == binding.sql_type

@@ -1,0 +1,130 @@
+"""Loads the compiled loops into this process, and has them compiled first if necessary.
+
+No query waits for either: until the loops are loaded, their callers use numpy. The object file is
+cached for each user, processor and version of the loops.
+"""
+
+import ctypes
+import hashlib
+import logging
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final
+
+import numpy as np
+
+from leaf.compiled import source
+
+logger = logging.getLogger(__name__)
+_COMPILE_S_MAX: Final = 600
+_DIGEST_BYTES: Final = 32
+
+
+class Library:
+    """The compiled loops of a process. Thread-safe."""
+
+    def __init__(self) -> None:
+        self.functions: dict[Hashable, Callable[..., int]] = {}
+        """By loop and the types of its arrays. It is empty until the loops are loaded."""
+        self._started = threading.Lock()
+        self._engines: list[object] = []  # They own the memory of the code.
+
+    def load_in_background(self) -> None:
+        """Starts to load the loops, unless that has been tried before."""
+        if self._started.acquire(blocking=False):
+            threading.Thread(target=self._try_to_load, name="leaf-loops", daemon=True).start()
+
+    def load(self) -> None:
+        """Loads the loops. Raises OSError, ImportError or SubprocessError."""
+        llvm, path = _llvm(), cache_path()
+        if read(path) is None:
+            # With -P, modules in the server's working directory are not imported.
+            command = [sys.executable, "-P", "-m", "leaf.compiled.compiler"]
+            environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])}
+            subprocess.run(
+                command, env=environment, check=True, capture_output=True, timeout=_COMPILE_S_MAX
+            )
+        if (code := read(path)) is None:
+            raise OSError(f"{path} is missing or damaged")
+        llvm.check_jit_execution()
+        engine = llvm.create_mcjit_compiler(llvm.parse_assembly(""), target_machine())
+        engine.add_object_file(llvm.ObjectFileRef.from_data(code))
+        engine.finalize_object()
+        self._engines.append(engine)
+        for loop, signatures in source.POINTER_TYPES.items():
+            for names in signatures:
+                integers = [ctypes.c_int64] * (loop.__code__.co_argcount - len(names))
+                kind = ctypes.CFUNCTYPE(ctypes.c_int64, *[ctypes.c_void_p] * len(names), *integers)
+                address = engine.get_function_address(source.symbol(loop, names))
+                self.functions[loop, *map(np.dtype, names)] = kind(address)
+
+    def _try_to_load(self) -> None:
+        try:
+            self.load()
+        except (OSError, ImportError, subprocess.SubprocessError) as error:
+            logger.warning(
+                "large queries run slower, because the compiled loops can't be loaded (%s); "
+                "`python -m leaf.compiled.compiler` shows the cause",
+                error,
+            )
+
+
+LIBRARY: Final = Library()
+
+
+def cache_path() -> Path:
+    """The path of the object file, in a directory that only this user can write. Raises OSError."""
+    llvm = _llvm()
+    texts = [Path(__file__).with_name(name).read_bytes() for name in ("source.py", "compiler.py")]
+    target = llvm.llvm_version_info, llvm.get_process_triple(), _processor()
+    name = f"loops-{hashlib.sha256(repr((texts, target)).encode()).hexdigest()[:24]}.o"
+    home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    for folder in Path(home, "alder-loops"), Path(tempfile.gettempdir(), f"alder-{os.getuid()}"):
+        with suppress(OSError):
+            if folder.is_absolute() and _is_private(folder):
+                return folder / name
+    raise OSError("there is no private cache directory; set XDG_CACHE_HOME to a writable one")
+
+
+def read(path: Path) -> bytes | None:
+    """The code in an object file; None if the file is missing or damaged."""
+    data = path.read_bytes() if path.exists() else b""
+    code = data[_DIGEST_BYTES:]
+    return code if hashlib.sha256(code).digest() == data[:_DIGEST_BYTES] else None
+
+
+def target_machine() -> Any:
+    """LLVM's description of this machine."""
+    llvm = _llvm()
+    llvm.initialize_native_target()
+    llvm.initialize_native_asmprinter()
+    target = llvm.Target.from_triple(llvm.get_process_triple())
+    return target.create_target_machine(*_processor(), opt=3, jit=True)
+
+
+def _is_private(folder: Path) -> bool:
+    """Creates a directory. False if another user could put code there, or this user can't."""
+    folder.mkdir(0o700, parents=True, exist_ok=True)
+    status = folder.lstat()
+    is_own = status.st_uid == os.getuid() and not status.st_mode & 0o022
+    return is_own and os.access(folder, os.W_OK)
+
+
+def _processor() -> tuple[str, str]:
+    llvm = _llvm()
+    try:
+        return llvm.get_host_cpu_name(), llvm.get_host_cpu_features().flatten()
+    except RuntimeError:  # LLVM can't list the features on every platform.
+        return "", ""
+
+
+def _llvm() -> Any:
+    """Imports LLVM late, because a server with only small collections never needs it."""
+    return import_module("llvmlite.binding")

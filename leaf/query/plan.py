@@ -1,0 +1,112 @@
+"""The physical plan of a fragment: which operators run it, and why. Planning reads no data.
+
+All operators give the same rows, so a plan only decides what a result costs. Some facts are known
+only from the data, such as how many rows an index leaves. So an operator may pass the fragment on
+to the next one. The last operator of a plan can run any fragment.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from alder.v1 import leaf_pb2
+from leaf.query.model import FragmentMode
+
+TOP_N_ROWS_MIN: Final = 1 << 15
+"""Fewer rows are sorted in less time than the search for the first ones takes."""
+LOOKUP_ROWS_MAX: Final = 1 << 15
+"""For more rows of a shard's segments, starting DuckDB costs little beside reading them."""
+WHOLE_ROWS_MAX: Final = 1 << 15
+"""Up to this many rows are handed over whole, because an index lookup would cost more."""
+PICKED_SHARE: Final = 8
+"""Picking more than 1/N of the rows costs more than handing over all of them."""
+
+
+class Operator(StrEnum):
+    """The operators, with their names in EXPLAIN ANALYZE."""
+
+    ESTIMATE = "estimate"
+    TOP_N = "top-N"
+    LOOKUP = "direct lookup"
+    STORED_PARTIALS = "stored partials"
+    KERNELS = "kernels"
+    HANDOVER = "handover"
+    ENGINE = "DuckDB"
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """An operator and the reason for it. A lookup reads at most ``rows_max`` rows per shard."""
+
+    operator: Operator
+    reason: str
+    rows_max: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Statistics:
+    """What is known about the shards of a fragment before anything is read.
+
+    ``has_new_types``: a column may have values of a type that the aggregator did not know.
+    ``is_joined``: the fragment also reads another collection's shards on this leaf.
+    """
+
+    rows: int
+    has_stored_partials: bool = False
+    has_new_types: bool = False
+    is_joined: bool = False
+
+
+def physical_plan(
+    fragment: leaf_pb2.Fragment, statistics: Statistics, mode: FragmentMode
+) -> list[Step]:
+    """The operators for a fragment, in the order in which they run."""
+    if fragment.HasField("estimate"):
+        return [Step(Operator.ESTIMATE, "only the number of rows is needed")]
+    if statistics.has_new_types:
+        return [Step(Operator.ENGINE, "every row is checked for values of a new type")]
+    if fragment.inputs or statistics.is_joined:
+        return [Step(Operator.ENGINE, "the fragment joins tables")]
+    last = Step(Operator.ENGINE, "runs any fragment over a scan")
+    if mode.hands_over:
+        last = Step(Operator.HANDOVER, "the aggregator is in this process and reads the scan")
+    if fragment.HasField("selection"):
+        return [*_for_selection(fragment, statistics.rows, mode), last]
+    return [*_for_aggregation(fragment, statistics, mode), last]
+
+
+def accepts_any_rows(fragment: leaf_pb2.Fragment) -> bool:
+    """True for a LIMIT without ORDER BY: any rows that match are a correct result."""
+    selection = fragment.selection
+    return selection.HasField("limit") and not selection.orders
+
+
+def _for_selection(fragment: leaf_pb2.Fragment, rows: int, mode: FragmentMode) -> Iterator[Step]:
+    selection = fragment.selection
+    is_top_n = selection.orders and selection.limit > 0 and rows >= TOP_N_ROWS_MIN
+    if is_top_n:
+        yield Step(Operator.TOP_N, "ORDER BY with LIMIT needs only the first rows")
+    if not mode.point_lookup:
+        return
+    if accepts_any_rows(fragment):
+        yield Step(Operator.LOOKUP, "LIMIT accepts the first matches", LOOKUP_ROWS_MAX)
+    elif not mode.hands_over:
+        if is_top_n or fragment.terms or (rows <= LOOKUP_ROWS_MAX and not selection.orders):
+            yield Step(Operator.LOOKUP, "few rows may be left", LOOKUP_ROWS_MAX)
+    elif is_top_n or (fragment.terms and rows > WHOLE_ROWS_MAX):
+        rows_max = min(LOOKUP_ROWS_MAX, rows // PICKED_SHARE)
+        yield Step(Operator.LOOKUP, "few rows may be left", rows_max)
+
+
+def _for_aggregation(
+    fragment: leaf_pb2.Fragment, statistics: Statistics, mode: FragmentMode
+) -> Iterator[Step]:
+    calls = fragment.aggregation.aggregates
+    counts = calls and all(c.function == "count_star" and not c.HasField("filter") for c in calls)
+    if mode.point_lookup and counts and fragment.terms and not fragment.aggregation.keys:
+        yield Step(Operator.LOOKUP, "an index may have the count", LOOKUP_ROWS_MAX)
+    if mode.memoise and fragment.partial_aggregate and statistics.has_stored_partials:
+        yield Step(Operator.STORED_PARTIALS, "an accelerated view has this aggregation")
+    if mode.kernels and fragment.HasField("aggregation") and not fragment.key_filters:
+        yield Step(Operator.KERNELS, "the aggregates are counts, sums, averages or extremes")

@@ -1,0 +1,145 @@
+"""Prepares fragments: derives everything that does not depend on the rows, and caches it.
+
+Fragments that differ only in their constants share the SQL and the readers for their columns.
+"""
+
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Final, cast
+
+import pyarrow as pa
+
+from alder.catalog import members
+from alder.catalog.schema import Schema
+from alder.v1 import leaf_pb2
+from leaf.engine.input_tables import engine_inputs
+from leaf.engine.projection import Projection, projection, watched_columns, with_members
+from leaf.format.buffers import single_array
+from leaf.scan.checks import Check, key_check, term_checks
+from leaf.scan.conditions import conditions
+from leaf.scan.lookup_values import BoundColumn
+from leaf.scan.row_filter import RowCondition, RowFilter
+from leaf.scan.row_values import ReadContext, ValueReader
+from leaf.scan.unsupported import Unsupported
+from leaf.segment.page_cache import PageCache
+from leaf.snapshot.partial_cache import fingerprint
+
+_CACHE_BYTES: Final = 16 << 20
+_ENTRY_BYTES: Final = 16 << 10
+_EXPANSION: Final = 8
+"""A prepared fragment takes about this many times the memory of its message."""
+
+
+class InputColumns:
+    """The input columns of a fragment, resolved against the schemas of some shards."""
+
+    def __init__(
+        self, bindings: Sequence[leaf_pb2.ColumnBinding], schemas: Sequence[Schema], keyed: bool
+    ) -> None:
+        self._schemas = schemas  # Their ids are in the cache key, so they must stay alive.
+        self.keyed: Final = keyed
+        self.bindings: Final = bindings
+        self.by_name: Final = {one.name: one for one in bindings}
+        paths = {path for one in bindings for path in (one.path, members.field_path(one.path))}
+        self.fields: Final = {
+            path: frozenset[str]().union(*(one.fields.get(path, ()) for one in schemas))
+            for path in paths
+        }
+        self.watched: Final = watched_columns(bindings, self.fields)
+        self._readers: dict[str, BoundColumn] = {}
+
+    @cached_property
+    def projection(self) -> Projection:
+        """How DuckDB reads the columns. Raises AlderError(INVALID_ARGUMENT)."""
+        return projection(self.bindings, self.fields, self.keyed)
+
+    def reader(self, name: str) -> BoundColumn:
+        """Reads a column without DuckDB. Raises Unsupported."""
+        if name not in self._readers:
+            if (binding := self.by_name.get(name)) is None:
+                raise Unsupported
+            tags = binding.types if members.is_member(binding.path) else self.fields[binding.path]
+            self._readers[name] = BoundColumn(binding, tags, self.keyed)
+        return self._readers[name]
+
+
+class PreparedFragment:
+    """A fragment, ready to run over any rows. Raises AlderError: INVALID_ARGUMENT, LIMIT."""
+
+    def __init__(
+        self, fragment: leaf_pb2.Fragment, columns: InputColumns, input_bytes_max: int
+    ) -> None:
+        self.fragment: Final = fragment
+        self.columns: Final = columns
+        self.inputs: Final = engine_inputs(fragment, input_bytes_max)
+        self.terms: Final = conditions(fragment)
+
+    @cached_property
+    def name(self) -> bytes:
+        """The name under which the fragment's partials are cached."""
+        return fingerprint(self.fragment, self.columns.keyed)
+
+    @cached_property
+    def term_checks(self) -> Sequence[Check] | None:
+        """Checks of the index terms, if these are the whole WHERE and none needs DuckDB."""
+        fragment = self.fragment
+        if not fragment.terms_exact or len(self.terms) < len(fragment.terms):
+            return None
+        return term_checks(self.terms, with_members(self.columns.bindings), self.columns.keyed)
+
+    def row_filter(self, reader: ValueReader, context: ReadContext) -> RowFilter:
+        """Creates the filter for one run."""
+        fragment, by_name, checks = self.fragment, self.columns.by_name, []
+        for one, keys in zip(
+            fragment.key_filters, self.inputs[len(fragment.inputs) :], strict=True
+        ):
+            values = single_array(cast(pa.Table, keys.physical).column(0))
+            if one.column in by_name and (check := key_check(by_name[one.column], values)):
+                checks.append(check)
+        own, complete = self._conditions
+        complete = complete and len(checks) == len(fragment.key_filters)
+        return RowFilter(checks, own, complete, reader, context)
+
+    @cached_property
+    def _conditions(self) -> tuple[list[RowCondition], bool]:
+        fragment, columns = self.fragment, self.columns
+        aggregates = fragment.HasField("aggregation")
+        # The filter drops whole documents, so the columns of elements are left to DuckDB.
+        flat = {one.name for one in fragment.columns if members.is_member(one.path)}
+        found = [
+            RowCondition.of(one, columns.by_name, fragment.time_zone, columns.keyed)
+            for one in (fragment.aggregation.conditions if aggregates else fragment.conditions)
+            if flat.isdisjoint(one.value.columns)
+        ]
+        complete = (aggregates or fragment.conditions_complete) and not flat
+        return sorted(found, key=RowCondition.cost), complete
+
+
+class PreparedFragments:
+    """The cache of prepared fragments. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._cache = PageCache(_CACHE_BYTES)
+
+    def get(
+        self, fragment: leaf_pb2.Fragment, schemas: Sequence[Schema], keyed: bool, bytes_max: int
+    ) -> PreparedFragment:
+        """Prepares a fragment for shards with these schemas. ``bytes_max`` limits its tables."""
+        scope, data = (keyed, *map(id, schemas)), fragment.SerializeToString()
+
+        # Messages are copied, because a part of a request keeps the whole request in memory.
+        def prepare() -> PreparedFragment:
+            shape = leaf_pb2.Fragment(columns=fragment.columns)
+            columns = self._cache.get_or_load(
+                (shape.SerializeToString(), scope),
+                lambda: InputColumns(list(shape.columns), schemas, keyed),
+                lambda _: _size_bytes(shape),
+            )
+            return PreparedFragment(leaf_pb2.Fragment.FromString(data), columns, bytes_max)
+
+        key = data, scope, bytes_max
+        return self._cache.get_or_load(key, prepare, lambda _: _size_bytes(fragment))
+
+
+def _size_bytes(fragment: leaf_pb2.Fragment) -> int:
+    return _ENTRY_BYTES + _EXPANSION * fragment.ByteSize()
