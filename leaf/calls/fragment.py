@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
@@ -32,7 +32,7 @@ from leaf.calls.activity import Activity
 from leaf.calls.input_builds import InputBuilds
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
-from leaf.calls.result_cache import CachedResult
+from leaf.calls.result_cache import CachedResult, CachedTables
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.kernels.runner import Kernels
 from leaf.kernels.top_groups import RequestedGroups
@@ -49,6 +49,8 @@ from leaf.snapshot.spellings import StoredSpellings
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
+_TABLES_SHARE: Final = 8
+"""Cached tables share memory with the page cache, and keep at most 1/N of its size alive."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +84,7 @@ class FragmentCalls:
 
     def __post_init__(self) -> None:
         self._builds = InputBuilds(self.shards)
+        self._tables = CachedTables(self.settings.cache_bytes // _TABLES_SHARE)
 
     async def close(self) -> None:
         """Ends the work that fragments have started in the background."""
@@ -244,7 +247,8 @@ class FragmentCalls:
         views, *others = ({key[1]: shards[key].view for key in part.keys} for part in parts)
         self.activity.note(request)
         cached = CachedResult(self.tools.partials, request, views.values())
-        if (known := cached.get()) is not None:
+        known = cached.get() or (self._tables.get(request, views.values()) if unfinished else None)
+        if known is not None:
             return respond(known, started_s)
         joined = None
         if others:
@@ -282,6 +286,7 @@ class FragmentCalls:
 
         response, result = await in_turn(self.workers, answer, timeout_s)
         cached.offer(result)
+        self._tables.offer(request, list(views.values()), result)
         if result.build is not None:
             self._builds.add(
                 (*shards, fragment.sql, fragment.time_zone), list(shards.items()), result.build

@@ -37,7 +37,10 @@ def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb
 def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
     """Wraps a fragment's result for a caller in this process, without copying the table."""
     trailer, table = _trailer(result, started_s), result.table
-    answer = FragmentAnswer(table, trailer, table.nbytes, result.projection, result.fixed)
+    # Exact sizes cost a call for each chunk, and whole columns have nothing else in their buffers.
+    is_whole = result.fixed and sum(one.rows for one in result.fixed) == len(table)
+    size_bytes = table.get_total_buffer_size() if is_whole else table.nbytes
+    answer = FragmentAnswer(table, trailer, size_bytes, result.projection, result.fixed)
     final_scans = result.final_scans
     if result.stream is None or final_scans is None:
         return answer

@@ -1,19 +1,26 @@
-"""Caches the small results of aggregates for as long as their shards don't change.
+"""Serves repeated fragments on the event loop, for as long as their shards don't change.
 
 Many viewers of a dashboard send the same fragments. Even if all partials are cached, it takes
 longer to hand such a fragment to a thread and merge them than to do the rest of the query.
 
 A result is kept only if it was made of cached partials alone. So it is as deterministic as they
 are, and its scan statistics also hold for a repetition.
+
+The same goes for a small table that is handed over whole, such as a dimension of a join. That is
+the fragment's input, so it is cached with partials off too.
 """
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
+
+import pyarrow as pa
 
 from alder.contract.arrow_ipc import SMALL_BYTES
+from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2
 from leaf.query.model import FragmentResult
-from leaf.snapshot.partial_cache import PartialCache
+from leaf.snapshot.partial_cache import ENTRY_BYTES, PartialCache
 from leaf.snapshot.view import ShardView
 
 
@@ -30,9 +37,9 @@ class CachedResult:
         self, cache: PartialCache, request: leaf_pb2.FragmentRequest, views: Iterable[ShardView]
     ) -> None:
         self._cache = cache
-        self._key = _key(request)
-        # A cut is not enough: a redrive adds rows at positions that the shard has already passed.
-        self._rows_read = (request.at.SerializeToString(), *(view.number for view in views))
+        is_cached = request.fragment.HasField("aggregation") and not request.no_memoised_partials
+        self._key = _key(request) if is_cached else b""
+        self._rows_read = _rows_read(request, views)
 
     def get(self) -> FragmentResult | None:
         """The result of the same request over the same snapshots, if it is cached."""
@@ -53,11 +60,58 @@ class CachedResult:
             self._cache.put(self._key, entry, size_bytes + len(self._key))
 
 
+class CachedTables:
+    """The tables that were handed over whole. All requests for a column share one entry for it."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._cache: LruCache[Hashable, Any] = LruCache(bytes_max)
+
+    def get(
+        self, request: leaf_pb2.FragmentRequest, views: Iterable[ShardView]
+    ) -> FragmentResult | None:
+        """The table for the same request over the same snapshots, if it is cached."""
+        entry: _Entry | None = self._cache.get(_key(request))
+        if entry is None or entry.rows_read != _rows_read(request, views):
+            return None
+        columns = self._cache.get_all(_column_keys(entry.result))
+        if any(column is None for column in columns):
+            return None
+        table = pa.Table.from_arrays(columns, schema=entry.result.table.schema)
+        return replace(entry.result, table=table)
+
+    def offer(
+        self, request: leaf_pb2.FragmentRequest, views: Sequence[ShardView], result: FragmentResult
+    ) -> None:
+        """Caches a result if it consists of whole segments and chunks of live tails."""
+        table = result.table
+        if not result.fixed or sum(one.rows for one in result.fixed) < len(table):
+            return
+        # With pages read, the scan statistics would not hold for a repetition.
+        if not any(scan.pages_read for scan in result.scans) and (key := _key(request)):
+            for name, column in zip(_column_keys(result), table.columns, strict=True):
+                size_bytes = ENTRY_BYTES + column.get_total_buffer_size()
+                self._cache.put(name, column, size_bytes, owner=views[0])
+            empty = pa.Table.from_batches([], table.schema)
+            entry = _Entry(
+                _rows_read(request, views), replace(result, table=empty, final_scans=None)
+            )
+            self._cache.put(key, entry, ENTRY_BYTES + 2 * len(key), owner=views[0])
+
+
+def _column_keys(result: FragmentResult) -> list[Hashable]:
+    rows = tuple(one.name for one in result.fixed)
+    return [(rows, column) for column in result.fixed[0].columns]
+
+
+def _rows_read(request: leaf_pb2.FragmentRequest, views: Iterable[ShardView]) -> tuple[object, ...]:
+    # A cut is not enough: a redrive adds rows at positions that the shard has already passed.
+    return request.at.SerializeToString(), *(view.number for view in views)
+
+
 def _key(request: leaf_pb2.FragmentRequest) -> bytes:
     """Identifies a request, apart from its cut and its sender. Empty if it is never cached."""
     fragment = request.fragment
-    has_tables = fragment.inputs or fragment.key_filters or request.groups.keys
-    if request.no_memoised_partials or has_tables or not fragment.HasField("aggregation"):
+    if fragment.inputs or fragment.key_filters or request.groups.keys:
         return b""
     shared = leaf_pb2.FragmentRequest()
     shared.CopyFrom(request)

@@ -84,6 +84,10 @@ class RowSet:
         """The intersection of the two sets."""
         if self._ranged and not other._ranged:
             return other.intersected(self)
+        if other._ranged and self.bits is not None and len(other.begins):
+            begin, end = int(other.begins[0]) // 8, -(-int(other.ends[-1]) // 8)
+            inside = of_bits(self.bits[begin:end]).rows() + 8 * begin
+            return of_numbers(inside.astype(np.uint32)).intersected(other)
         if other._ranged and not self._ranged:
             numbers = self.rows().astype(np.uint32) if self.numbers is None else self.numbers
             begins, ends = (

@@ -158,7 +158,7 @@ def _candidates(
         if left is not None and left <= 0:
             break
         selected, exact = shard.candidates(task.selected)
-        exact = exact and shard.decides(fragment)
+        exact = exact and shard.terms_decide
         if left is not None and exact:
             selected = selected.between(0, left)
             left -= selected.rows_count

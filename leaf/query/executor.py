@@ -69,7 +69,9 @@ def run_fragment(
     prepared = tools.prepared.get(fragment, schemas, keyed, tools.input_bytes_max)
     if except_at is None and prepared.columns.projection.needs.causes:
         raise invalid("only rows that changed between two cuts have causes")
-    filtering = Filtering(prepared.terms, keyed, mode.excluded_indexes, cancellation)
+    filtering = Filtering(
+        prepared.terms, keyed, mode.excluded_indexes, cancellation, prepared.terms_decide
+    )
     context = ReadContext(prepared.columns.fields, keyed, cancellation, threads=tools.threads)
     others: list[ShardAtCut] = []
     with counting_reads() as counts:

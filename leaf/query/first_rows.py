@@ -109,12 +109,12 @@ def keep_first_rows(
     column, selection, context = _ordering_column(fragment), fragment.selection, row_filter.context
     if column is None:
         raise Unsupported("the first sort key is not a column of numbers or times")
-    if not row_filter.complete and not all(shard.decides(fragment) for shard in shards):
+    if not row_filter.complete and not all(shard.terms_decide for shard in shards):
         raise Unsupported("a condition needs DuckDB")
     if fragment.terms and not _more_may_match(shards, selection.limit):
         return
     first = _First(selection.limit, selection.orders[0].descending, len(selection.orders) == 1)
-    search = _Search(fragment, column, first, row_filter, context, tools)
+    search = _Search(column, first, row_filter, context, tools)
     tasks = [
         (first.best_of(_bounds(task, column)), shard, task)
         for shard in shards
@@ -141,7 +141,6 @@ class _Search:
     ``zones`` is the number of zones to scan next. It grows for as long as more rows are needed.
     """
 
-    fragment: leaf_pb2.Fragment
     column: str
     first: _First
     row_filter: RowFilter
@@ -152,7 +151,7 @@ class _Search:
     def of_task(self, shard: ShardAtCut, task: ScanTask) -> Iterator[_Found]:
         """Yields the rows of a task that may be needed. Raises Unsupported."""
         candidates, exact = shard.filter.matching(task.selected)
-        exact = exact and shard.decides(self.fragment)
+        exact = exact and shard.terms_decide
         needs = self.row_filter.needs
         plan = Projection("", replace(needs, stored=(self.column, *needs.stored)), (), "")
         for selected in self._best_zones_first(candidates):

@@ -16,7 +16,7 @@ from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import Projection, engine_names
 from leaf.query.model import FragmentResult
-from leaf.query.plan import PICKED_SHARE, WHOLE_ROWS_MAX, accepts_any_rows
+from leaf.query.plan import PICKED_SHARE, TABLE_ROWS_MAX, WHOLE_ROWS_MAX, accepts_any_rows
 from leaf.query.scan import Scan
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import row_bytes
@@ -24,9 +24,10 @@ from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, whole_table
 
-TABLE_ROWS_MAX: Final = 1 << 20
 TABLE_BYTES_MAX: Final = 64 << 20
-"""The limits for a collection, and for its needed columns, to be handed over as a table."""
+"""The limit for the needed columns of a collection to be handed over as a table."""
+_RANGE_SHARE: Final = 8
+"""Rows that lie within 1/N of a segment are picked, because the other pages need no decoding."""
 
 
 class _Kind(IntEnum):
@@ -71,13 +72,13 @@ def as_table(
             if isinstance(selected.part, Segment):
                 picked = selected if tiny else shard.candidates(selected)[0]
                 shard.rows_candidate += selected.part.rows if tiny else 0
-                if picked.rows_count * PICKED_SHARE <= selected.part.rows:
+                if _is_worth_picking(picked):
                     selected = picked
             shard.rows_scanned += selected.rows_count
             if selected.rows_count:
                 found.append(_read(shard, selected, plan.needs))
     found.sort(key=lambda rows: rows.kind)
-    table = pa.concat_tables([plan.needs.schema().empty_table(), *(rows.table for rows in found)])
+    table = pa.concat_tables([rows.table for rows in found] or [plan.needs.schema().empty_table()])
     named = table.rename_columns(engine_names(table.num_columns))
     fixed = _fixed(found, table.column_names)
     return FragmentResult(named, projection=plan.select_list, fixed=fixed)
@@ -86,7 +87,9 @@ def as_table(
 def as_stream(scan: Scan, plan: Projection, cancellation: Cancellation) -> FragmentResult:
     """Hands over a scan that has not read any column yet."""
     stream = _HandedOver(scan, cancellation)
-    return FragmentResult(scan.schema.empty_table(), projection=plan.select_list, stream=stream)
+    return FragmentResult(
+        pa.Table.from_batches([], scan.schema), projection=plan.select_list, stream=stream
+    )
 
 
 class _HandedOver:
@@ -104,6 +107,13 @@ class _HandedOver:
 
     def interrupt(self) -> None:
         self._cancellation.cancel()
+
+
+def _is_worth_picking(selected: SelectedRows) -> bool:
+    rows, total = selected.rows, selected.part.rows
+    if rows is None:
+        return False
+    return len(rows) * PICKED_SHARE <= total or int(rows[-1] - rows[0]) * _RANGE_SHARE <= total
 
 
 def _read(shard: ShardAtCut, selected: SelectedRows, needs: ColumnNeeds) -> _Rows:

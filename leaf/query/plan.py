@@ -19,8 +19,10 @@ LOOKUP_ROWS_MAX: Final = 1 << 15
 """For more rows of a shard's segments, starting DuckDB costs little beside reading them."""
 WHOLE_ROWS_MAX: Final = 1 << 15
 """Up to this many rows are handed over whole, because an index lookup would cost more."""
-PICKED_SHARE: Final = 8
-"""Picking more than 1/N of the rows costs more than handing over all of them."""
+TABLE_ROWS_MAX: Final = 1 << 20
+"""A collection with up to this many rows may be handed over as a table, which DuckDB caches."""
+PICKED_SHARE: Final = 512
+"""Picking more than 1/N of the rows of such a table costs more than DuckDB's scan of all."""
 
 
 class Operator(StrEnum):
@@ -95,7 +97,8 @@ def _for_selection(fragment: leaf_pb2.Fragment, rows: int, mode: FragmentMode) -
         if is_top_n or fragment.terms or (rows <= LOOKUP_ROWS_MAX and not selection.orders):
             yield Step(Operator.LOOKUP, "few rows may be left", LOOKUP_ROWS_MAX)
     elif is_top_n or (fragment.terms and rows > WHOLE_ROWS_MAX):
-        rows_max = min(LOOKUP_ROWS_MAX, rows // PICKED_SHARE)
+        is_table = rows <= TABLE_ROWS_MAX and not (is_top_n or fragment.key_filters)
+        rows_max = rows // PICKED_SHARE if is_table else LOOKUP_ROWS_MAX
         yield Step(Operator.LOOKUP, "few rows may be left", rows_max)
 
 

@@ -1,10 +1,8 @@
 """Point lookup: reads the few rows that are left, and compares their values without DuckDB.
 
 To set up DuckDB costs more than to compare a few rows. This runs fragments that only select or
-count rows by simple conditions. Indexes may leave rows that don't match, so all conditions are
-compared again. Only to count rows nothing is read, if an index says that its count is exact (I3). A
-condition on `_id` need not be compared where rows were found by their row ids, because an id is a
-row id as text.
+count rows by simple conditions. Indexes may leave rows that don't match, so the conditions are
+checked again, unless the indexes are exact (I3). An exact count needs no row to be read.
 
 Whatever may differ from SQL is refused before any row is returned: NaN in a sort key, casts that
 may fail, too many rows. DuckDB then runs the fragment.
@@ -28,12 +26,12 @@ from leaf.engine.projection import (
 from leaf.format.buffers import single_array
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.document_objects import is_object, objects_at
-from leaf.query.index_filter import CandidateRows, IndexScope
+from leaf.query.index_filter import CandidateRows
 from leaf.query.plan import accepts_any_rows
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_filter import ShardFilter
 from leaf.rows.row_ids import Streams
-from leaf.scan.checks import TAGS, AnyElement, Check, IdCheck
+from leaf.scan.checks import TAGS, AnyElement, Check
 from leaf.scan.list_reads import whole_batch
 from leaf.scan.lookup_values import BoundColumn, flat_rows
 from leaf.scan.row_filter import RowFilter
@@ -93,8 +91,8 @@ class _Lookup:
         self._filter = row_filter
         self._flat = columns.projection.needs if unnested_path(columns.bindings) else None
         self._accepts_any_rows = accepts_any_rows(fragment)
-        checks = None if fragment.key_filters else prepared.term_checks
-        self._terms_decide = checks is not None
+        checks = prepared.term_checks
+        self._terms_decide = prepared.terms_decide
         if checks is None:
             conditions = row_filter.conditions
             if not row_filter.complete or not all(one.checks for one in conditions):
@@ -189,13 +187,10 @@ class _Lookup:
     ) -> SelectedRows:
         """The rows of a part that meet all conditions; with a limit, the first ones."""
         selected, checks = task.selected, self._checks
-        if candidates is not None:
-            if min(candidates.count, selected.rows_count) > shard.rows_max and limit is None:
-                raise Unsupported(_TOO_MANY)
-            selected = selected.narrowed(candidates.rows)
-            if candidates.rows is not None and self._terms_decide:
-                checks = [one for one in checks if not _is_decided(one, shard.filter.scope)]
-        elif limit is None:
+        count = 0 if candidates is None else min(candidates.count, selected.rows_count)
+        if count > shard.rows_max and limit is None:
+            raise Unsupported(_TOO_MANY)
+        if candidates is not None or limit is None:
             selected, exact = shard.filter.matching(selected)
             checks = [] if exact and self._terms_decide else checks
         if limit is None or selected.rows_count <= limit:
@@ -281,8 +276,3 @@ class _Lookup:
         )
         places = np.asarray(order).astype(np.int64)
         return places[: selection.limit] if selection.HasField("limit") else places
-
-
-def _is_decided(check: Check, scope: IndexScope) -> bool:
-    """True for a condition on ids, if the segment found its rows by exactly these ids."""
-    return isinstance(check, IdCheck) and scope.row_ids_of(check.condition) is not None

@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from alder.catalog import members
 from alder.catalog.schema import Schema
+from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
 from leaf.engine.input_tables import engine_inputs
 from leaf.engine.projection import Projection, projection, watched_columns, with_members
@@ -72,6 +73,13 @@ class PreparedFragment:
         self.fragment: Final = fragment
         self.columns: Final = columns
         self.inputs: Final = engine_inputs(fragment, input_bytes_max)
+        if not all(one.column in columns.by_name for one in fragment.key_filters):
+            raise invalid("a key filter of the fragment names a column that the fragment lacks")
+        filters = zip(fragment.key_filters, self.inputs[len(fragment.inputs) :], strict=True)
+        self._keys = [
+            (columns.by_name[one.column], single_array(cast(pa.Table, keys.physical).column(0)))
+            for one, keys in filters
+        ]
         self.terms: Final = conditions(fragment)
 
     @cached_property
@@ -82,22 +90,29 @@ class PreparedFragment:
     @cached_property
     def term_checks(self) -> Sequence[Check] | None:
         """Checks of the index terms, if these are the whole WHERE and none needs DuckDB."""
-        fragment = self.fragment
-        if not fragment.terms_exact or len(self.terms) < len(fragment.terms):
+        if self.fragment.key_filters or not self.terms_decide:
             return None
         return term_checks(self.terms, with_members(self.columns.bindings), self.columns.keyed)
 
+    @cached_property
+    def terms_decide(self) -> bool:
+        """True if a row that meets all index terms also passes the WHERE and the key filters."""
+        fragment = self.fragment
+        if not fragment.key_filters:
+            return fragment.terms_exact and len(self.terms) == len(fragment.terms)
+        listed = {one.path: list(one.values) for one in self.terms if one.operator == "in"}
+        for binding, keys in self._keys:
+            values = listed.get(binding.path, [])
+            if not values or len(values) != len(keys) or values != keys.to_pylist():
+                return False
+        own, complete = self._conditions
+        return complete and all(one.terms and {*one.terms} <= {*self.terms} for one in own)
+
     def row_filter(self, reader: ValueReader, context: ReadContext) -> RowFilter:
         """Creates the filter for one run."""
-        fragment, by_name, checks = self.fragment, self.columns.by_name, []
-        for one, keys in zip(
-            fragment.key_filters, self.inputs[len(fragment.inputs) :], strict=True
-        ):
-            values = single_array(cast(pa.Table, keys.physical).column(0))
-            if one.column in by_name and (check := key_check(by_name[one.column], values)):
-                checks.append(check)
+        checks = [check for binding, keys in self._keys if (check := key_check(binding, keys))]
         own, complete = self._conditions
-        complete = complete and len(checks) == len(fragment.key_filters)
+        complete = complete and len(checks) == len(self._keys)
         return RowFilter(checks, own, complete, reader, context)
 
     @cached_property

@@ -37,6 +37,8 @@ class Filtering:
     keyed: bool
     excluded_indexes: frozenset[str]
     cancellation: Cancellation
+    decides: bool = False
+    """True if every row that meets the conditions is in the fragment's input."""
 
 
 class ShardAtCut:
@@ -59,6 +61,7 @@ class ShardAtCut:
         self.number = number
         self.view = view
         self.stored = stored
+        self.terms_decide = filtering.decides
         scope = IndexScope(
             view.schema.fields, filtering.keyed, view.streams, filtering.excluded_indexes
         )
@@ -79,11 +82,6 @@ class ShardAtCut:
         self.access_paths: dict[str, None] = {}
         self.rows_candidate = self.rows_scanned = self.segments_pruned = 0
         self._pages_read = self._pages_cached = 0
-
-    def decides(self, fragment: leaf_pb2.Fragment) -> bool:
-        """True if the conditions that the index filter knows are the fragment's whole WHERE."""
-        is_exact = fragment.terms_exact and not fragment.key_filters
-        return is_exact and len(self.filter.wanted) == len(fragment.terms)
 
     def candidates(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:
         """The rows that indexes leave, and whether all of them surely meet the index conditions.

@@ -110,7 +110,7 @@ class Part:
         return self.once(("members", field), lambda: self.data.members(field))
 
     def batches(self, rows: Rows | None, row_bytes: int) -> Iterator["Batch"]:
-        """Divides ascending rows (None: all) into batches that each lie within one span."""
+        """Divides ascending rows (None: all) into batches within one span each, unless few."""
         size = SPAN_ROWS_MAX
         while size > PAGE_ROWS and size * row_bytes > BATCH_BYTES_MAX:
             size //= 2
@@ -120,7 +120,7 @@ class Part:
                 Batch(self, range(at, min(at + size, total))) for at in range(0, total, size)
             )
             return
-        few = len(rows) <= PAGE_ROWS // 2
+        few = len(rows) <= size // 2
         for own in [rows] if few else np.split(rows, rows.searchsorted(range(size, total, size))):
             if len(own):
                 first, end = int(own[0]), int(own[-1]) + 1

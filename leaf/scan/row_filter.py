@@ -24,7 +24,7 @@ from leaf.engine.projection import Projection, engine_names, projection, reads_l
 from leaf.format.buffers import true_mask
 from leaf.scan.batches import Batch, row_bytes
 from leaf.scan.checks import Check, Comparison, Mask, TermMatches, mask_by_terms, term_checks
-from leaf.scan.conditions import conditions
+from leaf.scan.conditions import Condition, conditions
 from leaf.scan.list_reads import record_batch
 from leaf.scan.row_values import ReadContext, RowValue, ValueReader
 from leaf.scan.unsupported import Unsupported
@@ -39,10 +39,11 @@ _SAVED_ROW_BYTES_MIN: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class RowCondition:
-    """A condition, and the checks that are together equivalent to it, if there are any."""
+    """A condition, and the checks and the index terms that are equivalent to it, if any."""
 
     value: RowValue
     checks: Sequence[Check]
+    terms: Sequence[Condition] = ()
 
     @classmethod
     def of(
@@ -60,7 +61,7 @@ class RowCondition:
         terms = conditions(leaf_pb2.Fragment(columns=value.bindings, terms=message.terms))
         if len(terms) < len(message.terms) or any(map(reads_lists, value.bindings)):
             return cls(value, ())
-        return cls(value, term_checks(terms, value.bindings, keyed) or ())
+        return cls(value, term_checks(terms, value.bindings, keyed) or (), terms)
 
     def cost(self) -> tuple[bool, bool, bool]:
         """A sort key that puts the cheapest conditions first."""

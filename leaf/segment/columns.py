@@ -25,10 +25,12 @@ from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
 from leaf.format.shredding import value_type
 from leaf.format.zonemap import joined_zone
 from leaf.segment.blocks import SegmentBlocks
+from leaf.segment.read_counts import may_evict
 
 SPAN_ROWS_MAX: Final = 1 << 17
 _SPAN_PAGES_MAX: Final = 512
 """Bounds the memory of a span of long values."""
+_WHOLE_ROWS_MAX: Final = 1 << 21
 _LOOKUP_ROWS_MAX: Final = 48
 """Up to this many rows are always read one by one."""
 _ROWS_PER_PAGE_FEW: Final = 16
@@ -83,6 +85,8 @@ class ColumnPages:
             return [self._compact_rows(name, np.asarray(rows))]
         if first == last:
             return [self._of_span(name, first * size, rows)]
+        if not isinstance(rows, range) and self._is_scattered(name, rows):
+            return [_picked(self.whole(name), rows, 0)]
         begins = range(first * size, (last + 1) * size, size)
         parts: Sequence[Rows | range]
         if isinstance(rows, range):
@@ -130,6 +134,15 @@ class ColumnPages:
     def has_whole(self, name: str) -> bool:
         """True if :meth:`whole` need not decode anything."""
         return name in self._whole_keys and self._blocks.is_cached(self._whole_keys[name])
+
+    def _is_scattered(self, name: str, rows: Rows) -> bool:
+        """True if rows of a narrow column lie in so many pages that all of it would be decoded."""
+        meta = self._columns[name]
+        if 2 * (rows[-1] - rows[0]) < meta.rows or meta.rows > _WHOLE_ROWS_MAX or not may_evict():
+            return False
+        touched = np.diff(rows.searchsorted(np.arange(meta.pages + 1) * meta.page_rows))
+        is_dense = np.count_nonzero(touched) * _TOUCHED_SHARE >= meta.pages
+        return bool(is_dense and self.compact_bytes(name))
 
     def _cached_whole(self, name: str) -> pa.Array | None:
         return self._blocks.get_cached(self._whole_keys[name]) if self.has_whole(name) else None

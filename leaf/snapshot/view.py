@@ -22,7 +22,7 @@ _REPLICAS: Final = itertools.count()
 _SNAPSHOTS: Final = itertools.count()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, weakref_slot=True)
 class ShardView:
     """An immutable snapshot of a shard.
 

@@ -1,6 +1,5 @@
 """Grouping, dictionaries and states against plain Python."""
 
-import itertools
 from collections import Counter
 from collections.abc import Callable, Sequence
 from decimal import Decimal
@@ -12,12 +11,10 @@ import pytest
 import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.kernels import numbering
-from leaf.kernels.filters import CodeFilter, _rows_in_range, _term_mask
 from leaf.kernels.global_dictionaries import Dictionaries, GlobalDictionary
 from leaf.kernels.grouping import (
     CodePartial,
@@ -35,6 +32,7 @@ from leaf.kernels.numbering import counts_of, numbered_values, used_terms
 from leaf.kernels.ranking import ranking_of
 from leaf.kernels.states import State, state_of, values_of
 from leaf.kernels.top_groups import top_groups
+from leaf.scan.checks import Comparison, TermMatches
 from leaf.scan.unsupported import Unsupported
 
 SIZES = (4, 1000)
@@ -134,51 +132,16 @@ def test_slots_of_narrow_numbers_under_masks(
             assert told == ([truth] if any(kept) or not keyed else [])
 
 
-def lookup_of(truth: list[bool], codes: NDArray[np.integer]) -> CodeFilter:
-    return CodeFilter(
-        lambda: codes, lambda: bool((codes[1:] >= codes[:-1]).all()), np.asarray(truth), 0.5
-    )
-
-
 @given(
     st.lists(st.booleans(), min_size=1, max_size=300),
     st.lists(st.integers(0, 299), max_size=60),
 )
 def test_codes_are_marked_as_their_truth_says(truth: list[bool], codes: list[int]) -> None:
-    for kind in (np.uint8, np.uint16, np.int32):
-        fitting = [code % min(len(truth), 256) for code in codes]
-        lookup = lookup_of(truth, np.asarray(fitting, dtype=kind))
-        assert lookup.mask_of(None).tolist() == [truth[code] for code in fitting]
-        rows = np.arange(0, len(codes), 2)
-        assert lookup.mask_of(rows).tolist() == [truth[code] for code in fitting[::2]]
-
-
-@given(
-    st.lists(st.booleans(), min_size=1, max_size=9),
-    st.lists(st.integers(0, 8), max_size=40),
-    st.booleans(),
-    st.lists(st.booleans(), min_size=9, max_size=9),
-    st.sampled_from([np.uint8, np.uint16, np.int32]),
-)
-def test_rows_in_the_order_of_their_codes_are_a_range(
-    truth: list[bool],
-    codes: list[int],
-    ordered: bool,
-    other: list[bool],
-    kind: type[np.integer],
-) -> None:
-    fitting = [code % len(truth) for code in codes]
-    fitting = sorted(fitting) if ordered else fitting
-    row_range = lookup_of(truth, np.asarray(fitting, dtype=kind)).row_range()
-    one_run = len([run for run, _ in itertools.groupby(truth) if run]) == 1
-    assert (row_range is not None) == (one_run and fitting == sorted(fitting))
-    if row_range is not None:
-        met = [row for row, code in enumerate(fitting) if truth[code]]
-        assert _rows_in_range(row_range, []).tolist() == met
-        also = lookup_of(other, np.asarray(codes, dtype=kind))
-        assert _rows_in_range(row_range, [also]).tolist() == [
-            row for row in met if other[codes[row]]
-        ]
+    for kind in (pa.int8(), pa.int16(), pa.int32()):
+        fitting = [code % min(len(truth), 128) for code in codes]
+        for null in (False, True):
+            found = TermMatches(np.asarray(truth), null).mask(pa.array([*fitting, None], kind))
+            assert found.tolist() == [*(truth[code] for code in fitting), null]
 
 
 @given(ROWS)
@@ -395,10 +358,9 @@ def test_numbers_compare_as_in_plain_python(
     """In whatever width they are held, also with constants that the width can't hold."""
     values = [one % 100 if small and one is not None else one for one in values]
     asked = wanted if operator == "in" else wanted[:1]
-    term = leaf_pb2.Term(path="n", operator=operator, values_json=[str(one) for one in asked])
-    column = values_of(pa.array(values, pa.int64())).narrowed()
+    column = pa.array(values, pa.int8() if small else pa.int64())
     expected = [one is not None and PYTHON[operator](one, asked) for one in values]
-    assert _term_mask(column, term).tolist() == expected
+    assert Comparison("n", operator, tuple(asked)).of(column).tolist() == expected
 
 
 @given(

@@ -238,15 +238,14 @@ def test_what_an_engine_must_decide_is_left_to_it(
             assert sorted(map(repr, rows_of(found))) == sorted(map(repr, rows_of(expected)))
             return directly
 
-        assert await looked_up("select n from c where n > 0")
+        for where in ["where n > 0", "where f > 0", "where kind like 'c%'", ""]:
+            assert await looked_up(f"select n from c {where}")
         for sql in [
-            "select n from c where f > 0",
             "select n from c where kind = 'a' order by f, n limit 100",
             "select n from c where kind = 'a' and n > few",
             "select odd from c where kind = 'a'",
             "select n from c where odd = 5",
-            "select n from c where kind like 'c%'",
-            "select n from c",
+            "select n from c where kind like '%c'",
             "select kind, count(*) from c where n = 3 group by 1",
             "select n from c where kind = 'a' order by n nulls first limit 9",
         ]:
