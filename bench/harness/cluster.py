@@ -18,9 +18,14 @@ STOP_S_MAX: Final = 30
 def cluster(folder: Path, leaves: int, target: str = "") -> Iterator[str]:
     """Starts a cluster and yields its aggregator's address. Stops all nodes on exit."""
     folder.mkdir(parents=True, exist_ok=True)
-    controller, target = _address(), target or _address()
-    roles = [("controller", controller), *(("leaf", _address()) for _ in range(leaves))]
-    roles += [("tailer", _address()), ("aggregator", target)]
+    # A restarted cluster keeps its addresses, or the first queries would go to the old ones.
+    saved = folder / "addresses"
+    if not saved.exists():
+        saved.write_text(" ".join(_address() for _ in range(leaves + 2)))
+    controller, tailer, *others = saved.read_text().split()
+    target = target or _address()
+    roles = [("controller", controller), *(("leaf", address) for address in others)]
+    roles += [("tailer", tailer), ("aggregator", target)]
     with ExitStack() as stack:
         for number, (role, listen) in enumerate(roles):
             values = {

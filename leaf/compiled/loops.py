@@ -1,13 +1,15 @@
-"""Operations on arrays that use a compiled loop if it is loaded, and numpy otherwise.
+"""Operations on arrays that use a compiled loop if it is loaded, and else numpy or Arrow.
 
 A compiled loop runs without the interpreter's lock, and reads narrow integers without first
 converting them. All functions raise IndexError for an index that is too large.
 """
 
+import secrets
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import numpy as np
+import pyarrow as pa
 from numpy.typing import NDArray
 
 from leaf.compiled import source
@@ -16,8 +18,8 @@ from leaf.compiled.library import LIBRARY
 Array = NDArray[Any]
 ROWS_MIN: Final = 1 << 12
 """For fewer rows, numpy is done before a compiled loop has started."""
-_LOADING_ROWS_MIN: Final = 1 << 17
-"""The loops are loaded when an operation first has this many rows."""
+_SEED: Final = secrets.randbits(63) | 1
+"""It is secret, so that nobody can write keys that all fall into one slot of a hash table."""
 
 
 def count_by_group(groups: Array, size: int) -> NDArray[np.int64]:
@@ -58,15 +60,66 @@ def take(values: Array, indexes: Array) -> Array:
     return taken if is_done else values.take(indexes)
 
 
+def dictionary_encode(values: pa.Array) -> pa.DictionaryArray:
+    """Like Arrow's function, which is slow for many distinct values because its table grows."""
+    is_string = values.type == pa.string()
+    fits = is_string or values.type == pa.int64() or pa.types.is_timestamp(values.type)
+    if (
+        not (fits and LIBRARY.functions)
+        or not ROWS_MIN <= len(values) - values.null_count < 1 << 30
+    ):
+        return values.dictionary_encode()
+    present = values.drop_null() if values.null_count else values
+    numbered = _numbered_strings(present) if is_string else _numbered(_buffer(present, "u8", 0))
+    if numbered is None:
+        return values.dictionary_encode()
+    codes, firsts = numbered
+    if values.null_count:
+        nulls, spread = np.asarray(values.is_null()), np.zeros(len(values), np.int32)
+        spread[~nulls] = codes
+        codes = pa.array(spread, mask=nulls)
+    return pa.DictionaryArray.from_arrays(codes, present.take(firsts), safe=False)
+
+
+def _numbered(keys: Array) -> tuple[Array, Array] | None:
+    """The number of each row's key, and the first row of each key."""
+    rows, bits = len(keys), (len(keys) * 3 // 2).bit_length()
+    codes, firsts = np.empty(rows, np.int32), np.empty(rows, np.int32)
+    arrays = [codes, firsts, np.zeros(1 << bits, np.int32), keys]
+    found = _call(source.number, arrays, rows, bits, _SEED)
+    return None if found is None else (codes, firsts[:found])
+
+
+def _numbered_strings(values: pa.Array) -> tuple[Array, Array] | None:
+    """Numbers strings by their hashes; None if different strings have the same hash."""
+    rows, offsets = len(values), _buffer(values, "i4", 1)
+    data, hashes = np.frombuffer(values.buffers()[2] or b"", np.uint8), np.empty(rows, np.uint64)
+    is_hashed = _run(source.hash_strings, [hashes, data, offsets], rows, len(data))
+    if not is_hashed or (numbered := _numbered(hashes)) is None:
+        return None
+    codes, firsts = numbered
+    differ = _call(source.strings_differ, [data, offsets, take(firsts, codes)], rows)
+    return numbered if differ == 0 else None
+
+
+def _buffer(values: pa.Array, kind: str, extra: int) -> Array:
+    begin = values.offset * np.dtype(kind).itemsize
+    return np.frombuffer(values.buffers()[1], kind, len(values) + extra, begin)
+
+
 def _run(loop: Callable[..., int], arrays: Sequence[Array], *integers: int) -> bool:
-    """Runs a compiled loop over its last array. Returns False if numpy has to do the work."""
-    if arrays[-1].size < ROWS_MIN:
-        return False
+    return arrays[-1].size >= ROWS_MIN and _call(loop, arrays, *integers) is not None
+
+
+def _call(loop: Callable[..., int], arrays: Sequence[Array], *integers: int) -> int | None:
+    """The result of a compiled loop; None if there is none for such arrays."""
     function = LIBRARY.functions.get((loop, *[array.dtype for array in arrays]))
-    if function is None and arrays[-1].size >= _LOADING_ROWS_MIN:
-        LIBRARY.load_in_background()
     if function is None or not all(one.flags.c_contiguous and one.flags.aligned for one in arrays):
-        return False
-    if function(*[array.ctypes.data for array in arrays], *integers) < 0:
+        return None
+    if (result := function(*map(_address, arrays), *integers)) < 0:
         raise IndexError(f"an index is out of range in the loop {loop.__name__}")
-    return True
+    return result
+
+
+def _address(array: Array) -> int:
+    return array.ctypes.data

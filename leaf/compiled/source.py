@@ -8,8 +8,11 @@ from the data, and returns -1 for a bad one. Tests also run these functions as p
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+import numpy as np
+
 Pointer = Any
 PREFIX: Final = "alder"
+_MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
 _INDEXES: Final = ("uint8", "uint16", "int32")
 _VALUES: Final = ("int8", "int16", "int32", "int64", "float64")
 
@@ -86,6 +89,69 @@ def take(taken: Pointer, values: Pointer, indexes: Pointer, rows: int, size: int
     return 0
 
 
+def number(
+    codes: Pointer, firsts: Pointer, slots: Pointer, keys: Pointer, rows: int, bits: int, seed: int
+) -> int:
+    """Numbers the distinct keys, notes the first row of each, and returns their count.
+
+    ``slots`` is a hash table with linear probing, of more than ``rows`` zeros. An entry is one more
+    than the first row of its key.
+    """
+    found, last = 0, (1 << bits) - 1
+    for row in range(rows):
+        key = keys[row]
+        mixed = np.uint64(key) * np.uint64(seed)
+        mixed = (mixed ^ (mixed >> np.uint64(32))) * _MIXER
+        slot = np.int64(mixed >> np.uint64(64 - bits))
+        while slots[slot] and keys[slots[slot] - 1] != key:
+            slot = (slot + 1) & last
+        if slots[slot]:
+            codes[row] = codes[slots[slot] - 1]
+        else:
+            slots[slot], codes[row], firsts[found] = row + 1, found, row
+            found += 1
+    return found
+
+
+def hash_strings(hashes: Pointer, data: Pointer, offsets: Pointer, rows: int, size: int) -> int:
+    """Hashes strings, eight bytes at a time. ``size`` is the length of their data."""
+    for row in range(rows):
+        at, end = np.int64(offsets[row]), np.int64(offsets[row + 1])
+        if not 0 <= at <= end <= size:
+            return -1
+        mixed = np.uint64(end - at) * _MIXER
+        while at < end:
+            word = np.uint64(0)
+            if at + 8 <= end:
+                for byte in range(8):  # LLVM turns this into one load.
+                    word |= np.uint64(data[at + byte]) << np.uint64(8 * byte)
+            else:
+                for byte in range(end - at):
+                    word |= np.uint64(data[at + byte]) << np.uint64(8 * byte)
+            mixed = (mixed ^ word) * _MIXER
+            mixed = (mixed ^ (mixed >> np.uint64(32))) * _MIXER
+            at += 8
+        hashes[row] = mixed
+    return 0
+
+
+def strings_differ(data: Pointer, offsets: Pointer, others: Pointer, rows: int) -> int:
+    """1 if any string differs from the one in row ``others[row]``. Offsets must be valid."""
+    differences = np.uint8(0)
+    for row in range(rows):
+        other = others[row]
+        if not 0 <= other < rows:
+            return -1
+        length = offsets[row + 1] - offsets[row]
+        if length != offsets[other + 1] - offsets[other]:
+            return 1
+        for byte in range(length if other != row else 0):
+            differences = np.uint8(
+                differences | data[offsets[row] + byte] ^ data[offsets[other] + byte]
+            )
+    return 1 if differences else 0
+
+
 _REDUCED: Final = [
     ("float64" if value == "float64" else "int64", index, value)
     for index in _INDEXES[1:]
@@ -98,6 +164,9 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     minimum: _REDUCED,
     maximum: _REDUCED,
     count_in_rows: [("int64", "uint8")],
+    number: [("int32", "int32", "int32", "uint64")],
+    hash_strings: [("uint64", "uint8", "int32")],
+    strings_differ: [("uint8", "int32", "int32")],
     take: [(value, value, index) for value in _INDEXES for index in _INDEXES],
 }
 """The element types of the pointers for which each loop is compiled."""

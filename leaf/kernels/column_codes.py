@@ -331,8 +331,8 @@ def _numbered(
     elif parts:
         if sum(part.terms.nbytes for part in parts) >= 1 << 31:
             raise Unsupported("the keys are too large for one dictionary")
-        unique = pa.concat_arrays([part.terms for part in parts]).dictionary_encode()
-        together = dictionary.codes_of(unique.dictionary)[np.asarray(unique.indices)]
+        unique = loops.dictionary_encode(pa.concat_arrays([part.terms for part in parts]))
+        together = loops.take(dictionary.codes_of(unique.dictionary), np.asarray(unique.indices))
     begin = 0
     for part in parts:
         own = together[begin : begin + len(part.terms)]

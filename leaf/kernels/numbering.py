@@ -43,7 +43,7 @@ def numbered_values(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]]:
         near = _numbers_near(column)
         if near is not None:
             return near
-    encoded = column.dictionary_encode()
+    encoded = loops.dictionary_encode(column)
     if not many or len(encoded.dictionary) > TERMS_FEW:
         return encoded.dictionary, _from_one(encoded.indices)
     ordered = encode(encoded)

@@ -83,6 +83,13 @@ class PartialBuilder:
         """Filters some parts, looks up the codes of all their keys together, and groups them."""
         context, rows = self.context, sum(task.shard_part.data.rows for task in tasks)
         found = context.map(self._matching, tasks, rows if self.plan.conditions else 0)
+        uncounted = [
+            (task.shard_part, matches)
+            for task, matches in zip(tasks, found, strict=True)
+            if matches.count == task.shard_part.data.rows and self._lacks_counts(task.shard_part)
+        ]
+        if len(uncounted) > 1:
+            self.codes(0, uncounted)  # One lookup for all is faster than one for each count.
         partials, chosen = [], list[Chosen]()
         for task, matches in zip(tasks, found, strict=True):
             part, known = task.shard_part, None
@@ -117,8 +124,7 @@ class PartialBuilder:
         is_whole = not plan.conditions and task.selected.rows is None
         if task.pruned or (is_whole and self._of_metadata(part)):
             return []
-        counts = is_whole and self._only_counts(part)
-        if counts and columns.has_counts(part, plan.grouped_by[0], self.dictionaries[0], context):
+        if is_whole and self._only_counts(part) and not self._lacks_counts(part):
             return []
         inputs: list[tuple[RowValue, int | str]] = [
             (value, dictionary.scope)
@@ -194,6 +200,12 @@ class PartialBuilder:
             one.state.function == "count_star" and not one.only for one in self.plan.states
         )
         return counts and len(self.plan.grouped_by) == 1 and not shard_part.temporary
+
+    def _lacks_counts(self, shard_part: ShardPart) -> bool:
+        """True if :meth:`_counted` would have to read the key of every row."""
+        return self._only_counts(shard_part) and not self._columns.has_counts(
+            shard_part, self.plan.grouped_by[0], self.dictionaries[0], self.context
+        )
 
     def _counted(self, shard_part: ShardPart) -> CodePartial | None:
         """The partial of all rows, made of their counts per code; None if these don't do."""

@@ -21,6 +21,7 @@ from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.engine.input_tables import filtered_sql
 from leaf.engine.projection import Projection, projection
+from leaf.kernels.plan import is_too_wide
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query import handover
 from leaf.query.kernel_choice import is_selective
@@ -60,12 +61,14 @@ class EngineScan:
         return Scan(parts, self.plan, self.row_filter, self.tools, self.cancellation)
 
     def with_ranges(self, scan: Scan) -> Projection:
-        """The projection, with the ranges of integers if DuckDB can profit from them."""
-        fragment, is_small = self.fragment, scan.rows_max < integer_ranges.ROWS_MIN
-        selects = fragment.HasField("selection") and (
-            fragment.selection.orders or not self.hands_over
+        """The projection, with the ranges of integers for large joins and for many aggregates."""
+        fragment = self.fragment
+        may_be_joined = fragment.HasField("selection") and not fragment.selection.orders
+        is_join = fragment.inputs or (may_be_joined and self.hands_over)
+        pays = scan.rows_max >= integer_ranges.ROWS_MIN and (
+            is_join or is_too_wide(fragment.aggregation)
         )
-        if self.row_filter is None or is_small or selects:
+        if self.row_filter is None or not pays:
             return self.plan
         context = self.row_filter.context
         return projection(fragment.columns, context.fields, context.keyed, scan.integer_bounds())

@@ -47,6 +47,8 @@ ENTRIES_FEW: Final = 1 << 13
 """Up to this many entries of an index are always read."""
 _ROWS_PER_ENTRY: Final = 16
 """Reading and sorting one index entry costs as much as checking this many rows in a scan."""
+_LIST_COST: Final = 32
+"""Decoding and searching a list costs as much as checking this many numbers."""
 _STORED_INDEXES: Final = frozenset(ACCESS_KINDS) - {zones.KIND}
 
 
@@ -140,6 +142,8 @@ def filter_by_indexes(
         if one is not None and not one.count:
             return CandidateRows(one.paths, 0, True, no_rows)
         exact = exact and one is not None and one.exact
+        if one is not None and condition.operator == "has":
+            one = replace(one, unread=one.unread // _LIST_COST)
         indexed += [] if one is None else [one]
     for one in sorted(indexed, key=lambda one: one.count):
         rows_left = segment.rows if rows is None else rows.count

@@ -11,9 +11,11 @@ from enum import Enum
 from math import prod
 from typing import Final
 
+from leaf.compiled.library import LIBRARY
 from leaf.kernels.runner import KernelJob
 from leaf.query.estimate import distinct_values
 from leaf.query.shard_read import ShardAtCut
+from leaf.scan.batches import row_bytes
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
@@ -26,6 +28,7 @@ _SCANNED_SHARE: Final = 4
 _BUILT_FACTOR: Final = 64
 """Bounds the work that is lost if the kernels give up, as a multiple of BUILT_ROWS_MAX."""
 _SELECTIVE_SHARE: Final = 32
+_COPIED_FACTOR: Final = 4
 _GROUPS_FEW: Final = 1 << 16
 _PASS_ROWS_MAX: Final = 1 << 23
 """Above this many rows, a scan of the 1/N that indexes leave beats a pass over cached columns."""
@@ -51,6 +54,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
     if candidates is not None and candidates * _SELECTIVE_SHARE <= rows:
         raise Unsupported("indexes leave few rows")
     missing = job.missing()
+    LIBRARY.load_in_background()
     if not missing.rows:
         return Choice.KERNELS
     if candidates is None:
@@ -58,7 +62,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
         if any(task.pruned for task in job.tasks):
             missing = job.missing()
     built_max = min(BUILT_ROWS_MAX, candidates * _SELECTIVE_SHARE)
-    if missing.rows > built_max and job.fits(missing) and _has_few_groups(shards, job):
+    if missing.rows > built_max and job.fits(missing) and _is_cheap_to_build(job):
         built_max = min(candidates * _SCANNED_SHARE, BUILT_ROWS_MAX * _BUILT_FACTOR)
     if missing.rows <= max(built_max, candidates // _BUILT_SHARE):
         return Choice.KERNELS
@@ -71,14 +75,23 @@ def is_selective(shards: Sequence[ShardAtCut]) -> bool:
     return rows > BUILT_ROWS_MAX and _candidates(shards) * _SELECTIVE_SHARE <= rows
 
 
-def _has_few_groups(shards: Sequence[ShardAtCut], job: KernelJob) -> bool:
-    """False if several keys may combine to about as many groups as there are rows."""
-    keys = job.plan().keys
-    segments = [segment for shard in shards for segment in shard.view.segments]
-    names = (key.stored for key in keys if key.stored and not key.sql)
-    return (
-        len(keys) < 2 or prod(distinct_values(segments, one) or 1 for one in names) <= _GROUPS_FEW
+def _is_cheap_to_build(job: KernelJob) -> bool:
+    """True if building an aggregation's inputs costs about as much time and memory as a scan."""
+    plan, parts = job.plan(), [task.selected.part for task in job.tasks if not task.pruned]
+    segments = [part for part in parts if isinstance(part, Segment)]
+    size_bytes = sum(part.rows * row_bytes(job.projected.needs.stored, part) for part in segments)
+    names = [key.stored for key in plan.grouped_by if key.stored and not key.sql]
+    # Strings without a stored dictionary are copied several times on their way into a shared one.
+    strings = [name for name in names if name.startswith("string:")]
+    copied = sum(
+        s.rows for name in strings for s in segments if s.has(name) and not s.is_coded(name)
     )
+    if size_bytes > job.kernels.codes_bytes or copied > BUILT_ROWS_MAX * _COPIED_FACTOR:
+        return False
+    counts = (
+        distinct_values(segments, str(key.stored)) for key in plan.keys if key.stored in names
+    )
+    return len(plan.keys) < 2 or prod(count or 1 for count in counts) <= _GROUPS_FEW
 
 
 def _candidates(shards: Sequence[ShardAtCut]) -> int:

@@ -135,7 +135,7 @@ class ValueReader:
                 return results.take(coded[1])
         if value.stored is not None:
             array = self._stored(selected, value.stored)
-            return self.evaluated(value, array, context) if value.sql else array
+            return self.evaluated(value, array, context) if value.sql else _joined(array)
         plan = projection(value.bindings, context.fields, context.keyed)
         if plan.watched:
             raise Unsupported
@@ -143,12 +143,12 @@ class ValueReader:
         table = table.rename_columns(engine_names(table.num_columns))
         return self.run(table, plan.sql, value, context)
 
-    def _stored(self, selected: SelectedRows, name: str) -> pa.Array:
+    def _stored(self, selected: SelectedRows, name: str) -> pa.ChunkedArray:
         segment = selected.part
         is_whole = selected.rows is None and column_type(name) != pa.string()
         if is_whole and isinstance(segment, Segment) and segment.is_narrow(name):
-            return converted(segment.whole(name), column_type(name))
-        return _joined(stored_column(selected, name))
+            return pa.chunked_array([converted(segment.whole(name), column_type(name))])
+        return stored_column(selected, name)
 
     def of_terms(self, value: RowValue, terms: pa.Array, context: ReadContext) -> pa.Array:
         """The value's expression for NULL, and then for each term of its column's dictionary."""
