@@ -12,11 +12,10 @@ from typing import Final
 
 from aggregator.binding import ctes as common_tables
 from aggregator.binding import set_operations
-from aggregator.binding.ctes import Cte
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.from_clause import FromClause
 from aggregator.binding.query import Outputs, Query
-from aggregator.binding.scope import Scope
+from aggregator.binding.scope import Cte, Scope
 from aggregator.binding.select import Select
 from aggregator.functions.text_statistics import Statistics
 from aggregator.statement import barriers, instants, tree

@@ -5,34 +5,15 @@ then planned like any subquery, so that conditions and aggregates reach the leav
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping
 from typing import Final
 
-from aggregator.binding.scope import Column, Scope
+from aggregator.binding.scope import Cte, Scope
 from aggregator.statement import tree
 from aggregator.statement.security import is_scan, is_volatile
 
 NESTING_MAX: Final = 16
 """The longest chain of CTEs that is written out. Binding and printing recurse along the chain."""
-
-
-@dataclass(eq=False)
-class Cte:
-    """A CTE and the names that it can see.
-
-    ``depth``: the length of the chain of CTEs that are written out here, or 0 if this one is
-    shared. ``read`` is set for a shared one: it returns the columns under a table alias.
-    """
-
-    entry: tree.Node
-    parent: Scope | None
-    ctes: Mapping[str, "Cte"]
-    depth: int = 0
-    is_simple: bool = False
-    table: str = ""
-    read: Callable[[str], list[Column]] | None = None
-    is_used: bool = False
 
 
 def table_names(node: tree.Node) -> Counter[str]:

@@ -2,12 +2,12 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from aggregator.binding import functions
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import Outputs, Query
-from aggregator.binding.scope import BOUND, Column, Found, Scope, unknown_column
+from aggregator.binding.scope import BOUND, Column, Cte, Found, Scope, unknown_column
 from aggregator.statement import instants, reader_values, tree
 from aggregator.statement.access import key_of, steps
 from aggregator.statement.scope import CLOCK_COLUMNS
@@ -20,9 +20,6 @@ from alder.catalog import paths
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql import text_times
-
-if TYPE_CHECKING:
-    from aggregator.binding.ctes import Cte
 
 _EMPTY_JSON: Final = {"[]": types.list_of(types.NULL), "{}": types.struct_of({})}
 _LITERALS: Final = {
@@ -42,7 +39,7 @@ class BindQuery(Protocol):
     """Binds a query; see :meth:`aggregator.binding.binder.Binder.query`."""
 
     def __call__(
-        self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, "Cte"], closed: bool = False
+        self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, Cte], closed: bool = False
     ) -> Query: ...
 
 

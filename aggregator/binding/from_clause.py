@@ -6,10 +6,10 @@ from typing import Final
 
 from aggregator.binding import pivot
 from aggregator.binding.collections import CollectionTable
-from aggregator.binding.ctes import Cte, only_filters
+from aggregator.binding.ctes import only_filters
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Query, renamed
-from aggregator.binding.scope import Column, Joined, Scope, Table, find_in, unknown_column
+from aggregator.binding.scope import Column, Cte, Joined, Scope, Table, find_in, unknown_column
 from aggregator.statement import published, tree
 from aggregator.statement.scope import Reference
 from aggregator.statement.table_name import TableName

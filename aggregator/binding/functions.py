@@ -3,25 +3,23 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from aggregator.binding import geo_functions, recursion, text_functions
-from aggregator.binding.scope import BOUND, Scope
+from aggregator.binding.query import Outputs
+from aggregator.binding.scope import BOUND, Column, Scope
 from aggregator.functions.allowed import GEO, MATCH, SCORE
 from aggregator.statement import reader_values, tree
 from aggregator.statement.access import key_of
 from aggregator.statement.security import Catalog
 from aggregator.values import coercions, generic_calls, ordering, types
 from aggregator.values.calls import Call
-from aggregator.values.context import element_example
+from aggregator.values.context import Context, element_example
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind
 from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import NULL_TYPE
 from alder.catalog.paths import matching
-
-if TYPE_CHECKING:
-    from aggregator.binding.expressions import Expressions
 
 _LAMBDA_FUNCTIONS: Final = frozenset({"list_transform", "list_filter", "list_reduce"})
 _WITHIN_GROUP: Final = {"mode": 0, "quantile_cont": 1, "quantile_disc": 1}
@@ -29,7 +27,20 @@ _WITHIN_GROUP: Final = {"mode": 0, "quantile_cont": 1, "quantile_disc": 1}
 _INDEX: Final = Value(tree.cast(tree.constant("INTEGER", "1"), "BIGINT"), types.BIGINT)
 
 
-def called(expressions: "Expressions", node: tree.Node, scope: Scope) -> Value:
+class Arguments(Protocol):
+    """Binds the arguments of a call, which may be any expressions."""
+
+    outputs: Outputs
+    context: Context
+
+    def value(self, node: tree.Node, scope: Scope) -> Value: ...
+
+    def column(self, node: tree.Node, scope: Scope) -> Column: ...
+
+    def condition(self, node: tree.Node, scope: Scope) -> tree.Node: ...
+
+
+def called(expressions: Arguments, node: tree.Node, scope: Scope) -> Value:
     """Binds a call. Raises AlderError."""
     if len(node["qualified_name"]["path"]) > 1:
         node = _without_receiver(node)
@@ -59,7 +70,7 @@ def called(expressions: "Expressions", node: tree.Node, scope: Scope) -> Value:
     return generic_calls.called(expressions.context, call)
 
 
-def _described(expressions: "Expressions", node: tree.Node) -> str:
+def _described(expressions: Arguments, node: tree.Node) -> str:
     if any(part.get("type") == BOUND for part in tree.walk(node)):
         return f"{node['function_name']}(…)"
     return expressions.context.parser.expression_text(node)
@@ -70,7 +81,7 @@ class _Builder:
 
     def __init__(
         self,
-        expressions: "Expressions",
+        expressions: Arguments,
         node: tree.Node,
         scope: Scope,
         values: Sequence[Value],
@@ -113,7 +124,7 @@ class _Builder:
         return value
 
 
-def _window(expressions: "Expressions", node: tree.Node, scope: Scope) -> tree.Node:
+def _window(expressions: Arguments, node: tree.Node, scope: Scope) -> tree.Node:
     """The bound PARTITION BY, ORDER BY and frame of a window."""
     context = expressions.context
     partitions = [expressions.value(one, scope) for one in node["partitions"]]
@@ -138,7 +149,7 @@ def _window(expressions: "Expressions", node: tree.Node, scope: Scope) -> tree.N
     return made
 
 
-def _own(expressions: "Expressions", name: str, node: tree.Node, scope: Scope) -> Value:
+def _own(expressions: Arguments, name: str, node: tree.Node, scope: Scope) -> Value:
     """One of Alder's own functions, as plain SQL."""
     parser = expressions.context.parser
 
@@ -161,7 +172,7 @@ def _own(expressions: "Expressions", name: str, node: tree.Node, scope: Scope) -
 
 
 def _macro(
-    expressions: "Expressions", node: tree.Node, values: Sequence[Value], scope: Scope
+    expressions: Arguments, node: tree.Node, values: Sequence[Value], scope: Scope
 ) -> Value | None:
     """Binds one of DuckDB's macros by its definition; None for any other call."""
     name, context = str(node["function_name"]).lower(), expressions.context
@@ -191,7 +202,7 @@ def _substituted(body: tree.Node, values: Mapping[str, Value]) -> tree.Node:
     return tree.replaced(body, "COLUMN_REF", argument)
 
 
-def _with_lambda(expressions: "Expressions", name: str, node: tree.Node, scope: Scope) -> Value:
+def _with_lambda(expressions: Arguments, name: str, node: tree.Node, scope: Scope) -> Value:
     """list_transform, list_filter or list_reduce."""
     context = expressions.context
     first, function, *others = tree.arguments(node)

@@ -5,19 +5,16 @@ means the column. It means the alias if it is a whole ORDER BY term, or if it is
 column is not a group key.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import compress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from aggregator.statement import tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.values.value import Value
 from alder.catalog.paths import matching
 from alder.errors import AlderError, Reason
-
-if TYPE_CHECKING:
-    from aggregator.binding.ctes import Cte
 
 BOUND: Final = "BOUND_VALUE"
 """The type of a node that stands for an expression that is already bound."""
@@ -184,3 +181,21 @@ def unknown_column(tables: Sequence[Table], parts: Sequence[str]) -> AlderError:
         )
     message = f"there is no column {'.'.join(parts)}{where and f' in {where}'}{hint}"
     return AlderError(Reason.UNKNOWN_COLUMN, message)
+
+
+@dataclass(eq=False)
+class Cte:
+    """A CTE and the names that it can see.
+
+    ``depth``: the length of the chain of CTEs that are written out here, or 0 if this one is
+    shared. ``read`` is set for a shared one: it returns the columns under a table alias.
+    """
+
+    entry: tree.Node
+    parent: Scope | None
+    ctes: Mapping[str, "Cte"]
+    depth: int = 0
+    is_simple: bool = False
+    table: str = ""
+    read: Callable[[str], list[Column]] | None = None
+    is_used: bool = False

@@ -8,10 +8,9 @@ from dataclasses import replace
 from functools import cache, partial
 
 from aggregator.binding import recursion
-from aggregator.binding.ctes import Cte
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Outputs, renamed
-from aggregator.binding.scope import Column, Scope, Table
+from aggregator.binding.scope import Column, Cte, Scope, Table
 from aggregator.statement import barriers, instants, tree
 from aggregator.values import casts, coercions, nested, ordering, time_zones, types
 from aggregator.values.types import Kind

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+import numpy as np
 import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -18,7 +19,12 @@ _RANGED: Final = frozenset({"BIGINT", "DATE", "TIMESTAMP"})
 
 def keys_of(column: pa.ChunkedArray) -> pa.Array:
     """The distinct non-NULL values of a column."""
-    return _plain(column).unique().drop_null()
+    plain = _plain(column)
+    if plain.type != pa.int64():
+        return plain.unique().drop_null()
+    # Sorting with vector instructions is several times faster than Arrow's hash table.
+    numbers = np.sort(np.asarray(plain.drop_null()))
+    return pa.array(np.delete(numbers, np.flatnonzero(numbers[1:] == numbers[:-1])))
 
 
 def is_among(column: pa.Array | pa.ChunkedArray, values: pa.Array) -> pa.Array | pa.ChunkedArray:
@@ -40,7 +46,7 @@ def common(keys: Sequence[pa.Array]) -> pa.Array:
     if not pa.types.is_floating(fewest.type):  # Arrow tells 0.0 from -0.0, and SQL does not.
         for other in others:
             fewest = fewest.filter(is_among(fewest, other))
-    return fewest.sort()
+    return pa.array(np.sort(fewest)) if fewest.type == pa.int64() else fewest.sort()
 
 
 def add_filter(fragment: leaf_pb2.Fragment, column: str, keys: pa.Array) -> None:

@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from aggregator.reads import pushdown
+from aggregator.reads.leaf_aggregation import described_value
 from aggregator.statement import tree
 from aggregator.statement.aliases import explicit, unaliased
 from aggregator.statement.syntax import Parser
@@ -155,7 +156,9 @@ def direct_finish(
     return DirectFinish(tuple(columns), tuple(orders), end.offset, end.limit, constants)
 
 
-def selected(columns: Sequence[str], modifiers: Sequence[tree.Node]) -> leaf_pb2.Selection | None:
+def selected(
+    columns: Sequence[str], modifiers: Sequence[tree.Node], parser: Parser
+) -> leaf_pb2.Selection | None:
     """Describes a SELECT's columns, order and limit so that leaves can run it without DuckDB.
 
     Returns None if the SELECT has DISTINCT or OFFSET, or an ORDER BY or LIMIT that is not simple
@@ -173,10 +176,15 @@ def selected(columns: Sequence[str], modifiers: Sequence[tree.Node]) -> leaf_pb2
             continue
         for order in entry["orders"]:
             term = order["expression"]
-            if term.get("type") != "COLUMN_REF" or order["null_order"] not in _NULLS_LAST:
+            if order["null_order"] not in _NULLS_LAST:
                 return None
             descending = order["type"] == "DESCENDING"
-            selection.orders.add(column=term["column_names"][-1], descending=descending)
+            if term.get("type") == "COLUMN_REF":
+                selection.orders.add(column=term["column_names"][-1], descending=descending)
+            elif value := described_value(term, parser):
+                selection.orders.add(value=value, descending=descending)
+            else:
+                return None
     return selection
 
 

@@ -62,7 +62,7 @@ def rows(
     sql, read = parser.to_sql(query), tree.last_names(query)
     made = fragment(bindings, reference, sql, conditions, read)
     describe_conditions(made, conditions, parser, bindings)
-    selection = selected(names, modifiers)
+    selection = selected(names, modifiers, parser)
     if selection is not None:
         made.selection.CopyFrom(selection)
     return Read(reference.collection, reference.table, read_class, made, tuple(columns))

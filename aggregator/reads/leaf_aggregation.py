@@ -13,6 +13,7 @@ from aggregator.reads.index_terms import exact
 from aggregator.reads.member_terms import is_list
 from aggregator.statement import tree
 from aggregator.statement.names import Field
+from aggregator.statement.security import is_volatile
 from aggregator.statement.syntax import Parser
 from alder.v1 import leaf_pb2
 
@@ -58,6 +59,14 @@ def described_conditions(
             continue
         with suppress(_NotSimple):
             yield _condition(node, parser, field_of)
+
+
+def described_value(node: tree.Node, parser: Parser) -> leaf_pb2.RowValue | None:
+    """Describes an expression that leaves may evaluate more than once for a row; else None."""
+    try:
+        return None if is_volatile(node) else _value(node, parser)
+    except _NotSimple:
+        return None
 
 
 def _call(

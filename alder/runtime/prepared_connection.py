@@ -109,5 +109,5 @@ class PreparedConnection:
             raise invalid("the SQL of a fragment must be a SELECT statement")
         # Any other kind of relation has already run, and would return the same rows again.
         if cached and len(sql) <= _CACHED_SQL_MAX and relation.type == "QUERY_RELATION":
-            self._relations.put(key, (dict(self._schemas), relation))
+            self._relations.put(key, (dict(self._schemas), cast(Relation, relation)))
         return cast(Relation, relation)

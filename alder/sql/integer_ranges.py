@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from alder.catalog.field_types import quote
 
-ROWS_MIN: Final = 1 << 18
+ROWS_MIN: Final = 1 << 15
 """A statement that reads fewer rows from each table saves less than the longer SQL costs."""
 _BITS_MAX: Final = 30
 

@@ -291,12 +291,14 @@ class TopGroups(_message.Message):
     def __init__(self, sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., descending: _Optional[bool] = ..., rows: _Optional[int] = ..., result: _Optional[str] = ..., with_null_keys: _Optional[bool] = ...) -> None: ...
 
 class RowOrder(_message.Message):
-    __slots__ = ("column", "descending")
+    __slots__ = ("column", "descending", "value")
     COLUMN_FIELD_NUMBER: _ClassVar[int]
     DESCENDING_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
     column: str
     descending: bool
-    def __init__(self, column: _Optional[str] = ..., descending: _Optional[bool] = ...) -> None: ...
+    value: RowValue
+    def __init__(self, column: _Optional[str] = ..., descending: _Optional[bool] = ..., value: _Optional[_Union[RowValue, _Mapping]] = ...) -> None: ...
 
 class Selection(_message.Message):
     __slots__ = ("columns", "orders", "limit")

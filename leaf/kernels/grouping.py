@@ -159,8 +159,8 @@ def _grouped_by_order(
 ) -> CodePartial:
     combined = combined_codes(keys, sizes).astype(np.int64, copy=False)
     rows = None if kept is None else np.flatnonzero(kept)
-    ordered, order = sorted_pairs(combined if rows is None else combined.take(rows))
-    order = order.astype(np.intp) if rows is None else rows.take(order)
+    ordered, positions = sorted_pairs(combined if rows is None else combined.take(rows))
+    order = positions.astype(np.intp) if rows is None else rows.take(positions)
     starts = run_starts(ordered)
     reduced: tuple[Numbers, ...] = ()
     if slots:
@@ -288,7 +288,7 @@ def _reduced_slots(
     counts = loops.count_by_group(places, size)
     found = np.flatnonzero(counts[1:] != 0) + 1
     by_mask = {id(None): (places, counts.take(found))}
-    reduced = []
+    reduced: list[Numbers] = []
     for slot in slots:
         if slot.valid is not None and id(slot.valid) not in by_mask:
             own = places * slot.valid.view(np.uint8)

@@ -77,13 +77,18 @@ class EngineScan:
         """Runs the fragment over the rows of a scan."""
         tools, fragment = self.tools, self.fragment
         rows = scan if scan.rows_max > INLINE_ROWS_MAX else scan.table(tools.scan_bytes_max)
-        projected = filtered_sql(self.with_ranges(scan).sql, fragment.key_filters)
+        projected, inputs = self.with_ranges(scan).sql, self.inputs
+        if scan.checks_keys(len(fragment.key_filters)):
+            begin = len(fragment.inputs)
+            inputs = [*inputs[:begin], *inputs[begin + len(fragment.key_filters) :]]
+        else:
+            projected = filtered_sql(projected, fragment.key_filters)
         return tools.engine.run(
             rows,
             projected,
             fragment.sql,
             self.cancellation,
-            self.inputs,
+            inputs,
             tools.scan_bytes_max,
             fragment.time_zone,
         )

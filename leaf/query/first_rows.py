@@ -1,6 +1,6 @@
 """Top-N: finds the rows that can come first in an ORDER BY with a LIMIT, so only these are read.
 
-The search scans the first sort column and the columns of the conditions. Segments and chunks of the
+The search scans the first sort key and the columns of the conditions. Segments and chunks of the
 live tail are visited in the order of their bounds, and so are the zones of a segment. Once enough
 rows are known, the value of the last one is a threshold: zones and rows beyond it are skipped
 before any condition is evaluated. A row is left out only if it surely comes later, or if it ties
@@ -12,13 +12,15 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
-from leaf.engine.projection import Projection, unnested_path
+from leaf.engine.projection import Projection, projection, reads_lists, unnested_path
 from leaf.format.buffers import numbers_of, validity
 from leaf.format.zonemap import Zone
 from leaf.kernels.tail_partials import ScanTask
@@ -26,18 +28,20 @@ from leaf.query.model import FragmentTools
 from leaf.query.scan import Scan, ScanPart
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import Batch
-from leaf.scan.checks import Comparison
+from leaf.scan.checks import TAGS, Comparison
 from leaf.scan.row_filter import RowFilter
-from leaf.scan.row_values import ReadContext, plain_column
+from leaf.scan.row_values import ReadContext, RowValue
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import Rows, SelectedRows
 
-_TAGS: Final = frozenset({"int", "float", "timestamp", "date"})
+_TAGS: Final = frozenset({"int", "float", "timestamp", "date", "string"})
+_TIES_MAX: Final = 1 << 12
 _GROWTH: Final = 4
 _ZONES_MAX: Final = 256
 _NO_ROWS: Final[Rows] = np.empty(0, dtype=np.int64)
-Values = NDArray[np.int64] | NDArray[np.float64]
+Values = NDArray[Any]
+"""Integers, floats or Python strings."""
 
 
 @dataclass(slots=True)
@@ -51,7 +55,7 @@ class _First:
     limit: int
     descending: bool
     alone: bool
-    last: float | int | None = None
+    last: Any = None
     values: Values = field(default_factory=lambda: np.empty(0, np.int64))
 
     def add(self, values: Values) -> None:
@@ -62,7 +66,7 @@ class _First:
             both = both[-self.limit :] if self.descending else both[: self.limit]
         self.values = both
         if len(both) == self.limit:
-            self.last = (both.min() if self.descending else both.max()).item()
+            self.last = both.item(both.argmin() if self.descending else both.argmax())
 
     def best_of(self, zone: Zone | None) -> float | int:
         """A value that no row of a zone comes before. None stands for a zone without values."""
@@ -74,7 +78,7 @@ class _First:
 
     def may_need(self, best: float | int) -> bool:
         """False if no row is needed whose value is this or a later one."""
-        if self.last is None:
+        if not isinstance(self.last, int | float):
             return True
         if best == self.last:
             # An infinite bound is an unknown one, behind which there may be a NaN.
@@ -106,15 +110,14 @@ def keep_first_rows(
 
     Raises Unsupported, and AlderError: CORRUPT, DEADLINE.
     """
-    column, selection, context = _ordering_column(fragment), fragment.selection, row_filter.context
-    if column is None:
-        raise Unsupported("the first sort key is not a column of numbers or times")
+    key, selection, context = _sort_key(fragment), fragment.selection, row_filter.context
+    column = "" if key.sql else str(key.stored)
     if not row_filter.complete and not all(shard.terms_decide for shard in shards):
         raise Unsupported("a condition needs DuckDB")
     if fragment.terms and not _more_may_match(shards, selection.limit):
         return
     first = _First(selection.limit, selection.orders[0].descending, len(selection.orders) == 1)
-    search = _Search(column, first, row_filter, context, tools)
+    search = _Search(key, column, first, row_filter, context, tools)
     tasks = [
         (first.best_of(_bounds(task, column)), shard, task)
         for shard in shards
@@ -131,7 +134,7 @@ def keep_first_rows(
         task.selected = SelectedRows(task.selected.part, _NO_ROWS)
     _select(found, first)
     for shard in shards:
-        shard.access_paths[f"order({column.partition(':')[2] or column})"] = None
+        shard.access_paths[f"order({column.partition(':')[2] or column or 'expression'})"] = None
 
 
 @dataclass(slots=True)
@@ -139,8 +142,10 @@ class _Search:
     """Scans for the rows that are better than the threshold, which it improves as it goes.
 
     ``zones`` is the number of zones to scan next. It grows for as long as more rows are needed.
+    ``column`` is the stored column of the sort key, or "" for an expression.
     """
 
+    key: RowValue
     column: str
     first: _First
     row_filter: RowFilter
@@ -153,7 +158,12 @@ class _Search:
         candidates, exact = shard.filter.matching(task.selected)
         exact = exact and shard.terms_decide
         needs = self.row_filter.needs
-        plan = Projection("", replace(needs, stored=(self.column, *needs.stored)), (), "")
+        stored: Sequence[str] = [self.column]
+        if not self.column:
+            stored = projection(
+                self.key.bindings, self.context.fields, self.context.keyed
+            ).needs.stored
+        plan = Projection("", replace(needs, stored=(*stored, *needs.stored)), (), "")
         for selected in self._best_zones_first(candidates):
             parts = [ScanPart(shard, selected, exact)]
             scan = Scan(parts, plan, None, self.tools, self.context.cancellation)
@@ -190,15 +200,22 @@ class _Search:
     def _of_batch(self, task: ScanTask, part: ScanPart, batch: Batch) -> _Found | None:
         first, last = self.first, self.first.last
         operator = (">" if first.descending else "<") + ("" if first.alone else "=")
-        threshold = [] if last is None else [Comparison(self.column, operator, (last,))]
+        threshold = (
+            [] if last is None or not self.column else [Comparison(self.column, operator, (last,))]
+        )
         left, exact = self.row_filter.matching(batch, threshold, part.exact)
         if left is None:
             return None
-        column, rows, nulls = left.compact(self.column), left.numbers(), _NO_ROWS
-        values = numbers_of(column)
+        column, rows, nulls = self._keys(left), left.numbers(), _NO_ROWS
         if column.null_count:
             valid = validity(column)
-            rows, values, nulls = rows[valid], values[valid], rows[~valid]
+            rows, column, nulls = rows[valid], column.drop_null(), rows[~valid]
+        if column.type == pa.string():
+            if not exact:
+                raise Unsupported("a condition needs DuckDB")
+            best = _first_strings(column, first)
+            return _Found(task, rows[best], np.asarray(column.take(best)), nulls, exact)
+        values = numbers_of(column)
         if values.dtype.kind == "i":
             values = values.astype(np.int64, copy=False)
         elif np.isnan(values).any():
@@ -210,6 +227,30 @@ class _Search:
             best = np.flatnonzero(values >= worst if first.descending else values <= worst)
             rows, values, nulls = rows[best], values[best], _NO_ROWS
         return _Found(task, rows, values, nulls, exact)
+
+    def _keys(self, batch: Batch) -> pa.Array:
+        if self.column.startswith("string:"):
+            return batch.column(self.column, pa.string())
+        if self.column:
+            return batch.compact(self.column)
+        values = self.row_filter.values(batch, self.key)
+        # A computed string may have a collation, which Arrow does not know.
+        if values.type not in TAGS or values.type == pa.string():
+            raise Unsupported("the sort key is an expression that is not a number or a time")
+        return values
+
+
+def _first_strings(strings: pa.Array, first: _First) -> Rows:
+    """The ascending indexes of the strings that come first. Raises Unsupported for many ties."""
+    order = "descending" if first.descending else "ascending"
+    if len(strings) <= first.limit:
+        return np.arange(len(strings))
+    best = pc.select_k_unstable(strings, first.limit, [("", order)])
+    if not first.alone:
+        best = pc.indices_nonzero(pc.is_in(strings, strings.take(best)))
+    if len(best) > first.limit + _TIES_MAX:
+        raise Unsupported("too many rows have the same sort key")
+    return np.sort(np.asarray(best, np.int64))
 
 
 def _more_may_match(shards: Sequence[ShardAtCut], limit: int) -> bool:
@@ -233,15 +274,17 @@ def _select(found: Sequence[_Found], first: _First) -> None:
     few rows have a value, all rows that were found are selected.
     """
     last = first.last
-    equal_needed = int(np.count_nonzero(first.values == last))
+    # As a scalar, numpy would drop the trailing NULs of a string.
+    bound = np.asarray([] if last is None else [last], first.values.dtype)
+    equal_needed = 0 if last is None else int(np.count_nonzero(first.values == bound))
     chosen: dict[int, tuple[ScanTask, list[Rows]]] = {}
     for rows in found:
         own = chosen.setdefault(id(rows.task), (rows.task, []))[1]
         if last is None:
             own += [rows.rows, rows.nulls]
             continue
-        before = rows.values > last if first.descending else rows.values < last
-        equal = np.flatnonzero(rows.values == last)
+        before = rows.values > bound if first.descending else rows.values < bound
+        equal = np.flatnonzero(rows.values == bound)
         if first.alone:
             equal = equal[: equal_needed if rows.exact else 0]
             equal_needed -= len(equal)
@@ -251,15 +294,30 @@ def _select(found: Sequence[_Found], first: _First) -> None:
         task.selected = SelectedRows(task.selected.part, np.sort(np.concatenate(own)))
 
 
-def _ordering_column(fragment: leaf_pb2.Fragment) -> str | None:
-    """The stored column of numbers or times by which rows are ordered first."""
-    name = fragment.selection.orders[0].column
-    binding = next((one for one in fragment.columns if one.name == name), None)
-    if binding is None or unnested_path(fragment.columns):
-        return None
-    return plain_column(binding) if _TAGS.issuperset(binding.types) else None
+def _sort_key(fragment: leaf_pb2.Fragment) -> RowValue:
+    """The value by which rows are ordered first. Raises Unsupported if a search does not pay."""
+    order = fragment.selection.orders[0]
+    names = order.value.columns or [order.column]
+    bindings = tuple(one for one in fragment.columns if one.name in names)
+    if (
+        len(bindings) < len(names)
+        or unnested_path(fragment.columns)
+        or any(map(reads_lists, bindings))
+    ):
+        raise Unsupported("the rows are ordered by elements of lists")
+    key = RowValue(bindings, order.value.sql, fragment.time_zone)
+    if not key.sql and not (key.stored and _TAGS.issuperset(bindings[0].types)):
+        raise Unsupported("the sort key is not a column of numbers, times or strings")
+    is_costly = key.sql or bindings[0].sql_type == "VARCHAR"
+    if is_costly and (
+        len(bindings) == len(fragment.columns) or fragment.selection.limit > _TIES_MAX
+    ):
+        raise Unsupported("the search would cost as much as the sort")
+    return key
 
 
 def _bounds(task: ScanTask, column: str) -> Zone | None:
     part = task.shard_part.data
+    if not column:
+        return Zone(part.rows, 0)
     return part.bounds(column) if part.has(column) else None

@@ -20,6 +20,7 @@ from leaf.query.model import FragmentTools
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan import list_reads
 from leaf.scan.batches import Batch, Part, engine_schema, row_bytes
+from leaf.scan.checks import IntegerKeys
 from leaf.scan.row_filter import RowFilter
 from leaf.segment.read_counts import ReadCounts, counting_reads
 from leaf.segment.reader import Segment
@@ -88,6 +89,11 @@ class Scan:
             for one, batch in results:
                 one.shard.rows_scanned += batch.num_rows
                 yield batch
+
+    def checks_keys(self, filters: int) -> bool:
+        """True if the scan applies all of the fragment's key filters, so that DuckDB need not."""
+        checks = self._filter.checks if self._filter else ()
+        return sum(isinstance(one, IntegerKeys) for one in checks) == filters
 
     def integer_bounds(self) -> dict[str, list[object]]:
         """The minima and maxima of the integer columns in all parts."""

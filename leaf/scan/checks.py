@@ -213,7 +213,7 @@ class IdCheck:
         return np.isin(row_ids_of(batch.selected()), wanted)
 
 
-class _IntegerKeys:
+class IntegerKeys:
     """Keeps the rows whose integer or time is a join key.
 
     Keys that lie close together have one flag each. Others share flags by their hashes, and the
@@ -232,6 +232,7 @@ class _IntegerKeys:
         self._size = 2 + (spread if is_close else 1 << bits)
 
     def mask(self, batch: Batch) -> Mask:
+        """True for the rows that have one of the keys."""
         column = batch.compact(self._column)
         numbers = numbers_of(column)
         if len(numbers) <= _SEARCHED_ROWS_MAX and len(self._keys):
@@ -287,7 +288,7 @@ def key_check(binding: leaf_pb2.ColumnBinding, keys: pa.Array) -> Check | None:
         return None
     if keys.type == pa.string():
         return _StringKeys(column, keys)
-    return _IntegerKeys(column, keys) if is_integral(keys.type) else None
+    return IntegerKeys(column, keys) if is_integral(keys.type) else None
 
 
 def term_checks(

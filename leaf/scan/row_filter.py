@@ -113,9 +113,10 @@ class RowFilter:
     def narrowed(self, batch: Batch, columns: Sequence[str]) -> Batch | None:
         """The batch without rows that can't match, where that pays; None if no row is left.
 
-        ``columns`` are those that will be read for the rows that are left.
+        ``columns`` are those that will be read for the rows that are left. Rows that fail a key
+        filter are always removed.
         """
-        left, undecided = self.checked(batch, [*self.checks, *self.conditions], exactly=False)
+        left, undecided = self.checked(batch, [*self.checks, *self.conditions], bool(self.checks))
         others = [one for one in undecided if isinstance(one, RowCondition)]
         if left is None or not others:
             return left
@@ -134,7 +135,9 @@ class RowFilter:
 
         ``known``: all rows of the batch are known to pass the filter.
         """
-        steps = first if known else [*first, *self.checks, *self.conditions]
+        steps: Sequence[Check | RowCondition] = (
+            first if known else [*first, *self.checks, *self.conditions]
+        )
         left, undecided = self.checked(batch, steps)
         others = [one for one in undecided if isinstance(one, RowCondition)]
         is_exact = (known or self.complete) and len(others) == len(undecided)
@@ -165,20 +168,24 @@ class RowFilter:
                 batch, met = batch.narrowed(met), None
         return batch if met is None else _narrowed(batch, met, exactly), undecided
 
+    def values(self, batch: Batch, value: RowValue) -> pa.Array:
+        """Evaluates an expression for each row with DuckDB. Raises Unsupported if that fails."""
+        plan = projection(value.bindings, self.context.fields, self.context.keyed)
+        schema = plan.needs.schema()
+        named = pa.schema(zip(engine_names(len(schema)), schema.types, strict=True))
+        table = pa.Table.from_batches([record_batch(batch, plan.needs, named)])
+        return self.reader.run(table, plan.sql, value, self.context)
+
     def _evaluated(self, batch: Batch, some: Sequence[RowCondition]) -> Mask | None:
         """Which rows meet the conditions according to DuckDB; None if it fails on them."""
         if self._engine_failed:
             return None
-        plan = self._plan(some)
-        schema = plan.needs.schema()
-        named = pa.schema(zip(engine_names(len(schema)), schema.types, strict=True))
-        table = pa.Table.from_batches([record_batch(batch, plan.needs, named)])
         # Only in a WHEN does DuckDB skip the later conditions for a row that fails an earlier one.
         test = " AND ".join(f"({one.value.expression})" for one in some)
         zone = max(one.value.zone for one in some)
-        value = RowValue((), f"CASE WHEN {test} THEN true ELSE false END", zone)
+        value = RowValue(_bindings(some), f"CASE WHEN {test} THEN true ELSE false END", zone)
         try:
-            mask = true_mask(self.reader.run(table, plan.sql, value, self.context))
+            mask = true_mask(self.values(batch, value))
         except Unsupported:
             self._engine_failed = True
             return None
@@ -187,8 +194,11 @@ class RowFilter:
         return mask
 
     def _plan(self, some: Sequence[RowCondition]) -> Projection:
-        bindings = {binding.name: binding for one in some for binding in one.value.bindings}
-        return projection([*bindings.values()], self.context.fields, self.context.keyed)
+        return projection(_bindings(some), self.context.fields, self.context.keyed)
+
+
+def _bindings(some: Sequence[RowCondition]) -> tuple[leaf_pb2.ColumnBinding, ...]:
+    return tuple({binding.name: binding for one in some for binding in one.value.bindings}.values())
 
 
 def _narrowed(batch: Batch, mask: Mask, exactly: bool) -> Batch | None:
