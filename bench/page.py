@@ -22,6 +22,7 @@ machine, versions and command. All figures of a row come from one run. Alder is 
 gRPC, from a client in another process. *Partials* are the cached partial results of sealed
 segments. [Performance](../../docs/performance.md) explains where the time goes and how to measure.
 """
+_MISSED_MAX: Final = 2
 _COLUMNS: Final = ("measure", "Alder", "compared with", "target", "ratio", "")
 
 
@@ -44,7 +45,7 @@ def saved(folder: Path) -> list[Saved]:
 
 def page(rows: Sequence[Saved]) -> str:
     """Renders the rows as Markdown."""
-    return "\n".join([_HEAD, *(_section(one) for one in rows)])
+    return "\n".join([_HEAD, _summary(rows), *(_section(one) for one in rows)])
 
 
 def write(folder: Path) -> None:
@@ -60,6 +61,24 @@ def _read(path: Path) -> Saved:
     ]
     row = Row(record["name"], record["work"], lines, record["notes"], record["errors"])
     return Saved(row, record["finished"], record["seconds"], record["command"], record["machine"])
+
+
+def _summary(rows: Sequence[Saved]) -> str:
+    """One line for each row: how many of its targets are met, and the first that are missed."""
+    header = _table_row(("row", "work", "targets met", "missed (ratio)", "commit"))
+    texts = ["## Summary", "", header, "|---" * 5 + "|"]
+    for one in rows:
+        row = one.row
+        judged = [(line, own) for line in row.lines for own in line.verdicts if own.met is not None]
+        missed = [
+            f"{line.what} {own.target} ({own.value:.3g})" for line, own in judged if not own.met
+        ]
+        met = f"{len(judged) - len(missed)} of {len(judged)}" if judged else "no target"
+        shown = [*missed[:_MISSED_MAX], "and more"] if len(missed) > _MISSED_MAX else missed
+        texts.append(
+            _table_row((row.name, row.work, met, "\n".join(shown), str(one.machine["alder"])))
+        )
+    return "\n".join([*texts, ""])
 
 
 def _section(one: Saved) -> str:

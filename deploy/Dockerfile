@@ -14,7 +14,7 @@ RUN python -m venv /opt/alder && /opt/alder/bin/pip install --no-cache-dir -c co
 FROM python:3.11-slim
 COPY --from=build /opt/alder /opt/alder
 RUN useradd --uid 10001 --user-group --home-dir /data alder && install -d -o alder -g alder /data
-ENV PATH=/opt/alder/bin:$PATH
+ENV PATH=/opt/alder/bin:$PATH XDG_CACHE_HOME=/tmp
 USER 10001:10001
 WORKDIR /data
 EXPOSE 7700

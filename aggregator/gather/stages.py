@@ -35,6 +35,8 @@ Combine = Callable[[str, Sequence[Input]], Awaitable[pa.Table]]
 """Runs a SELECT over gathered tables."""
 KEY_BYTES_MAX: Final = 8 << 20
 """The maximum size of the semi-join filter values that are sent with the request for one table."""
+_NARROWED_FACTOR: Final = 3
+"""Up to this many times SMALL_ROWS are gathered in less time than a broadcast takes."""
 _WIDE_BYTES: Final = 32
 _NARROW_BYTES: Final = 8
 _NARROW: Final = frozenset({"BIGINT", "INTEGER", "DOUBLE", "BOOLEAN", "DATE", "TIMESTAMP"})
@@ -124,7 +126,11 @@ class _StagedGather:
             if not stage:
                 break
             await gather([self._gather_source(self._read(table)) for table in stage])
-        if other is not None and await self._gather_inputs(other):
+        if (
+            other is not None
+            and not await self._gather_narrowed(other)
+            and await self._gather_inputs(other)
+        ):
             plan = other
         reads = {read.table: read for read in plan.reads}
         colocated = {read.joined: read.table for read in plan.reads if read.joined}
@@ -167,6 +173,23 @@ class _StagedGather:
             rows = (self.estimates[read.table] if is_big else self.order.expected(read.table)).rows
         row_bytes = sum(_NARROW_BYTES if one in _NARROW else _WIDE_BYTES for _, one in read.columns)
         return Size(round(rows), row_bytes)
+
+    async def _gather_narrowed(self, other: Plan) -> bool:
+        """Gathers all tables if keys leave so few rows of the largest that no broadcast pays.
+
+        That saves a round trip. Returns false if the table has more rows than expected.
+        """
+        table, *colocated = _stay_on_leaves(other)
+        big, rows_max = self._read(table), _NARROWED_FACTOR * SMALL_ROWS
+        if colocated or self.forced not in join_strategy.AUTO or not self.order.filters[table]:
+            return False
+        if self.order.expected(table).rows > rows_max or self.estimates[table].stored <= rows_max:
+            return False
+        small = self._gather_all((one for one in self.plan.reads if one is not big), False)
+        answer, _ = await gather([self._gather(big, False, rows_max + 1), small])
+        if answer is not None and len(answer.rows) <= rows_max:
+            self._answers[table] = answer
+        return table in self._answers
 
     async def _gather_inputs(self, plan: Plan) -> bool:
         """Gathers the tables that a plan broadcasts. Returns false if they are too large."""
@@ -211,7 +234,10 @@ class _StagedGather:
         # A table that is larger than expected should rather be streamed than be held in memory.
         stops = self.costs is join_order.SHARED_MEMORY and stored > keys_max
         stops = stops and read.fragment.HasField("selection") and read.join.limit is None
-        answer = await self._gather(read, False, keys_max + 1 if stops else None)
+        has_having = bool(read.join.having_sql and read.join.kept_groups_sql)
+        answer = await self._gather(read, has_having, keys_max + 1 if stops else None)
+        if answer.pending:
+            answer = await self._with_having(read, answer)
         rows = answer.rows
         if stops and len(rows) > keys_max:
             self._too_large.add(table)
@@ -227,6 +253,17 @@ class _StagedGather:
             self._keys[table, column] = key_filters.keys_of(rows[names.get(column, column)])
         counts = {column: len(self._keys[table, column]) for column in columns}
         self.order.add(table, Source(len(rows), len(rows) / max(stored, 1), counts))
+
+    async def _with_having(self, read: Read, answer: Gathered) -> Gathered:
+        """Aggregates the rows that the only leaf has handed over, and applies the HAVING at once.
+
+        Otherwise all groups would be aggregated a second time, only to drop most of them.
+        """
+        [pending] = answer.pending
+        pending = replace(pending, sql=f"{pending.sql} HAVING {read.join.having_sql}")
+        inputs = [Input(read.table, read.columns, None, (pending,))]
+        partials = await self.combine(f"SELECT * FROM {read.table}", inputs)
+        return replace(answer, finished=partials, pending=())
 
     async def _kept_groups(self, read: Read, partials: pa.Table) -> pa.Table:
         """The partials of an aggregate, without most groups that its HAVING or LIMIT drops."""

@@ -26,6 +26,7 @@ from aggregator.reads.leaf_aggregation import described
 from aggregator.statement import tree
 from aggregator.statement.aliases import explicit, unaliased
 from aggregator.statement.scope import Reference
+from aggregator.statement.security import is_volatile
 from aggregator.statement.syntax import Parser
 from alder.v1 import leaf_pb2
 
@@ -39,7 +40,8 @@ class Split:
     several DISTINCT arguments, leaves group the rows once per argument, so each row is aggregated
     several times. ``marker`` is then the name of a column that is 0 in the groups of the first
     argument; only the aggregate states of these groups are used. ``column_keys``: each column of
-    the collection that is a key, with the key's name.
+    the collection that is a key, with the key's name. ``having_sql``: a HAVING that can follow
+    ``leaf_sql`` if that reads all rows at once.
     """
 
     table: str
@@ -58,6 +60,7 @@ class Split:
     groupings: tuple[tuple[str, tuple[str, ...]], ...] = ()
     marker: str = ""
     column_keys: tuple[tuple[str, str], ...] = ()
+    having_sql: str = ""
 
     @property
     def partial(self) -> bool:
@@ -138,6 +141,11 @@ def _split(
     )
     if marker:
         return made
+    having = node["having"] and unaliased(node["having"], items)
+    is_final = having and distribution.sole and not splitter.distinct and not is_volatile(having)
+    # DuckDB may evaluate a condition on a key before the WHERE, on rows that a view hides.
+    if having and is_final and tree.last_names(splitter.outer(having)).isdisjoint(made.keys):
+        made = replace(made, having_sql=parser.expression_text(pushdown.over_rows(having)))
     states = [(one.column, state) for one, state in calls if one.is_sent]
     aggregation = described(keys, states, conditions, parser, bound.bindings.field_of)
     made = replace(made, aggregation=aggregation)

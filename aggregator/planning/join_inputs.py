@@ -12,7 +12,7 @@ from aggregator.binding.binder import Bound
 from aggregator.planning.aggregate_splitter import GROUPS
 from aggregator.reads import fragments, pushdown
 from aggregator.reads.join_reduction import reductions, tables_in
-from aggregator.reads.plan import JoinInput, Plan, Read
+from aggregator.reads.plan import Plan, Read
 from aggregator.statement import barriers, tree
 from aggregator.statement.syntax import Parser
 from alder.contract.plan_classes import PlanClass
@@ -72,7 +72,7 @@ def described(
             count.estimate.columns.extend(sorted(targets))
         limits = [one["limit"] for one in own if one["type"] == "LIMIT_MODIFIER"]
         limit = tree.row_count(limits[0], _ROWS_MAX) if limits else None
-        join = JoinInput(bool(conditions), limit, read.join.group_keys, kept)
+        join = replace(read.join, is_filtered=bool(conditions), limit=limit, kept_groups_sql=kept)
         reads.append(replace(read, count=count, join=join))
     return replace(plan, reads=tuple(reads))
 

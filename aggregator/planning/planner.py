@@ -117,7 +117,7 @@ class Planner:
             split.distribution.whole_key,
             finished.search,
             distinct_column=finished.distinct_column,
-            join=JoinInput(group_keys=split.column_keys),
+            join=JoinInput(group_keys=split.column_keys, having_sql=split.having_sql),
         )
         direct = None
         if split.direct is not None and not split.distinct_keys:

@@ -25,12 +25,14 @@ class JoinInput:
     ``is_filtered``: leaves apply conditions. ``limit``: the LIMIT of the table's subquery.
     ``group_keys``: for partials, each stored column that is a key, with the key's name.
     ``kept_groups_sql``: a SELECT of the keys that remain after the HAVING and LIMIT, if it has any.
+    ``having_sql``: the HAVING as a condition of the fragment, if one leaf has all rows.
     """
 
     is_filtered: bool = False
     limit: int | None = None
     group_keys: tuple[tuple[str, str], ...] = ()
     kept_groups_sql: str = ""
+    having_sql: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,9 +45,9 @@ class Library:
         """Loads the loops. Raises OSError, ImportError or SubprocessError."""
         llvm, path = _llvm(), cache_path()
         if read(path) is None:
-            # With -P, modules in the server's working directory are not imported.
+            # The child must import from the same directories as this process, and no others.
             command = [sys.executable, "-P", "-m", "leaf.compiled.compiler"]
-            environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])}
+            environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
             subprocess.run(
                 command, env=environment, check=True, capture_output=True, timeout=_COMPILE_S_MAX
             )

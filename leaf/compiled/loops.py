@@ -1,4 +1,4 @@
-"""Operations on arrays that use a compiled loop if it is loaded, and else numpy or Arrow.
+"""Operations on arrays that use a compiled loop if it is loaded, else numpy or Arrow.
 
 A compiled loop runs without the interpreter's lock, and reads narrow integers without first
 converting them. All functions raise IndexError for an index that is too large.

@@ -45,15 +45,9 @@ _WAVE_ROWS: Final = 1 << 23
 class PartialBuilder:
     """Builds the partials of one aggregation. Not thread-safe: made for one query."""
 
-    def __init__(
-        self, plan: KernelPlan, columns: ColumnCodes, context: ReadContext, cached: bool = True
-    ) -> None:
-        """``cached``: later queries will reuse the partials, so they may cost more.
-
-        Raises Unsupported where a key has no dictionary.
-        """
+    def __init__(self, plan: KernelPlan, columns: ColumnCodes, context: ReadContext) -> None:
+        """Raises Unsupported where a key has no dictionary."""
         self.plan: Final = plan
-        self._cached = cached
         self._columns = columns
         self.context: Final = context
         self.dictionaries = [self._dictionary(number) for number in range(len(plan.grouped_by))]
@@ -260,7 +254,7 @@ class PartialBuilder:
         partial = grouped(keys, sizes, slots, rows, kept)
         # Such groups are merged by sorting, and DuckDB's hash table is faster and can spill.
         is_sparse = len(keys) > 1 and rows > _SORTED_ROWS_MAX and not is_dense(sizes, rows)
-        if is_sparse and partial.groups * (2 if self._cached else 4) > rows:
+        if is_sparse and 2 * partial.groups > rows:
             raise Unsupported("most rows are in a group of their own")
         return partial
 

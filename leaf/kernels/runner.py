@@ -87,7 +87,7 @@ class KernelJob:
         kernels = self.kernels
         with self._remembering_refusal():
             cache = self._cache() if self.memoise else None
-            builder = PartialBuilder(self.plan(), kernels.columns, self.context, self.memoise)
+            builder = PartialBuilder(self.plan(), kernels.columns, self.context)
             return Aggregation(builder, kernels.engine, requested).run(self.tasks, cache)
 
     def has_all_partials(self) -> bool:

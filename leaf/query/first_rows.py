@@ -220,6 +220,9 @@ class _Search:
             values = values.astype(np.int64, copy=False)
         elif np.isnan(values).any():
             raise Unsupported("the sort key has NaN")
+        if last is not None and not threshold:
+            best = np.flatnonzero(values >= last if first.descending else values <= last)
+            rows, values, nulls = rows[best], values[best], _NO_ROWS
         if exact and len(values) > first.limit:
             # Only the batch's own best rows are kept, so that memory does not grow with the scan.
             place = len(values) - first.limit if first.descending else first.limit - 1

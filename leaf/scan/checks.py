@@ -147,7 +147,8 @@ def mask_by_terms(
 ) -> Mask | None:
     """Decides the condition ``key`` once per dictionary term; None if that would not save work."""
     part = batch.part
-    terms, batches = part.dictionary(column), -(-part.data.rows // SPAN_ROWS_MAX)
+    extent = max(SPAN_ROWS_MAX, int(batch.rows[-1] - batch.rows[0]) + 1)
+    terms, batches = part.dictionary(column), -(-part.data.rows // extent)
     if terms is None or len(terms) > _TERMS_PER_ROW_MAX * len(batch) * batches:
         return None
     matches = part.derived(key, lambda: decide(terms), len(terms))

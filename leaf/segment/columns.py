@@ -4,6 +4,8 @@ A scan decodes and caches a *span*: neighbouring pages, up to a hundred thousand
 cache holds the compact form of a span: dictionary codes instead of strings, and integers and
 decimals in the narrowest type that fits the segment. A point lookup fetches all pages that it needs
 in one store read, caches the pages undecoded, and extracts only the values of the requested rows.
+
+For aggregations and for scattered rows, a column of numbers or codes is cached as one array.
 """
 
 from bisect import bisect_right
@@ -107,7 +109,12 @@ class ColumnPages:
         """Reads a column's values in the given ascending rows."""
         if not (isinstance(rows, range) or len(rows) > _LOOKUP_ROWS_MAX or self.has_whole(name)):
             return self.rows([name], rows)
-        return [self.expanded(name, compact) for compact in self.compact(name, rows)]
+        # The strings of a whole column may not fit into one array.
+        return [
+            self.expanded(name, compact.slice(begin, SPAN_ROWS_MAX))
+            for compact in self.compact(name, rows)
+            for begin in range(0, len(compact), SPAN_ROWS_MAX)
+        ]
 
     def uncached(self, name: str) -> list[pa.Array]:
         """Reads all rows of a column in the compact form, bypassing the cache."""

@@ -278,7 +278,9 @@ def test_a_saved_row_is_loaded_and_rendered_as_a_table(tmp_path: Path) -> None:
     (found,) = page.saved(tmp_path)
     assert (found.row, found.seconds, found.machine) == (row, 12, about)
     text = (tmp_path / page.NAME).read_text()
-    assert "## B3: five aggregations" in text
+    assert text.index("| B3 | five aggregations | 1 of 1 |") < text.index(
+        "## B3: five aggregations"
+    )
     assert "| mean | 20 ms | chdb 50<br>duckdb 1,234 | <= 0.5 x chdb | 0.4 | met |" in text
     assert "- Error: a peer | was late" in text
     assert "commit c0ffee, 12 s" in text

@@ -21,6 +21,7 @@ from aggregator.engine import engine
 from aggregator.execution.run_plan import PlanRunner
 from alder.common_errors import corrupt
 from alder.v1 import leaf_pb2
+from leaf.compiled.library import LIBRARY
 from leaf.format.pages import PAGE_ROWS
 from leaf.query.scan import Scan
 from leaf.scan.batches import Batch
@@ -71,8 +72,13 @@ def on_the_leaf(monkeypatch):
     monkeypatch.setattr(PlanRunner, "_attempt", lambda *given, **_: attempt(*given[:3], False))
 
 
-@pytest.mark.parametrize("where", ["in the aggregator", "on the leaf"])
-def test_generated_statements_equal_duckdb(server, truth, where, request, pytestconfig):
+@pytest.mark.parametrize("where", ["in the aggregator", "on the leaf", "with compiled loops"])
+def test_generated_statements_equal_duckdb(
+    server, truth, where, request, pytestconfig, monkeypatch
+):
+    if where == "with compiled loops":
+        LIBRARY.load()
+        monkeypatch.setattr("leaf.query.kernel_choice.BUILT_ROWS_MAX", ROWS)
     if where == "on the leaf":
         request.getfixturevalue("on_the_leaf")
     numbers = range(where == "on the leaf", volume.size(STATEMENTS, STATEMENTS_LONG), 2)
@@ -129,7 +135,7 @@ def test_limit_and_exists_stop_early(work_of, sql, monkeypatch):
 
 def test_the_keys_of_a_few_rows_narrow_a_join(work_of):
     work = work_of("SELECT sum(price) FROM events JOIN owners USING (owner) WHERE name = 'owner 7'")
-    assert work.values["price"] == 10
+    assert max(scan.rows_scanned for scan in work.scans if scan.rows_total == ROWS) == 10
     assert work.pages["price"] <= 1
 
 

@@ -50,6 +50,10 @@ _TABLES = {
 }
 _LOWERED = {
     "leaf.query.handover.TABLE_ROWS_MAX": 0,
+    "leaf.query.plan.TABLE_ROWS_MAX": 0,
+    "leaf.scan.row_values.PARALLEL_ROWS_MIN": 0,
+    "leaf.kernels.partials.BATCH_ROWS": BATCH_ROWS,
+    "alder.sql.integer_ranges.ROWS_MIN": 100,
     "leaf.query.plan.WHOLE_ROWS_MAX": 0,
     "leaf.query.plan.LOOKUP_ROWS_MAX": 256,
     "leaf.query.kernel_choice.BUILT_ROWS_MAX": 0,

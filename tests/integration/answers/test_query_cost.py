@@ -1,0 +1,123 @@
+"""The operators that a leaf chooses, and the fixed cost of a selective query."""
+
+import sys
+import threading
+from contextlib import contextmanager
+
+import pytest
+from reference import same_rows
+from scanned_tables import counting, lowered_limits, reference, serving
+
+from aggregator.engine import engine
+
+JOIN = (
+    "SELECT name, sum(small) FROM events JOIN owners USING (owner) "
+    "WHERE name = 'owner {}' GROUP BY name"
+)
+QUERY_CODE = ("/aggregator/", "/leaf/", "/duckdb/", "/numpy/", "/pyarrow/")
+
+
+@pytest.fixture(scope="module")
+def loaded(tmp_path_factory):
+    root = tmp_path_factory.mktemp("cost")
+    with serving(root):
+        return root
+
+
+@pytest.fixture(scope="module")
+def truth():
+    with reference() as made:
+        yield made
+
+
+@contextmanager
+def python_calls():
+    """Lists the calls of query code in all threads that start inside the block."""
+    calls = []
+
+    def note(frame, event, _):
+        if event == "call" and any(part in frame.f_code.co_filename for part in QUERY_CODE):
+            calls.append(frame.f_code.co_qualname)
+
+    threading.setprofile(note)
+    try:
+        yield calls
+    finally:
+        threading.setprofile(sys.getprofile())
+
+
+def test_a_selective_join_makes_few_calls_and_decodes_few_pages(loaded, truth):
+    with lowered_limits(), python_calls() as calls, serving(loaded) as server:
+        with counting() as work:
+            rows = server.execute(JOIN.format(17)).fetchall()
+        assert rows == truth.sql(JOIN.format(17)).fetchall()
+        assert not work.pages, "values are picked from pages without decoding these"
+        assert sum(scan.pages_read for scan in work.scans) <= 12
+        runs = []
+        for owner in range(18, 24):
+            calls.clear()
+            server.execute(JOIN.format(owner)).fetchall()
+            runs.append(list(calls))
+    # Background work adds calls to some runs.
+    fewest = min(runs, key=len)
+    assert "run_fragment" in fewest
+    assert "projection" not in fewest, "columns are prepared once for each shape"
+    assert len(fewest) <= 3100
+
+
+@pytest.mark.parametrize(
+    ("sql", "operators"),
+    [
+        ("SELECT note FROM events WHERE id = 7", ["direct lookup"]),
+        ("SELECT kind, sum(small) FROM events GROUP BY 1", ["kernels"]),
+        ("SELECT max(odd) FROM events", ["kernels skipped", "handover"]),
+        ("SELECT id, price FROM events ORDER BY note LIMIT 3", ["top-N", "direct lookup"]),
+        ("SELECT id FROM events ORDER BY page DESC, id LIMIT 3", ["top-N", "direct lookup"]),
+        (
+            "SELECT note FROM events ORDER BY small * gaps, id LIMIT 3",
+            ["top-N", "direct lookup skipped", "handover"],
+        ),
+    ],
+)
+def test_explain_analyze_names_the_operators(loaded, truth, sql, operators):
+    with serving(loaded) as server, counting() as work:
+        assert same_rows(server.execute(sql).fetchall(), truth.sql(sql).fetchall(), "LIMIT" in sql)
+        lines = [line for (line,) in server.execute(f"EXPLAIN ANALYZE {sql}").fetchall()]
+    found = [line.split("operator ")[1].split(": ") for line in lines if "operator " in line]
+    assert [name for name, _reason in found] == operators
+    assert "top-N" not in operators or work.scans[0].rows_scanned < 100
+
+
+def test_counts_and_extremes_of_whole_segments_read_no_page(loaded, truth):
+    sql = "SELECT count(*), count(note), min(gaps), max(day), min(seen), max(price) FROM events"
+    with lowered_limits(), serving(loaded) as server, counting() as work:
+        assert server.execute(sql).fetchall() == truth.sql(sql).fetchall()
+    assert not work.pages
+
+
+def test_an_aggregate_that_supplies_keys_drops_its_groups_at_once(loaded, truth, monkeypatch):
+    sql = (
+        "SELECT count(note), sum(s) FROM events JOIN (SELECT team, avg(owner) AS s, min(name) "
+        "FROM owners GROUP BY team HAVING sum(owner) < 95100) ON owner = team"
+    )
+    sizes, attach = [], engine.Session.attach
+    monkeypatch.setattr(
+        engine.Session, "attach", lambda *given: sizes.append(len(given[2])) or attach(*given)
+    )
+    with lowered_limits(), serving(loaded) as server:
+        assert server.execute(sql).fetchall() == truth.sql(sql).fetchall()
+    assert 5 in sizes
+    assert 500 not in sizes
+
+
+def test_a_handed_over_table_is_reused_until_it_changes(loaded):
+    sql = "SELECT sum(a.n * b.n) FROM small a JOIN small b USING (n)"
+    with serving(loaded) as server:
+        server.create_collection("small")
+        for n, total in [(2, 4), (3, 13)]:
+            token = server.append("small", [{"n": n}])
+            assert server.execute(sql, min_positions=token).fetchall() == [(total,)]
+            with counting() as work:
+                for _ in range(5):
+                    assert server.execute(sql).fetchall() == [(total,)]
+            assert len(work.results) <= 2

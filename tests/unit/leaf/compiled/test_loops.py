@@ -1,0 +1,114 @@
+"""The compiled loops give numpy's results, stay within their arrays, and load safely."""
+
+import logging
+import subprocess
+import sys
+
+import numpy as np
+import pyarrow as pa
+import pytest
+
+from leaf.compiled import library, loops, source
+
+
+@pytest.fixture(scope="module")
+def compiled():
+    loaded = library.Library()
+    loaded.load()
+    return loaded
+
+
+@pytest.fixture(params=["machine code", "Python", "numpy"])
+def way(request, monkeypatch, compiled):
+    """As Python, a loop gets the arrays themselves, so numpy checks every index."""
+    own = compiled if request.param == "machine code" else library.Library()
+    if request.param == "Python":
+        own.functions = {key: key[0] for key in compiled.functions}
+        monkeypatch.setattr(loops, "_address", np.ravel)
+    monkeypatch.setattr(loops, "LIBRARY", own)
+    monkeypatch.setattr(loops, "ROWS_MIN", 1)
+    with np.errstate(over="ignore"):
+        yield
+
+
+@pytest.mark.parametrize("index", ["uint8", "uint16", "int32", "int64"])
+@pytest.mark.parametrize("kind", ["int8", "int16", "int32", "int64", "float64"])
+def test_groups_are_reduced(way, index, kind):
+    draw = np.random.default_rng(1)
+    groups = draw.integers(150, 250, 500).astype(index)
+    values = draw.integers(-(1 << 55), 1 << 55, 500).astype(kind)
+    members = [values[groups == group].tolist() for group in range(250)]
+    assert loops.count_by_group(groups, 250).tolist() == list(map(len, members))
+    for operation, plain in [(np.add, sum), (np.minimum, min), (np.maximum, max)]:
+        totals = np.zeros(250, "float64" if kind == "float64" else "int64")
+        loops.reduce_by_group(operation, totals, groups, values)
+        expected = [plain([0, *own]) for own in members]
+        assert totals.tolist() == (pytest.approx(expected) if kind == "float64" else expected)
+    flags = np.zeros(250, bool)
+    loops.mark(flags, groups)
+    assert flags.tolist() == list(map(bool, members))
+    assert loops.count_in_rows(flags.reshape(2, -1)).tolist() == [0, len(set(groups))]
+    assert loops.take(groups, groups).tolist() == groups[groups].tolist()
+    assert loops.take(groups, groups[::2]).tolist() == groups[groups[::2]].tolist()
+
+
+def test_an_index_out_of_range_is_refused(way):
+    groups, totals = np.asarray([0, 3], np.int32), np.zeros(3, np.int64)
+    for operation in (np.add, np.minimum, np.maximum):
+        with pytest.raises(IndexError):
+            loops.reduce_by_group(operation, totals, groups, groups)
+    with pytest.raises(IndexError):
+        loops.count_by_group(groups, 3)
+    with pytest.raises(IndexError):
+        loops.mark(np.zeros(3, bool), groups)
+    with pytest.raises(IndexError):
+        loops.take(np.zeros(3, np.int32), groups)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_values_are_encoded_as_arrow_does(way, seed):
+    draw = np.random.default_rng(seed)
+    strings = ["".join("a\0ü"[at] for at in draw.integers(0, 3, n % 21)) for n in range(80)]
+    numbers = [0, -1, -(1 << 63), *(n << 56 for n in range(77))]
+    for terms in (strings, numbers):
+        picks = draw.integers(0, 80 + seed % 2 * 20, 300)
+        values = pa.array([terms[at] if at < 80 else None for at in picks])[seed:]
+        assert loops.dictionary_encode(values).equals(values.dictionary_encode())
+
+
+@pytest.mark.parametrize("strings", [["ab", "ac", "ab"], ["ab", "a"]])
+def test_strings_with_equal_hashes_stay_distinct(way, monkeypatch, strings):
+    numbered = loops._numbered
+    monkeypatch.setattr(loops, "_numbered", lambda hashes: numbered(hashes * 0))
+    assert loops.dictionary_encode(pa.array(strings)).to_pylist() == strings
+
+
+def test_a_server_loads_all_loops_without_numba(compiled):
+    assert len(compiled.functions) == sum(map(len, source.POINTER_TYPES.values()))
+    code = "import sys, leaf.service; from leaf.compiled.library import LIBRARY; "
+    code += (
+        "assert 'llvmlite' not in sys.modules; LIBRARY.load(); assert 'numba' not in sys.modules"
+    )
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=120)
+
+
+def test_a_damaged_file_is_not_loaded(compiled, tmp_path):
+    data, path = library.cache_path().read_bytes(), tmp_path / "loops.o"
+    path.write_bytes(data)
+    assert library.read(path)
+    path.write_bytes(data[:-1])
+    assert library.read(path) is None
+
+
+def test_no_code_is_loaded_from_where_others_can_write(tmp_path, monkeypatch, caplog):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "home"))
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "tmp"))
+    for place in ("home", "tmp"):
+        folder = library.cache_path().parent
+        assert folder.parent.name == place
+        folder.chmod(0o777)
+    own = library.Library()
+    with caplog.at_level(logging.WARNING):
+        own._try_to_load()
+    assert not own.functions
+    assert "set XDG_CACHE_HOME" in caplog.text
