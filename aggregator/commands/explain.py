@@ -12,6 +12,7 @@ from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import TOKENS_MAX, blanked
 from aggregator.commands.saved_queries import parse_execute
 from aggregator.execution.model import Answered, Run
+from aggregator.execution.run_plan import operators
 from aggregator.statement.privileges import needs_own_privileges
 from alder.sql.tokens import Token, tokens
 
@@ -36,7 +37,10 @@ class Explain:
         if not self.analyze:
             prepared = await server.queries.prepare(run)
             _check_nothing_hidden(run)
-            lines = await server.queries.with_parser(partial(explain_report.planned, prepared))
+            steps = operators(run, prepared, server.queries.scatter)
+            lines = await server.queries.with_parser(
+                partial(explain_report.planned, prepared, steps)
+            )
             return replace(_answer(lines), plan_class=prepared.plan.plan_class)
         answered = await server.queries.answer(run)
         _check_nothing_hidden(run)

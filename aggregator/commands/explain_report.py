@@ -26,6 +26,7 @@ from alder.catalog import members, paths
 from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.contract.flat_rows import UNNEST
+from alder.contract.physical_plan import Step
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError
 from alder.sql import text_search
@@ -89,13 +90,13 @@ class Branch:
         return found
 
 
-def planned(prepared: Prepared, parser: Parser) -> list[str]:
-    """The EXPLAIN report of a plan that has not run."""
+def planned(prepared: Prepared, steps: Mapping[str, Sequence[Step]], parser: Parser) -> list[str]:
+    """The EXPLAIN report of a plan that has not run. ``steps`` are the operators by table."""
     root = _root(prepared.plan)
     names = _Names(prepared.plan, parser)
     _add_joins(root, prepared.plan, names)
     for read in prepared.plan.reads:
-        _add_read(root, read, prepared.at.collections[read.collection], names)
+        _add_read(root, read, prepared.at.collections[read.collection], names, steps[read.table])
     root.add(f"finish: {names.finish_sql()}")
     return root.lines()
 
@@ -153,7 +154,9 @@ def _add_joins(root: Branch, plan: Plan, names: "_Names") -> None:
         )
 
 
-def _add_read(root: Branch, read: Read, collection: Collection, names: "_Names") -> Branch:
+def _add_read(
+    root: Branch, read: Read, collection: Collection, names: "_Names", steps: Sequence[Step] = ()
+) -> Branch:
     leaves = len(collection.shards_by_leaf())
     shards = _count(len(collection.shards), "shard")
     on = "1 leaf" if leaves == 1 else f"{leaves} leaves"
@@ -178,6 +181,8 @@ def _add_read(root: Branch, read: Read, collection: Collection, names: "_Names")
     branch.add(f"pushed down: {' AND '.join(conditions) or 'no condition'}")
     terms = "; ".join(map(_term, read.fragment.terms))
     branch.add(f"for indexes: {terms or 'no condition'}")
+    for step in steps:
+        branch.add(f"operator {step.operator}: {step.reason}")
     branch.add(f"fragment: {sql}")
     return branch
 

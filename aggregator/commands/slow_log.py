@@ -11,6 +11,7 @@ from aggregator.commands import explain_report
 from aggregator.execution.model import Run
 from aggregator.execution.outcome import fields_of
 from aggregator.execution.queries import Queries
+from aggregator.execution.run_plan import operators
 from aggregator.statement.syntax import Parser
 from alder.runtime.logs.repeats import ALWAYS
 from alder.runtime.metrics import SLOW_QUERIES
@@ -47,11 +48,11 @@ class SlowLog:
         SLOW_QUERIES.add(1)
         report: Report | None = None
         if run.prepared and len(self._pending) < PENDING_MAX:
-            report = (
-                partial(explain_report.analyzed, run, answered, {})
-                if answered
-                else partial(explain_report.planned, run.prepared)
-            )
+            if answered:
+                report = partial(explain_report.analyzed, run, answered, {})
+            else:
+                steps = operators(run, run.prepared, self._queries.scatter)
+                report = partial(explain_report.planned, run.prepared, steps)
         task = asyncio.create_task(self._write(run, took_s, report))
         self._pending.add(task)
         task.add_done_callback(self._pending.discard)

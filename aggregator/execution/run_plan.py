@@ -37,6 +37,7 @@ from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import TableName
 from alder.catalog.positions import vectors_of_text
 from alder.contract.arrow_ipc import SMALL_BYTES
+from alder.contract.physical_plan import FragmentMode, Statistics, Step, physical_plan
 from alder.contract.plan_classes import PlanClass
 from alder.contract.switches import copy_switches
 from alder.errors import AlderError
@@ -73,10 +74,8 @@ class PlanRunner:
 
     async def run(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan. Raises AlderError."""
-        plan = prepared.plan
-        unfinished = plan.plan_class is not PlanClass.ROWS or plan.direct is None
         try:
-            return await self._attempt(run, prepared, unfinished)
+            return await self._attempt(run, prepared, _may_hand_over(prepared.plan))
         except StreamError:
             # If the leaf runs its fragments itself, it can repair a shard or name another replica.
             return await self._attempt(run, prepared, unfinished=False)
@@ -205,6 +204,23 @@ class PlanRunner:
             unfinished=unfinished,
             joined=joined,
         )
+
+
+def operators(run: Run, prepared: Prepared, scatter: Scatter) -> dict[str, list[Step]]:
+    """For each table of a plan, the operators of a leaf that has an even share of its rows."""
+    found, rows = {}, prepared.at.rows_stored()
+    for read in prepared.plan.reads:
+        collection = prepared.at.collections[read.collection]
+        hands_over = _may_hand_over(prepared.plan) and scatter.shares_memory(collection)
+        mode = FragmentMode.of(run.request, hands_over and not read.distinct_column)
+        leaves = max(len(collection.shards_by_leaf()), 1)
+        statistics = Statistics(rows[read.collection] // leaves)
+        found[read.table] = physical_plan(read.fragment, statistics, mode)
+    return found
+
+
+def _may_hand_over(plan: Plan) -> bool:
+    return plan.plan_class is not PlanClass.ROWS or plan.direct is None
 
 
 def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.FragmentRequest:

@@ -181,7 +181,8 @@ class _StagedGather:
         """
         table, *colocated = _stay_on_leaves(other)
         big, rows_max = self._read(table), _NARROWED_FACTOR * SMALL_ROWS
-        if colocated or self.forced not in join_strategy.AUTO or not self.order.filters[table]:
+        is_free = self.forced in join_strategy.AUTO and not colocated
+        if not (is_free and self.order.filters[table] and _accepts_limit(big)):
             return False
         if self.order.expected(table).rows > rows_max or self.estimates[table].stored <= rows_max:
             return False
@@ -233,7 +234,7 @@ class _StagedGather:
         stored = self.estimates[table].stored
         # A table that is larger than expected should rather be streamed than be held in memory.
         stops = self.costs is join_order.SHARED_MEMORY and stored > keys_max
-        stops = stops and read.fragment.HasField("selection") and read.join.limit is None
+        stops = stops and _accepts_limit(read)
         has_having = bool(read.join.having_sql and read.join.kept_groups_sql)
         answer = await self._gather(read, has_having, keys_max + 1 if stops else None)
         if answer.pending:
@@ -307,6 +308,10 @@ class _StagedGather:
             self._notes.append(
                 f"reduce: {what} are sent as a filter on {names[column]} of {read.name}"
             )
+
+
+def _accepts_limit(read: Read) -> bool:
+    return read.fragment.HasField("selection") and read.join.limit is None
 
 
 def _stay_on_leaves(plan: Plan | None) -> set[str]:

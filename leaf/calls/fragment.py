@@ -21,6 +21,7 @@ from typing import Final, TypeVar
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.contract.fragment_answer import FragmentAnswer, Take
+from alder.contract.physical_plan import FragmentMode
 from alder.errors import AlderError
 from alder.runtime.lanes import Workers
 from alder.runtime.latency import LATENCIES, Timed
@@ -41,7 +42,7 @@ from leaf.node.repair import check_complete
 from leaf.node.served import ServedShard, ServedShards
 from leaf.node.threads import in_turn
 from leaf.query.executor import run_fragment
-from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, JoinedCollection
+from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.scan.threads import ScanThreads
 from leaf.settings import LeafSettings
 from leaf.snapshot.partial_cache import PartialCache
@@ -254,14 +255,7 @@ class FragmentCalls:
         if others:
             other = parts[1]
             joined = JoinedCollection(request.joined, others[0], other.cut, other.collection.keyed)
-        mode = FragmentMode(
-            not request.no_memoised_partials,
-            not request.no_code_kernels,
-            not request.no_direct_lookup,
-            frozenset(request.no_index_kinds),
-            unfinished,
-            defers_builds=True,
-        )
+        mode = FragmentMode.of(request, unfinished)
 
         def answer(cancellation: Cancellation) -> tuple[T, FragmentResult]:
             requested = RequestedGroups.from_proto(request.groups)

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 from importlib import import_module
@@ -24,6 +25,8 @@ from leaf.compiled import source
 
 logger = logging.getLogger(__name__)
 _COMPILE_S_MAX: Final = 600
+_PAUSE_S: Final = 0.025
+_WAIT_S_MAX: Final = 1
 _DIGEST_BYTES: Final = 32
 
 
@@ -66,6 +69,7 @@ class Library:
                 self.functions[loop, *map(np.dtype, names)] = kind(address)
 
     def _try_to_load(self) -> None:
+        _wait_for_pause()
         try:
             self.load()
         except (OSError, ImportError, subprocess.SubprocessError) as error:
@@ -107,6 +111,15 @@ def target_machine() -> Any:
     llvm.initialize_native_asmprinter()
     target = llvm.Target.from_triple(llvm.get_process_triple())
     return target.create_target_machine(*_processor(), opt=3, jit=True)
+
+
+def _wait_for_pause() -> None:
+    """Waits a while for the process to be idle, because loading LLVM holds the GIL for 30 ms."""
+    for _ in range(round(_WAIT_S_MAX / _PAUSE_S)):
+        used_s = time.process_time()
+        time.sleep(_PAUSE_S)
+        if time.process_time() - used_s < _PAUSE_S / 8:
+            return
 
 
 def _is_private(folder: Path) -> bool:

@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 from functools import reduce
+from operator import attrgetter
 from typing import Final
 
 import numpy as np
@@ -19,7 +20,6 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
-from leaf.engine.duckdb_pool import Engine
 from leaf.kernels.filters import MatchingRows
 from leaf.kernels.grouping import (
     CodePartial,
@@ -37,17 +37,18 @@ from leaf.kernels.memoised import FragmentCache, GrownTail, MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.ranking import NO_RANKING, Ranking, ranking_of
 from leaf.kernels.tail_partials import ScanTask
-from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups, order_of, top_groups
+from leaf.kernels.top_groups import RequestedGroups, order_of, top_groups
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
 FLAGS_MAX: Final = 1 << 26
-"""Flags of one query, a byte each."""
+"""The limit on one query's flags for a distinct count, which take a byte each."""
 _RANKED_MIN: Final = 1 << 10
 """Fewer groups are sorted in less time than it takes to look for their ranking."""
 _SEPARATE_MIN: Final = 1 << 12
-"""Fewer groups are sent again in less time than it takes to know them."""
+"""For fewer groups, sending them again is cheaper than caching them in the aggregator."""
 _NAME_BYTES: Final = 16
+_SIZE: Final = attrgetter("size_bytes")
 _NAMED: Final = "named"
 _RANKING: Final = "ranking"
 _COUNTED: Final = "counted"
@@ -80,7 +81,7 @@ class SealedGroups:
 
 @dataclass(frozen=True, slots=True)
 class Aggregated:
-    """The table of groups, and what is known of groups that are omitted or of segments alone."""
+    """The table of groups, with notes on omitted groups and on those of sealed segments."""
 
     table: pa.Table
     omitted: OmittedGroups | None = None
@@ -98,15 +99,12 @@ class _LiveCounts:
 class Aggregation:
     """One aggregation over some parts of shards. Not thread-safe: made for one query."""
 
-    def __init__(
-        self, builder: PartialBuilder, engine: Engine, requested: RequestedGroups = NONE_REQUESTED
-    ) -> None:
+    def __init__(self, builder: PartialBuilder, requested: RequestedGroups) -> None:
         self._plan = builder.plan
         self._requested = requested
         self._omitted: OmittedGroups | None = None
         self._sealed_groups: SealedGroups | None = None
-        self._engine = engine
-        self._context = builder.context
+        self._reader = builder.reader
         self._builder = builder
         self._dictionaries = self._builder.dictionaries
 
@@ -160,7 +158,7 @@ class Aggregation:
     def _add_distinct_counts(
         self, name: Hashable, kept: CodePartial, tails: Sequence[GrownTail], cache: FragmentCache
     ) -> CodePartial:
-        """Groups with counts of distinct values. Only values that came since are looked up."""
+        """Groups with counts of distinct values. Only newly appended values are looked up."""
         reducers = self._plan.reducers
         last = cache.partials.get((_COUNTED_LIVE, name))
         if isinstance(last, _LiveCounts) and last.tails == [tail.name_before for tail in tails]:
@@ -169,9 +167,7 @@ class Aggregation:
             new = [one for tail in tails for one in tail.added]
         else:
             counted = cache.get_or_load(
-                (_COUNTED, name),
-                lambda: without_last_key(kept, reducers),
-                lambda made: made.size_bytes,
+                (_COUNTED, name), lambda: without_last_key(kept, reducers), _SIZE
             )
             seen, new = [], [tail.whole for tail in tails]
         if not new:
@@ -199,25 +195,21 @@ class Aggregation:
         rounded up to a power of two, so that the combined codes of ``kept`` can be cached.
         """
         sizes = [1 << size.bit_length() for size in self._builder.sizes()]
-        key = (_COMBINED, name, *sizes)
-        own = cache.partials.get(key)
-        if not isinstance(own, np.ndarray):
-            own = combined_codes(kept.keys, sizes)
-            cache.put(key, own, own.nbytes)
+        own = cache.get_or_load(
+            (_COMBINED, name, *sizes),
+            lambda: combined_codes(kept.keys, sizes),
+            lambda one: one.nbytes,
+        )
         return shared_groups(own, combined_codes(other.keys, sizes))
 
     def _count_distinct_by_flags(self, tasks: Sequence[ScanTask]) -> pa.Table:
         """Counts distinct values with a flag per pair of group and value, if all flags fit."""
         parts = [task.shard_part for task in tasks if not task.pruned]
         for number in range(len(self._dictionaries)):
-            self._builder.codes(
-                number,
-                [(one, MatchingRows(one.data.rows)) for one in parts],
-            )
+            self._builder.codes(number, [(one, MatchingRows(one.data.rows)) for one in parts])
         sizes = self._builder.sizes()
         if combinations_of(sizes) > FLAGS_MAX:
-            partial = self._builder.merged(self._builder.build(tasks))
-            return self._with_counts(without_last_key(partial, self._plan.reducers))
+            return self._merge_to_table(self._builder.build(tasks))
         distinct = DistinctFlags(sizes)
         partials = self._builder.build(tasks, distinct)
         partial = merged(partials, sizes[:-1], self._plan.reducers)
@@ -226,19 +218,14 @@ class Aggregation:
     def _possible_top_groups(
         self, name: Hashable, kept: CodePartial, rest: Sequence[CodePartial], cache: FragmentCache
     ) -> list[CodePartial]:
-        """The partials, but of ``kept`` only groups that can be among the first ones.
+        """The partials, with ``kept`` narrowed to the groups that can be in the top N.
 
-        ``name`` names ``kept`` in the cache.
+        ``name`` is the cache key of ``kept``.
         """
-        top = self._plan.top
+        top = None if self._requested.all_groups else self._plan.top
         if top is None or self._plan.distinct is not None or kept.groups < _RANKED_MIN:
             return [kept, *rest]
-        if self._requested.all_groups:
-            return [kept, *rest]
-        ranking = cache.partials.get((_RANKING, name))
-        if not isinstance(ranking, Ranking):
-            ranking = self._ranking(kept, top)
-            cache.put((_RANKING, name), ranking, ranking.size_bytes)
+        ranking = cache.get_or_load((_RANKING, name), lambda: self._ranking(kept, top), _SIZE)
         others = [self._builder.merged(rest)] if rest else []
         chosen = np.zeros(kept.groups, dtype=bool)
         for other in others:
@@ -299,9 +286,7 @@ class Aggregation:
     def _ranking(self, partial: CodePartial, top: leaf_pb2.TopGroups) -> Ranking:
         columns = self._aggregates(partial, None)
         try:
-            order = order_of(
-                top, columns, self._engine, self._context.cancellation, self._plan.zone
-            )
+            order = order_of(top, columns, self._reader, self._plan.zone)
             return ranking_of(order, top.descending)
         except Unsupported:
             return NO_RANKING
@@ -326,12 +311,7 @@ class Aggregation:
         columns, schema = self._aggregates(partial, counts), plan.schema
         if plan.top is not None and not self._requested.all_groups:
             found = top_groups(
-                plan.top,
-                columns,
-                self._engine,
-                self._context.cancellation,
-                plan.zone,
-                self._requested.threshold,
+                plan.top, columns, self._reader, plan.zone, self._requested.threshold
             )
             if plan.top.result and found.order is not None:
                 schema = schema.append(pa.field(plan.top.result, found.order.type))

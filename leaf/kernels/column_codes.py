@@ -6,311 +6,206 @@ column is read whole, once (:mod:`leaf.scan.row_values`).
 """
 
 import threading
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from operator import call
-from typing import Final, cast
+from operator import attrgetter, call
+from typing import Final, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.runtime.lru import CacheUsage, LruCache
+from alder.runtime.lru import LruCache
 from leaf.compiled import loops
-from leaf.engine.duckdb_pool import Engine
 from leaf.format.buffers import true_mask, validity
 from leaf.kernels.global_dictionaries import Dictionaries, GlobalDictionary
-from leaf.kernels.grouping import Codes
+from leaf.kernels.grouping import Codes, Mask
 from leaf.kernels.numbering import TERMS_FEW, counts_of, numbered_values, used_terms
 from leaf.kernels.states import Values, values_of
 from leaf.scan.batches import Batch, Part
-from leaf.scan.row_values import ReadContext, RowValue, ShardPart, ValueReader
+from leaf.scan.row_values import Rows, RowValue, ShardPart, ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 
-_SHARE_OF_ROWS: Final = 4
-"""Up to one row in so many of a part are few: then only their values are numbered."""
-_ASKED_MAX: Final = 4096
-"""Columns of parts that are remembered as asked for once; the next time all rows are numbered."""
+T = TypeVar("T")
+_FEW_ROWS_SHARE: Final = 4
+"""If a query needs at most 1/N of a part's rows, only their values are encoded."""
+_PARTLY_READ_MAX: Final = 4096
+"""This many such columns are remembered. The second query on one encodes all its rows."""
 NUMBERS: Final = "numbers"
 FLAGS: Final = "flags"
 PRESENCE: Final = "presence"
-Rows = NDArray[np.intp]
+_COUNTS: Final = "counts"
 
 
 @dataclass(frozen=True, slots=True)
 class _LocalCodes:
-    """The values of a part of a shard, numbered among themselves.
+    """Values that are encoded with a dictionary of their own, ``terms``.
 
-    ``terms`` are the distinct values. ``numbers`` has the number of each row's value, from 1 on,
-    and 0 for NULL. ``whole``: these are all rows, so the codes can be cached under ``key``.
+    ``numbers`` has the code of each row, from 1, and 0 for NULL. ``whole``: these are all rows of
+    the part, so the codes can be cached.
     """
 
-    key: Hashable
     terms: pa.Array
     numbers: NDArray[np.integer]
-    whole: bool
+    whole: bool = True
 
 
-class ColumnCodes:
-    """Codes and numbers of rows. Thread-safe; calls may block on the store and the engine."""
+class InputCaches:
+    """The kernels' inputs that all queries share. Thread-safe."""
 
-    def __init__(self, engine: Engine, cache_bytes: int, dictionary_bytes: int) -> None:
-        self.values: Final = ValueReader(engine)
-        self._cache = PageCache(cache_bytes)
-        self._dictionaries = Dictionaries(dictionary_bytes)
-        self._asked_once: LruCache[Hashable, bool] = LruCache(_ASKED_MAX)
+    def __init__(self, cache_bytes: int, dictionary_bytes: int) -> None:
+        self.segments: Final = PageCache(cache_bytes)
+        self.dictionaries: Final = Dictionaries(dictionary_bytes)
+        self.partly_read: LruCache[Hashable, bool] = LruCache(_PARTLY_READ_MAX)
         self._lock = threading.Lock()
-        self._of_chunks: WeakKeyDictionary[MemtableChunk, PageCache] = WeakKeyDictionary()
+        self._chunks: WeakKeyDictionary[MemtableChunk, PageCache] = WeakKeyDictionary()
 
-    def usage(self) -> Mapping[str, CacheUsage]:
-        """Usage of the caches, by name."""
-        return {"codes": self._cache.usage(), "dictionaries": self._dictionaries.usage()}
+    def of(self, data: Segment | MemtableChunk) -> PageCache:
+        """The cache for the inputs of a part.
 
-    def dictionary(self, value: RowValue, kind: pa.DataType) -> GlobalDictionary:
-        """The dictionary of a value whose Arrow type is known. Raises Unsupported."""
-        return self._dictionaries.get(value.key, kind)
-
-    def batch(self, shard_part: ShardPart) -> Batch:
-        """All rows of a part, for the row filter."""
-        data = shard_part.data
-        return Batch(Part(data, shard_part.streams, self._cache), range(data.rows))
-
-    def has(
-        self, shard_part: ShardPart, value: RowValue, form: int | str, context: ReadContext
-    ) -> bool:
-        """True if a value of all rows is cached.
-
-        ``form`` is NUMBERS, FLAGS, PRESENCE, or the scope of the dictionary for its codes.
+        Every push replaces chunks of the live tail. So each chunk has a cache of its own, which is
+        freed with it and is never larger than it.
         """
-        cache, scope = self._cache_of(shard_part)
-        return (*scope, value.key, form, context.keyed) in cache
+        if isinstance(data, Segment):
+            return self.segments
+        with self._lock:
+            if data not in self._chunks:
+                self._chunks[data] = PageCache(data.table.get_total_buffer_size())
+            return self._chunks[data]
 
-    def has_counts(
-        self,
-        shard_part: ShardPart,
-        value: RowValue,
-        dictionary: GlobalDictionary,
-        context: ReadContext,
-    ) -> bool:
+
+@dataclass(frozen=True, slots=True)
+class ColumnCodes:
+    """Reads the inputs of one query through the caches. Thread-safe.
+
+    Methods raise Unsupported, and AlderError: CORRUPT, DEADLINE.
+    """
+
+    caches: InputCaches
+    reader: ValueReader
+
+    def batch(self, part: ShardPart) -> Batch:
+        """All rows of a part, for the row filter."""
+        return Batch(Part(part.data, part.streams, self.caches.segments), range(part.data.rows))
+
+    def has(self, part: ShardPart, value: RowValue, form: Hashable) -> bool:
+        """True if a value is cached as NUMBERS, FLAGS, PRESENCE, or for a dictionary's scope."""
+        return self._key(part, value, form) in self.caches.of(part.data)
+
+    def has_counts(self, part: ShardPart, value: RowValue, dictionary: GlobalDictionary) -> bool:
         """True if :meth:`counts` need not read any row."""
-        cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, dictionary.scope, "counts", context.keyed)
-        return key in cache or _has_few_terms(shard_part, value)
+        return self.has(part, value, (_COUNTS, dictionary.scope)) or _has_few_terms(part, value)
 
     def codes(
         self,
         wanted: Sequence[tuple[ShardPart, Rows | None]],
         value: RowValue,
         dictionary: GlobalDictionary,
-        context: ReadContext,
     ) -> list[Codes]:
-        """For each part of a shard the codes of some rows (None: all).
+        """For each part, the codes of some rows (None: all).
 
-        What is not cached is looked up in the dictionary together. When few rows of a part are
-        asked for, and for the first time, only their values are.
-
-        Raises Unsupported, CORRUPT, DEADLINE.
+        The values of all parts that are not cached are looked up in the dictionary together.
         """
         if len(wanted) == 1 and wanted[0][0].temporary:
-            ((shard_part, rows),) = wanted
-            column = self.values.column(shard_part, value, context, rows)
-            made = dictionary.codes_of_rows(column)
-            self._dictionaries.trim()
+            ((part, rows),) = wanted
+            made = dictionary.codes_of_rows(self.reader.column(part, value, rows))
+            self.caches.dictionaries.trim()
             return [made]
-        codes: list[Codes | None] = []
-        loads: list[Callable[[], _LocalCodes]] = []
-        for shard_part, rows in wanted:
-            cache, scope = self._cache_of(shard_part)
-            key = (*scope, value.key, dictionary.scope, context.keyed)
-            found = cache.get(key)
-            codes.append(found if isinstance(found, np.ndarray) else None)
-            if codes[-1] is None:
-                loads.append(partial(self._local_codes, key, shard_part, rows, value, context))
-        missing = context.map(call, loads, sum(one.data.rows for one, _ in wanted))
-        if any(part.terms.type != dictionary.kind for part in missing):
-            raise Unsupported
-        numbered = iter(list(_numbered(missing, dictionary)))
-        self._dictionaries.trim()
-        result = []
-        for (shard_part, rows), found in zip(wanted, codes, strict=True):
+        entries, loads = [], list[Callable[[], _LocalCodes]]()
+        for part, rows in wanted:
+            cache, key = self.caches.of(part.data), self._key(part, value, dictionary.scope)
+            entries.append((cache, key, found := cache.get(key)))
             if found is None:
-                part, found = next(numbered)
-                if not part.whole:
-                    result.append(found)
-                    continue
-                cache, _ = self._cache_of(shard_part)
-                cache.put(part.key, found, found.nbytes, replace=False, owner=shard_part.data)
-            result.append(found if rows is None else found.take(rows))
+                loads.append(partial(self._local_codes, key, part, rows, value))
+        missing = self.reader.map(call, loads, sum(one.data.rows for one, _ in wanted))
+        if any(local.terms.type != dictionary.kind for local in missing):
+            raise Unsupported
+        encoded, result = _global_codes(missing, dictionary), []
+        for (part, rows), (cache, key, found) in zip(wanted, entries, strict=True):
+            is_whole = True
+            if not isinstance(found, np.ndarray):
+                local, found = next(encoded)
+                if is_whole := local.whole:
+                    cache.put(key, found, found.nbytes, replace=False, owner=part.data)
+            result.append(found.take(rows) if is_whole and rows is not None else found)
+        self.caches.dictionaries.trim()
         return result
 
-    def all_codes(
-        self,
-        shard_part: ShardPart,
-        value: RowValue,
-        dictionary: GlobalDictionary,
-        context: ReadContext,
-    ) -> Codes:
-        """The code of each row. Raises Unsupported, CORRUPT, DEADLINE."""
-        (codes,) = self.codes([(shard_part, None)], value, dictionary, context)
-        return codes
-
-    def numbers(self, shard_part: ShardPart, value: RowValue, context: ReadContext) -> Values:
-        """The number of each row. Raises Unsupported, CORRUPT, DEADLINE."""
-        if shard_part.temporary:
-            return values_of(self.values.column(shard_part, value, context))
-        cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, NUMBERS, context.keyed)
-        return cache.get_or_load(
-            key,
-            lambda: values_of(self._compact(shard_part, value, context)).narrowed(),
-            lambda values: values.size_bytes,
-            shard_part.data,
+    def numbers(self, part: ShardPart, value: RowValue) -> Values:
+        """The value of each row as a number."""
+        if part.temporary:
+            return values_of(self.reader.column(part, value))
+        return self._cached(
+            part, value, NUMBERS, lambda: values_of(self._compact(part, value)).narrowed()
         )
 
-    def flags(
-        self, shard_part: ShardPart, value: RowValue, context: ReadContext
-    ) -> NDArray[np.bool_]:
-        """For each row whether the value, a condition, is true.
+    def flags(self, part: ShardPart, value: RowValue) -> Mask:
+        """True for the rows that meet a condition."""
+        return self._cached(part, value, FLAGS, lambda: _true(self.reader.column(part, value)))
 
-        Raises Unsupported, CORRUPT, DEADLINE.
-        """
-        cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, FLAGS, context.keyed)
+    def presence(self, part: ShardPart, value: RowValue) -> Mask | None:
+        """True for the rows whose value is not NULL; None if that holds for all."""
 
-        def load() -> NDArray[np.bool_]:
-            return _true(self.values.column(shard_part, value, context))
+        def load() -> Mask:
+            column = self._compact(part, value)
+            return validity(column) if column.null_count else np.empty(0, bool)
 
-        return cache.get_or_load(key, load, lambda flags: flags.nbytes, shard_part.data)
+        valid = self._cached(part, value, PRESENCE, load)
+        return valid if len(valid) else None
 
-    def presence(
-        self, shard_part: ShardPart, value: RowValue, context: ReadContext
-    ) -> NDArray[np.bool_] | None:
-        """True for the rows that have a value; None for all."""
-        cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, PRESENCE, context.keyed)
+    def counts(self, part: ShardPart, value: RowValue, dictionary: GlobalDictionary) -> Rows:
+        """The number of rows with each code. A term index with few terms has these counts."""
 
-        def load() -> tuple[NDArray[np.bool_] | None]:
-            column = self._compact(shard_part, value, context)
-            return (validity(column) if column.null_count else None,)
+        def load() -> Rows:
+            if _has_few_terms(part, value):
+                terms, rows = cast(Segment, part.data).term_counts(str(value.stored))
+                if terms.type == dictionary.kind:
+                    codes = dictionary.codes_of(terms)
+                    self.caches.dictionaries.trim()
+                    counts = np.zeros(int(codes.max(initial=0)) + 1, dtype=np.intp)
+                    counts[codes], counts[0] = rows, part.data.rows - int(rows.sum())
+                    return counts
+            return counts_of(self.codes([(part, None)], value, dictionary)[0])
 
-        (valid,) = cache.get_or_load(
-            key, load, lambda found: 0 if found[0] is None else found[0].nbytes, shard_part.data
-        )
-        return valid
+        return self._cached(part, value, (_COUNTS, dictionary.scope), load)
 
-    def counts(
-        self,
-        shard_part: ShardPart,
-        value: RowValue,
-        dictionary: GlobalDictionary,
-        context: ReadContext,
-    ) -> NDArray[np.intp]:
-        """How many rows have each code; codes past the end have none.
+    def _cached(self, part: ShardPart, value: RowValue, form: Hashable, load: Callable[[], T]) -> T:
+        key = self._key(part, value, form)
+        size: Callable[[T], int] = attrgetter("nbytes")
+        return self.caches.of(part.data).get_or_load(key, load, size, part.data)
 
-        An index on a column of few terms knows these counts, so that no row is read.
-        """
-        cache, scope = self._cache_of(shard_part)
-        key = (*scope, value.key, dictionary.scope, "counts", context.keyed)
+    def _key(self, part: ShardPart, value: RowValue, form: Hashable) -> Hashable:
+        scope = part.data.scope if isinstance(part.data, Segment) else None
+        return scope, value.key, form, self.reader.keyed
 
-        def load() -> NDArray[np.intp]:
-            result = self._counts_of_terms(shard_part, value, dictionary)
-            if result is None:
-                return counts_of(self.all_codes(shard_part, value, dictionary, context))
-            return result
-
-        return cache.get_or_load(key, load, lambda counts: counts.nbytes, shard_part.data)
-
-    def _compact(self, shard_part: ShardPart, value: RowValue, context: ReadContext) -> pa.Array:
+    def _compact(self, part: ShardPart, value: RowValue) -> pa.Array:
         """The values of all rows. Stored integers keep their narrow type, so none is copied."""
-        segment, name = shard_part.data, "" if value.sql else value.stored or ""
+        segment, name = part.data, "" if value.sql else value.stored or ""
         if isinstance(segment, Segment) and name.startswith("int:") and segment.has(name):
             return segment.whole(name)
-        return self.values.column(shard_part, value, context)
-
-    def _counts_of_terms(
-        self, shard_part: ShardPart, value: RowValue, dictionary: GlobalDictionary
-    ) -> NDArray[np.intp] | None:
-        if not _has_few_terms(shard_part, value):
-            return None
-        segment = cast(Segment, shard_part.data)
-        terms, rows = segment.term_counts(str(value.stored))
-        if terms.type != dictionary.kind:
-            return None
-        codes = dictionary.codes_of(terms)
-        self._dictionaries.trim()
-        counts = np.zeros(int(codes.max(initial=0)) + 1, dtype=np.intp)
-        counts[codes] = rows
-        counts[0] = segment.rows - int(rows.sum())
-        return counts
+        return self.reader.column(part, value)
 
     def _local_codes(
-        self,
-        key: Hashable,
-        shard_part: ShardPart,
-        rows: Rows | None,
-        value: RowValue,
-        context: ReadContext,
+        self, key: Hashable, part: ShardPart, rows: Rows | None, value: RowValue
     ) -> _LocalCodes:
-        """The numbered values of all rows of a part, or only of ``rows`` if that is cheaper."""
-        few = (
-            rows is not None
-            and not context.builds
-            and len(rows) * _SHARE_OF_ROWS <= shard_part.data.rows
-        )
-        if (
-            rows is None
-            or not few
-            or shard_part.data.rows <= TERMS_FEW
-            or self._asked_once.get(key)
-        ):
-            return _LocalCodes(key, *self._encode(shard_part, value, context), whole=True)
-        coded = self.values.stored_codes(shard_part, value)
+        """Encodes all rows of a part, or only ``rows`` if that is cheaper."""
+        coded, total = self.reader.stored_codes(part, value), part.data.rows
+        if coded is not None and value.sql:
+            results, of_term = numbered_values(self.reader.of_terms(value, coded[0]))
+            return _LocalCodes(results, loops.take(of_term, coded[1]))
+        is_cheap = (total if coded is None else len(coded[0])) <= TERMS_FEW
+        is_reused = self.reader.builds or self.caches.partly_read.get(key)
+        if rows is None or is_cheap or is_reused or len(rows) * _FEW_ROWS_SHARE > total:
+            return _LocalCodes(*coded or numbered_values(self.reader.column(part, value)))
+        self.caches.partly_read.put(key, True)
         if coded is None:
-            column = self.values.column(shard_part, value, context, rows)
-            self._asked_once.put(key, True)
-            return _LocalCodes(key, *numbered_values(column), whole=False)
-        if value.sql or len(coded[0]) <= TERMS_FEW:
-            return _LocalCodes(key, *self._evaluate_terms(*coded, value, context), whole=True)
-        self._asked_once.put(key, True)
-        terms, numbers = coded
-        return _LocalCodes(key, *used_terms(terms, numbers[rows]), whole=False)
-
-    def _cache_of(self, shard_part: ShardPart) -> tuple[PageCache, tuple[str, int]]:
-        """The cache for what is computed of a part, and the beginning of its keys there.
-
-        Chunks of live tails come and go with every push. So each has a cache of its own, which goes
-        with it and is never larger than the chunk.
-        """
-        if isinstance(shard_part.data, Segment):
-            return self._cache, ("segment", shard_part.data.scope)
-        with self._lock:
-            cache = self._of_chunks.get(shard_part.data)
-            if cache is None:
-                size_bytes = shard_part.data.table.get_total_buffer_size()
-                cache = self._of_chunks[shard_part.data] = PageCache(size_bytes)
-        return cache, ("tail", 0)
-
-    def _encode(
-        self, shard_part: ShardPart, value: RowValue, context: ReadContext
-    ) -> tuple[pa.Array, NDArray[np.integer]]:
-        """The distinct values, and the number of each row's value, from 1 on, and 0 for NULL."""
-        coded = self.values.stored_codes(shard_part, value)
-        if coded is None:
-            return numbered_values(self.values.column(shard_part, value, context))
-        return self._evaluate_terms(*coded, value, context)
-
-    def _evaluate_terms(
-        self, terms: pa.Array, numbers: NDArray[np.integer], value: RowValue, context: ReadContext
-    ) -> tuple[pa.Array, NDArray[np.integer]]:
-        if not value.sql:
-            return terms, numbers
-        results, of_term = numbered_values(self.values.of_terms(value, terms, context))
-        return results, loops.take(of_term, numbers)
+            return _LocalCodes(*numbered_values(self.reader.column(part, value, rows)), False)
+        return _LocalCodes(*used_terms(coded[0], coded[1][rows]), False)
 
 
 def _has_few_terms(shard_part: ShardPart, value: RowValue) -> bool:
@@ -322,7 +217,7 @@ def _has_few_terms(shard_part: ShardPart, value: RowValue) -> bool:
     return indexed and segment.terms_count(stored) <= TERMS_FEW
 
 
-def _numbered(
+def _global_codes(
     parts: Sequence[_LocalCodes], dictionary: GlobalDictionary
 ) -> Iterator[tuple[_LocalCodes, Codes]]:
     """The codes of each part's rows. Several parts are made distinct first, which is cheaper."""

@@ -11,12 +11,12 @@ from typing import Final
 import numpy as np
 
 from leaf.format.segment_meta import Index
-from leaf.kernels.column_codes import FLAGS, ColumnCodes, Rows
+from leaf.kernels.column_codes import FLAGS, ColumnCodes
 from leaf.kernels.grouping import Mask
 from leaf.scan.checks import Comparison
 from leaf.scan.conditions import EQUAL_OR_IN
 from leaf.scan.row_filter import RowCondition
-from leaf.scan.row_values import ReadContext, ShardPart
+from leaf.scan.row_values import Rows, ShardPart
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
@@ -34,16 +34,12 @@ class MatchingRows:
 
 
 def matching_rows(
-    part: ShardPart,
-    rows: Rows | None,
-    conditions: Sequence[RowCondition],
-    columns: ColumnCodes,
-    context: ReadContext,
+    part: ShardPart, rows: Rows | None, conditions: Sequence[RowCondition], columns: ColumnCodes
 ) -> MatchingRows:
     """The rows among ``rows`` (None: all) that meet every condition. Raises like mask_of."""
     mask: Mask | None = None
     for condition in conditions if part.data.rows else ():
-        found = mask_of(part, condition, columns, context)
+        found = mask_of(part, condition, columns)
         mask = found if mask is None else mask & found
         if not mask.any():
             break
@@ -57,23 +53,19 @@ def matching_rows(
     return MatchingRows(count, mask=mask)
 
 
-def mask_of(
-    part: ShardPart, condition: RowCondition, columns: ColumnCodes, context: ReadContext
-) -> Mask:
+def mask_of(part: ShardPart, condition: RowCondition, columns: ColumnCodes) -> Mask:
     """Which rows of a part meet a condition. Raises Unsupported, AlderError: CORRUPT, DEADLINE."""
     found = None
     if not isinstance(part.data, Segment) or _checked_column(part.data, condition):
-        found = condition.mask(columns.batch(part), columns.values, context)
-    return columns.flags(part, condition.value, context) if found is None else found
+        found = condition.mask(columns.batch(part), columns.reader)
+    return columns.flags(part, condition.value) if found is None else found
 
 
-def is_cached(
-    part: ShardPart, condition: RowCondition, columns: ColumnCodes, context: ReadContext
-) -> bool:
+def is_cached(part: ShardPart, condition: RowCondition, columns: ColumnCodes) -> bool:
     """True if :func:`mask_of` need not decode anything. Raises Unsupported."""
     if isinstance(part.data, Segment) and (name := _checked_column(part.data, condition)):
         return part.data.has_cached(name)
-    return columns.has(part, condition.value, FLAGS, context)
+    return columns.has(part, condition.value, FLAGS)
 
 
 def _checked_column(segment: Segment, condition: RowCondition) -> str | None:

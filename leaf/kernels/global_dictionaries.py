@@ -26,7 +26,7 @@ Codes = NDArray[np.int32]
 VALUES_MAX: Final = 1 << 22
 _LOOKUP_BYTES: Final = 12
 _SMALL_MAX: Final = 256
-"""Up to so many values are hashed anew by one call of Arrow in less time than a search takes."""
+"""For up to this many values, Arrow builds a hash table faster than the levels are searched."""
 _LEVEL_MIN: Final = 1 << 11
 """Fewer hashes are merged with new ones in less time than one more level takes to search."""
 
@@ -63,17 +63,10 @@ class GlobalDictionary:
         """
         with self._lock:
             if self.size == 1:
-                return self._add_first(values)
-            if not self._levels:
-                self._levels = [_sorted_level(_hashes_of(self._values.array), 1)]
+                return self._append(values)  # They are hashed only if a second lookup comes.
             hashes = _hashes_of(values)
-            codes = self._known(hashes)
+            codes = self._known(values, hashes)
             unknown = np.flatnonzero(codes == 0)
-            known = np.flatnonzero(codes)
-            if len(known) and pa.types.is_string(self.kind):
-                stored = self._values.array.take(pa.array(codes[known] - 1))
-                if not stored.equals(values.take(pa.array(known))):
-                    raise Unsupported
             if len(unknown):
                 codes[unknown] = self._add(values.take(pa.array(unknown)), hashes[unknown])
         return codes
@@ -105,15 +98,9 @@ class GlobalDictionary:
         with self._lock:
             if not len(values) or self.size == 1:
                 return np.full(len(values), -1, dtype=np.int32)
-            if not self._levels:
-                self._levels = [_sorted_level(_hashes_of(self._values.array), 1)]
-            codes = self._known(_hashes_of(values))
-            known = np.flatnonzero(codes)
-            stored = self._values.array.take(pa.array(codes[known] - 1))
-            if not stored.equals(values.take(pa.array(known))):
-                raise Unsupported
-            codes[codes == 0] = -1
-            return codes
+            codes = self._known(values, _hashes_of(values))
+        codes[codes == 0] = -1
+        return codes
 
     def taken(self, codes: NDArray[np.integer]) -> pa.Array:
         """The values of codes."""
@@ -126,7 +113,10 @@ class GlobalDictionary:
         with self._lock:
             return self._values.array
 
-    def _known(self, hashes: NDArray[np.uint64]) -> Codes:
+    def _known(self, values: pa.Array, hashes: NDArray[np.uint64]) -> Codes:
+        """The code of each value, or 0. Raises Unsupported for a hash collision."""
+        if not self._levels:
+            self._levels = [_sorted_level(_hashes_of(self._values.array), 1)]
         codes = np.zeros(len(hashes), dtype=np.int32)
         # Searches in order find the memory of the last one in the processor's cache.
         order = hashes.argsort()
@@ -135,24 +125,22 @@ class GlobalDictionary:
             places = level.searchsorted(hashes)
             found = level.take(places, mode="clip") == hashes
             codes[order[found]] = level_codes[places[found]]
+        if pa.types.is_string(self.kind) and len(known := np.flatnonzero(codes)):
+            stored = self._values.array.take(pa.array(codes[known] - 1))
+            if not stored.equals(values.take(pa.array(known))):
+                raise Unsupported("two keys have the same hash")
         return codes
 
-    def _add_first(self, values: pa.Array) -> Codes:
-        """Takes in the first values. Their hashes are computed only when others come."""
-        self._check_room(values)
-        self._values.extend(values)
-        self._value_bytes = values.nbytes
-        self.size += len(values)
-        return np.arange(1, self.size, dtype=np.int32)
-
-    def _check_room(self, values: pa.Array) -> None:
+    def _append(self, values: pa.Array) -> Codes:
         added_bytes = values.nbytes + len(values) * _LOOKUP_BYTES
         if self.size + len(values) > VALUES_MAX or self.size_bytes + added_bytes > self._bytes_max:
             raise Unsupported("a key has too many distinct values")
+        self._values.extend(values)
+        self._value_bytes += values.nbytes
+        self.size += len(values)
+        return np.arange(self.size - len(values), self.size, dtype=np.int32)
 
     def _add(self, values: pa.Array, hashes: NDArray[np.uint64]) -> Codes:
-        self._check_room(values)
-        codes = np.arange(self.size, self.size + len(values), dtype=np.int32)
         levels = [*self._levels, _sorted_level(hashes, self.size)]
         while len(levels) > 1 and len(levels[-2][0]) <= max(_LEVEL_MIN, 2 * len(levels[-1][0])):
             later, earlier = levels.pop(), levels.pop()
@@ -160,17 +148,14 @@ class GlobalDictionary:
             together_codes = np.concatenate([earlier[1], later[1]])
             order = np.argsort(together, kind="stable")
             levels.append((together[order], together_codes[order]))
-        self._levels = levels
-        self._values.extend(values)
-        self._value_bytes += values.nbytes
-        self.size += len(values)
+        codes, self._levels = self._append(values), levels
         return codes
 
 
 class Dictionaries:
-    """The dictionaries of a leaf by the value that they are of, within a budget. Thread-safe.
+    """A leaf's dictionaries by column or expression, within a memory limit. Thread-safe.
 
-    The least recently used ones are dropped first. A query that works with one can go on with it.
+    The least recently used ones are dropped first. A running query keeps the ones that it uses.
     """
 
     def __init__(self, bytes_max: int) -> None:

@@ -1,4 +1,4 @@
-"""Groups rows by codes, and merges partials, which is the same.
+"""Groups rows by dictionary codes, and merges partials.
 
 A partial has one row per group: a code per key, and slots with numbers that reduce by sum, min or
 max. A single row is a partial of itself, so rows and partials are grouped by the same functions.
@@ -26,27 +26,20 @@ Places = NDArray[np.intp]
 Mask = NDArray[np.bool_]
 Kind = np.dtype[np.signedinteger | np.float64]
 _DENSE_MIN: Final = 1 << 12
-"""Up to so many combinations of codes, each always has a place in an array."""
+"""Up to this many combinations of codes are always grouped in an array."""
 _DENSE_PER_ROW: Final = 4
-"""Combinations per row up to which that pays."""
+"""An array also pays for up to this many combinations per row."""
 _COMBINED_MAX: Final = 1 << 62
 _ABSORBED_MIN: Final = 4
-"""If one partial has so many times the groups of another, those of the other are inserted."""
+"""A partial with at most 1/N of another's groups is inserted into it without sorting."""
 
 
 class Reducer(Enum):
-    """How a slot of two partials becomes one."""
+    """The operation that merges two values of a slot."""
 
-    SUM = "sum"
-    MIN = "min"
-    MAX = "max"
-
-
-_OPERATIONS: Final = {
-    Reducer.SUM: np.add,
-    Reducer.MIN: np.minimum,
-    Reducer.MAX: np.maximum,
-}
+    SUM = np.add
+    MIN = np.minimum
+    MAX = np.maximum
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +83,7 @@ def grouped(
 ) -> CodePartial:
     """The groups of the rows that are kept. The codes of ``keys[i]`` are below ``sizes[i]``.
 
-    Without keys there is one group, also of no rows. Raises Unsupported where the keys have too
+    Without keys there is one group, even for no rows. Raises Unsupported if the keys have too
     many combinations to be numbered.
     """
     if not keys:
@@ -116,7 +109,7 @@ def combinations_of(sizes: Sequence[int]) -> int:
 
 
 def combined_codes(keys: Sequence[Codes], sizes: Sequence[int]) -> Codes:
-    """One number per row for all its codes, in the narrowest width that has room for one more."""
+    """Packs each row's codes into one integer, of a type to which 1 can still be added."""
     combinations = combinations_of(sizes)
     kind: type[np.integer] = np.int64
     if combinations < 1 << 16:
@@ -175,7 +168,7 @@ def _grouped_by_order(
 def merged(
     partials: Sequence[CodePartial], sizes: Sequence[int], reducers: Sequence[Reducer]
 ) -> CodePartial:
-    """One partial of several with the same keys and slots; at least one."""
+    """Merges one or more partials with the same keys and slots."""
     if len(partials) == 1:
         return partials[0]
     if sizes and len(partials) == 2:
@@ -192,7 +185,7 @@ def merged(
 
 
 def shared_groups(own: Codes, others: Codes) -> tuple[Places, Mask]:
-    """The numbers of the groups of a partial that another one has too, and which of it those are.
+    """Finds the groups that two partials share: indexes in the first, and a mask of the second.
 
     Both are given by the combined codes of their keys.
     """
@@ -201,7 +194,7 @@ def shared_groups(own: Codes, others: Codes) -> tuple[Places, Mask]:
 
 
 def some_groups(partial: CodePartial, numbers: Places) -> CodePartial:
-    """The groups of these numbers, which ascend."""
+    """The groups at these ascending indexes."""
     keys = tuple(codes[numbers] for codes in partial.keys)
     return CodePartial(keys, tuple(slot[numbers] for slot in partial.slots), len(numbers))
 
@@ -226,9 +219,7 @@ def without_last_key(
     else:
         starts = np.zeros(1, dtype=np.intp)
     slots = tuple(
-        _OPERATIONS[reducer].reduceat(slot, starts)
-        if len(slot)
-        else np.zeros(len(starts), slot.dtype)
+        reducer.value.reduceat(slot, starts) if len(slot) else np.zeros(len(starts), slot.dtype)
         for reducer, slot in zip([*reducers, Reducer.SUM], [*partial.slots, present], strict=True)
     )
     return CodePartial(tuple(codes[starts] for codes in keys), slots, len(starts))
@@ -241,7 +232,7 @@ def _with_few_more(
     small_codes: Codes,
     reducers: Sequence[Reducer],
 ) -> CodePartial:
-    """Two partials as one; cheap if the second has few groups, since nothing is sorted."""
+    """Merges two partials. That is cheap if the second has few groups, since nothing is sorted."""
     places, known = _places_among(large_codes, small_codes)
     new = ~known
     places += np.cumsum(new) - new
@@ -256,7 +247,7 @@ def _with_few_more(
     for reducer, ours, theirs in zip(reducers, large.slots, small.slots, strict=True):
         slot = np.zeros(groups, ours.dtype)
         slot[old] = ours
-        slot[places] = np.where(known, _OPERATIONS[reducer](slot[places], theirs), theirs)
+        slot[places] = np.where(known, reducer.value(slot[places], theirs), theirs)
         slots.append(slot)
     return CodePartial(tuple(keys), tuple(slots), groups)
 
@@ -299,13 +290,13 @@ def _reduced_slots(
             continue
         wide = _slot_type(slot.values)
         totals = np.full(size, _neutral(slot.reducer, wide), wide)
-        loops.reduce_by_group(_OPERATIONS[slot.reducer], totals, own, slot.values)
+        loops.reduce_by_group(slot.reducer.value, totals, own, slot.values)
         reduced.append(totals.take(found))
     return found, tuple(reduced)
 
 
 def _reduced_whole(slot: Slot, rows: int, kept: NDArray[np.bool_] | None) -> Numbers:
-    """The one number of a slot without keys, over all rows that are kept."""
+    """Reduces a slot over all rows that are kept, for an aggregation without keys."""
     mask = both(slot.valid, kept)
     count = rows if mask is None else int(np.count_nonzero(mask))
     values = slot.values
@@ -320,7 +311,7 @@ def _reduced_whole(slot: Slot, rows: int, kept: NDArray[np.bool_] | None) -> Num
         return np.full(1, _neutral(slot.reducer, wide), dtype=wide)
     narrow = values.dtype.type(_neutral(slot.reducer, values.dtype))
     chosen = values if mask is None else np.where(mask, values, narrow)
-    best: Numbers = _OPERATIONS[slot.reducer].reduce(chosen, keepdims=True).astype(wide)
+    best: Numbers = slot.reducer.value.reduce(chosen, keepdims=True).astype(wide)
     return best
 
 

@@ -1,4 +1,4 @@
-"""Reuses partials of earlier queries, so that a repeated query costs the rows that came since.
+"""Reuses partials of earlier queries, so that a repeated query reads only the new rows.
 
 Partials of sealed segments are cached one by one and merged. That of a live tail is cached as far
 as the tail had come, and the later rows are added (:mod:`leaf.kernels.tail_partials`).
@@ -48,7 +48,7 @@ class FragmentCache:
 
 @dataclass(frozen=True, slots=True)
 class GrownTail:
-    """The partial of a live tail, ``whole``, and what it was merged of.
+    """The partial of a live tail, ``whole``, and the partials that it was merged from.
 
     ``before`` was cached (at most one), ``added`` are of the other rows. ``name_before`` and
     ``name`` name the rows of ``before`` and ``whole``; None unless they are the tail's first rows.
@@ -128,7 +128,7 @@ class MemoisedPartials:
         return GrownTail(whole, before, added, name_before, (tail, grown.rows))
 
     def _keys(self, tasks: Sequence[ScanTask]) -> list[Hashable]:
-        """What names the partial of each sealed segment in memory."""
+        """The cache key of each sealed segment's partial."""
         scopes = tuple(dictionary.scope for dictionary in self._builder.dictionaries)
         return [
             (self._cache.fingerprint, scopes, *rows_key(task.shard_part.data, task.selected))

@@ -19,15 +19,14 @@ from leaf.kernels.grouping import Codes
 from leaf.scan.unsupported import Unsupported
 
 TERMS_FEW: Final = 1 << 14
-"""Up to so many distinct values are few."""
+"""A dictionary with up to this many values is cheap enough to sort, or to encode whole."""
 _ORDERED_MIN: Final = 1 << 10
 
 
 def numbered_values(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]]:
     """The distinct values, and the number of each row's. Raises Unsupported for other types.
 
-    Few values are in order, so that a range of values is one of codes wherever codes grow. Those of
-    a handful of rows are not: they cost more than they save, and most are known already.
+    A small dictionary is sorted, unless the column has so few rows that this does not pay.
     """
     kind = column.type
     if not (
@@ -77,7 +76,7 @@ def counts_of(codes: Codes) -> NDArray[np.intp]:
 
 
 def used_terms(terms: pa.Array, numbers: NDArray[np.integer]) -> tuple[pa.Array, NDArray[np.int32]]:
-    """The terms that the numbers (from 1 on) name, and the numbers among those."""
+    """Removes unused terms from a dictionary, and renumbers the codes, which start at 1."""
     used = np.zeros(len(terms) + 1, dtype=bool)
     used[numbers] = True
     used[0] = False

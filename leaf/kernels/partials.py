@@ -29,11 +29,10 @@ from leaf.kernels.grouping import (
 from leaf.kernels.plan import Call, KernelPlan
 from leaf.kernels.states import Values
 from leaf.kernels.tail_partials import ScanTask
-from leaf.scan.row_values import ReadContext, RowValue, ShardPart
+from leaf.scan.row_values import Rows, RowValue, ShardPart
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
-Rows = NDArray[np.intp]
 Chosen = tuple[ShardPart, MatchingRows]
 _SORTED_ROWS_MAX: Final = 1 << 18
 BATCH_ROWS: Final = 1 << 18
@@ -45,15 +44,15 @@ _WAVE_ROWS: Final = 1 << 23
 class PartialBuilder:
     """Builds the partials of one aggregation. Not thread-safe: made for one query."""
 
-    def __init__(self, plan: KernelPlan, columns: ColumnCodes, context: ReadContext) -> None:
+    def __init__(self, plan: KernelPlan, columns: ColumnCodes) -> None:
         """Raises Unsupported where a key has no dictionary."""
         self.plan: Final = plan
         self._columns = columns
-        self.context: Final = context
+        self.reader: Final = columns.reader
         self.dictionaries = [self._dictionary(number) for number in range(len(plan.grouped_by))]
 
     def sizes(self) -> list[int]:
-        """The sizes of the dictionaries. Ask after the codes are read: they must be below them."""
+        """The sizes of the dictionaries. Call this after reading codes, which may add values."""
         return [dictionary.size for dictionary in self.dictionaries]
 
     def build(
@@ -75,8 +74,8 @@ class PartialBuilder:
         self, tasks: Sequence[ScanTask], distinct: DistinctFlags | None
     ) -> list[CodePartial]:
         """Filters some parts, looks up the codes of all their keys together, and groups them."""
-        context, rows = self.context, sum(task.shard_part.data.rows for task in tasks)
-        found = context.map(self._matching, tasks, rows if self.plan.conditions else 0)
+        reader, rows = self.reader, sum(task.shard_part.data.rows for task in tasks)
+        found = reader.map(self._matching, tasks, rows if self.plan.conditions else 0)
         uncounted = [
             (task.shard_part, matches)
             for task, matches in zip(tasks, found, strict=True)
@@ -97,23 +96,23 @@ class PartialBuilder:
             return partials
         codes = [self.codes(number, chosen) for number in range(len(self.dictionaries))]
         counts = [_considered(*one) for one in chosen]
-        return partials + context.map(
+        return partials + reader.map(
             lambda run: self._grouped(chosen[run], [own[run] for own in codes], distinct),
             _runs(counts, BATCH_ROWS),
             sum(counts),
         )
 
     def _matching(self, task: ScanTask) -> MatchingRows:
-        self.context.cancellation.check()
+        self.reader.cancellation.check()
         part, rows = task.shard_part, task.selected.rows
         self._leave_searches_to_their_index(part)
-        matches = matching_rows(part, rows, self.plan.conditions, self._columns, self.context)
+        matches = matching_rows(part, rows, self.plan.conditions, self._columns)
         task.rows_matched = matches.count
         return matches
 
     def missing_inputs(self, task: ScanTask) -> list[Hashable]:
         """Names the inputs for a segment's partial that are not cached. Raises Unsupported."""
-        part, plan, columns, context = task.shard_part, self.plan, self._columns, self.context
+        part, plan, columns = task.shard_part, self.plan, self._columns
         self._leave_searches_to_their_index(part)
         is_whole = not plan.conditions and task.selected.rows is None
         if task.pruned or (is_whole and self._of_metadata(part)):
@@ -131,22 +130,18 @@ class PartialBuilder:
         ]
         conditions = [*plan.conditions, *(call.only for call in plan.states if call.only)]
         return [
-            *(one.key for one, form in inputs if not columns.has(part, one, form, context)),
-            *(
-                one.value.column.key
-                for one in conditions
-                if not is_cached(part, one, columns, context)
-            ),
+            *(one.key for one, form in inputs if not columns.has(part, one, form)),
+            *(one.value.column.key for one in conditions if not is_cached(part, one, columns)),
         ]
 
     def codes(self, number: int, chosen: Sequence[Chosen]) -> list[Codes]:
-        """The codes of one key, for the rows that are looked at."""
-        wanted = [(shard_part, one.rows) for shard_part, one in chosen]
+        """The codes of one key, for the rows that are grouped."""
+        wanted = [(part, one.rows) for part, one in chosen]
         value, dictionary = self.plan.grouped_by[number], self.dictionaries[number]
-        return self._columns.codes(wanted, value, dictionary, self.context)
+        return self._columns.codes(wanted, value, dictionary)
 
     def merged(self, partials: Sequence[CodePartial]) -> CodePartial:
-        """Partials of this aggregation as one."""
+        """Merges partials of this aggregation."""
         return merged(partials, self.sizes(), self.plan.reducers)
 
     def _dictionary(self, number: int) -> GlobalDictionary:
@@ -154,21 +149,21 @@ class PartialBuilder:
         if number < len(self.plan.keys):
             kind = self.plan.schema.field(number).type
         else:
-            kind = self._columns.values.kind(value, self.context)
-        return self._columns.dictionary(value, kind)
+            kind = self.reader.kind(value)
+        return self._columns.caches.dictionaries.get(value.key, kind)
 
-    def _leave_searches_to_their_index(self, shard_part: ShardPart) -> None:
+    def _leave_searches_to_their_index(self, part: ShardPart) -> None:
         """Raises Unsupported where an index finds the rows of a text or geo search faster."""
-        segment = shard_part.data
+        segment = part.data
         if isinstance(segment, Segment) and any(
             segment.has(column) and segment.has_index(column, kind)
             for column, kind in self.plan.searched
         ):
             raise Unsupported("an index finds the rows faster")
 
-    def _of_metadata(self, shard_part: ShardPart) -> CodePartial | None:
+    def _of_metadata(self, part: ShardPart) -> CodePartial | None:
         """The counts, minima and maxima of a whole segment, if its zone maps have all of them."""
-        segment, numbers = shard_part.data, list[object]()
+        segment, numbers = part.data, list[object]()
         if self.plan.grouped_by or not isinstance(segment, Segment):
             return None
         for call in self.plan.states:
@@ -188,45 +183,45 @@ class PartialBuilder:
             return None
         return CodePartial((), tuple(np.asarray([one]) for one in numbers), 1)
 
-    def _only_counts(self, shard_part: ShardPart) -> bool:
+    def _only_counts(self, part: ShardPart) -> bool:
         """True if the partial of all rows follows from the number of rows with each code."""
         counts = all(
             one.state.function == "count_star" and not one.only for one in self.plan.states
         )
-        return counts and len(self.plan.grouped_by) == 1 and not shard_part.temporary
+        return counts and len(self.plan.grouped_by) == 1 and not part.temporary
 
-    def _lacks_counts(self, shard_part: ShardPart) -> bool:
+    def _lacks_counts(self, part: ShardPart) -> bool:
         """True if :meth:`_counted` would have to read the key of every row."""
-        return self._only_counts(shard_part) and not self._columns.has_counts(
-            shard_part, self.plan.grouped_by[0], self.dictionaries[0], self.context
+        return self._only_counts(part) and not self._columns.has_counts(
+            part, self.plan.grouped_by[0], self.dictionaries[0]
         )
 
-    def _counted(self, shard_part: ShardPart) -> CodePartial | None:
-        """The partial of all rows, made of their counts per code; None if these don't do."""
+    def _counted(self, part: ShardPart) -> CodePartial | None:
+        """The partial of all rows, from the row count of each code; None if it needs more."""
         plan = self.plan
-        if not self._only_counts(shard_part):
+        if not self._only_counts(part):
             return None
         (value,), (dictionary,) = plan.grouped_by, self.dictionaries
-        counts = self._columns.counts(shard_part, value, dictionary, self.context)
+        counts = self._columns.counts(part, value, dictionary)
         codes = np.flatnonzero(counts)
         slots = tuple(counts[codes].astype(np.int64) for _ in plan.states)
         return CodePartial((codes.astype(np.int32),), slots, len(codes))
 
-    def _slots_of(self, shard_part: ShardPart, rows: Rows | None) -> list[Slot]:
-        return [slot for call in self.plan.states for slot in self._slots(call, shard_part, rows)]
+    def _slots_of(self, part: ShardPart, rows: Rows | None) -> list[Slot]:
+        return [slot for call in self.plan.states for slot in self._slots(call, part, rows)]
 
-    def _slots(self, call: Call, shard_part: ShardPart, rows: Rows | None) -> list[Slot]:
+    def _slots(self, call: Call, part: ShardPart, rows: Rows | None) -> list[Slot]:
         argument, only = call.argument, None
         if call.only is not None:
-            only = mask_of(shard_part, call.only, self._columns, self.context)
+            only = mask_of(part, call.only, self._columns)
             only = only if rows is None else only.take(rows)
         if argument is None:
             return call.state.slots(None, only)
         if call.state.function == "count":
-            valid = self._columns.presence(shard_part, argument, self.context)
+            valid = self._columns.presence(part, argument)
             valid = valid if rows is None or valid is None else valid[rows]
             return call.state.slots(None, both(valid, only))
-        values = self._columns.numbers(shard_part, argument, self.context)
+        values = self._columns.numbers(part, argument)
         values = values if rows is None else values.taken(rows)
         return call.state.slots(values, both(values.valid, only))
 
@@ -236,14 +231,14 @@ class PartialBuilder:
         codes: Sequence[Sequence[Codes]],
         distinct: DistinctFlags | None,
     ) -> CodePartial:
-        self.context.cancellation.check()
-        plan, counts = self.plan, [_considered(shard_part, one) for shard_part, one in chosen]
+        self.reader.cancellation.check()
+        plan, counts = self.plan, [_considered(part, one) for part, one in chosen]
         keys: list[Codes] = [np.empty(0, dtype=np.int32) for _ in plan.grouped_by]
         slots = [slot for call in plan.states for slot in _no_slots(call)]
         kept = None
         if chosen:
             keys = [own[0] if len(own) == 1 else np.concatenate(own) for own in codes]
-            parts = [self._slots_of(shard_part, one.rows) for shard_part, one in chosen]
+            parts = [self._slots_of(part, one.rows) for part, one in chosen]
             slots = [_joined(own, counts) for own in zip(*parts, strict=True)]
             kept = _flags([one.mask for _, one in chosen], counts)
         sizes = self.sizes()
@@ -270,9 +265,9 @@ def _runs(counts: Sequence[int], rows_min: int) -> list[slice]:
     return runs
 
 
-def _considered(shard_part: ShardPart, matches: MatchingRows) -> int:
+def _considered(part: ShardPart, matches: MatchingRows) -> int:
     """How many rows are grouped: with a mask all are, also those that don't match."""
-    return shard_part.data.rows if matches.rows is None else len(matches.rows)
+    return part.data.rows if matches.rows is None else len(matches.rows)
 
 
 def _joined(parts: Sequence[Slot], counts: Sequence[int]) -> Slot:

@@ -23,7 +23,7 @@ _SEARCHED: Final[Mapping[str, tuple[tuple[str, Index], ...]]] = {
     ngrams.OPERATOR: (("string", Index.NGRAM),),
     geo_points.OPERATOR: (("list<float>", Index.GEO), ("list<int>", Index.GEO)),
 }
-"""By operator of a term: the types of columns, and the kinds of index, that it is about."""
+"""For each search operator, the column types and the kinds of index that serve it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class KernelPlan:
 
     @property
     def grouped_by(self) -> tuple[RowValue, ...]:
-        """The keys, and the distinct value behind them."""
+        """The keys, followed by the argument of COUNT(DISTINCT)."""
         return self.keys if self.distinct is None else (*self.keys, self.distinct)
 
     @property

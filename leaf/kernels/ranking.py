@@ -15,7 +15,7 @@ from leaf.kernels.grouping import Numbers
 from leaf.kernels.top_groups import ordering_values, worst_of
 
 RANKED_MAX: Final = 1 << 16
-"""Groups of a ranking, 24 bytes each."""
+"""The limit on the groups of a ranking, which take 24 bytes each."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ class Ranking:
         return int(self.groups.nbytes + self.ends.nbytes + self.numbers.nbytes)
 
     def best(self, rows: int) -> NDArray[np.intp] | None:
-        """So many groups, and all that are equal to the last; None if the ranking is too short."""
+        """The best ``rows`` groups and their ties; None if the ranking is too short."""
         if not 0 < rows <= len(self.groups):
             return None
         return self.groups[: self.ends[rows - 1]]
@@ -68,7 +68,7 @@ NO_RANKING: Final = Ranking(
 def ranking_of(order: pa.Array, descending: bool, ranked_max: int = RANKED_MAX) -> Ranking:
     """Ranks groups by their ordering values. Groups with NULL are left out, and no run is cut.
 
-    Raises Unsupported for ordering values that are no numbers.
+    Raises Unsupported for ordering values that are not numbers.
     """
     values = ordering_values(order)
     numbers = values.numbers if values.valid is None else values.numbers[values.valid]

@@ -14,13 +14,13 @@ from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Engine
 from leaf.engine.projection import Projection, engine_names
 from leaf.kernels.aggregation import Aggregated, Aggregation
-from leaf.kernels.column_codes import ColumnCodes
+from leaf.kernels.column_codes import ColumnCodes, InputCaches
 from leaf.kernels.memoised import FragmentCache, MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.plan import KernelPlan, is_too_wide, kernel_plan
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
-from leaf.scan.row_values import ReadContext
+from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import PartialCache
@@ -42,7 +42,7 @@ class Kernels:
         self.engine: Final = engine
         self.partials: Final = partials
         self.codes_bytes: Final = codes_bytes
-        self.columns: Final = ColumnCodes(engine, codes_bytes, dictionary_bytes)
+        self.inputs: Final = InputCaches(codes_bytes, dictionary_bytes)
         self.plans: LruCache[Hashable, KernelPlan | str] = LruCache(_PLANS_MAX)
         self.misses: LruCache[Hashable, int] = LruCache(_VALUES_MAX)
         """For each input, how many queries have missed it."""
@@ -51,7 +51,10 @@ class Kernels:
 
     def cache_usage(self) -> Mapping[str, CacheUsage]:
         """The usage of the kernels' caches, by name."""
-        return self.columns.usage()
+        return {
+            "codes": self.inputs.segments.usage(),
+            "dictionaries": self.inputs.dictionaries.usage(),
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,24 +82,21 @@ class KernelJob:
     name: bytes
     projected: Projection
     tasks: Sequence[ScanTask]
-    context: ReadContext
+    reader: ValueReader
     memoise: bool
 
     def run(self, requested: RequestedGroups = NONE_REQUESTED) -> Aggregated:
         """The result. Each task notes its matching rows and whether it was cached."""
-        kernels = self.kernels
         with self._remembering_refusal():
             cache = self._cache() if self.memoise else None
-            builder = PartialBuilder(self.plan(), kernels.columns, self.context)
-            return Aggregation(builder, kernels.engine, requested).run(self.tasks, cache)
+            return Aggregation(self._builder(), requested).run(self.tasks, cache)
 
     def has_all_partials(self) -> bool:
         """True if the partials of all sealed segments are cached."""
         plan = self.kernels.plans.get((self.name, True))
         with suppress(Unsupported):
             if self.memoise and isinstance(plan, KernelPlan):
-                builder = PartialBuilder(plan, self.kernels.columns, self.context)
-                return not MemoisedPartials(builder, self._cache()).lacking(self.tasks)
+                return not MemoisedPartials(self._builder(), self._cache()).lacking(self.tasks)
         return False
 
     def missing(self) -> MissingInputs:
@@ -104,7 +104,7 @@ class KernelJob:
         if is_too_wide(self.fragment.aggregation):
             raise Unsupported("there are too many aggregates")
         with self._remembering_refusal():
-            builder = PartialBuilder(self.plan(), self.kernels.columns, self.context)
+            builder = self._builder()
             tasks = [task for task in self.tasks if isinstance(task.shard_part.data, Segment)]
             if self.memoise:
                 tasks = MemoisedPartials(builder, self._cache()).lacking(tasks)
@@ -138,6 +138,9 @@ class KernelJob:
                 self.kernels.builds.put(key, 1 + (self.kernels.builds.get(key) or 0))
                 self.run()
 
+    def _builder(self) -> PartialBuilder:
+        return PartialBuilder(self.plan(), ColumnCodes(self.kernels.inputs, self.reader))
+
     def _cache(self) -> FragmentCache:
         return FragmentCache(self.kernels.partials, self.name, self.projected.needs.stored)
 
@@ -160,10 +163,10 @@ class KernelJob:
         if known is None:
             nothing = projected.needs.schema().empty_table()
             nothing = nothing.rename_columns(engine_names(nothing.num_columns))
-            cancellation = self.context.cancellation
+            cancellation = self.reader.cancellation
             result = self.kernels.engine.run(
                 nothing, projected.sql, fragment.sql, cancellation, zone=fragment.time_zone
             )
-            known = kernel_plan(fragment, result.schema, self.context.keyed)
+            known = kernel_plan(fragment, result.schema, self.reader.keyed)
             plans.put((self.name, self.memoise), known)
         return known

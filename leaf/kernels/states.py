@@ -26,9 +26,9 @@ _INTEGER_SUM: Final = pa.decimal128(38, 0)
 
 @dataclass(frozen=True, slots=True)
 class Values:
-    """A column as numbers: signed integers or float64, anything where ``valid`` is not.
+    """A column of signed integers or float64. A number is undefined if ``valid`` is false.
 
-    ``valid`` None: every row has one.
+    ``valid`` is None if there are no NULLs.
     """
 
     numbers: Numbers
@@ -51,7 +51,7 @@ class Values:
         return self
 
     @property
-    def size_bytes(self) -> int:
+    def nbytes(self) -> int:
         """Bytes in memory."""
         return int(self.numbers.nbytes + (0 if self.valid is None else self.valid.nbytes))
 
@@ -97,7 +97,7 @@ class State:
         return [count, high, Slot(Reducer.SUM, integers & _HALF_MASK, valid)]
 
     def column(self, slots: Sequence[Numbers]) -> pa.Array:
-        """The exported states. Raises Unsupported for a type that is none of these states."""
+        """The exported states. Raises Unsupported for an unknown type of state."""
         counts = slots[0]
         if self.function in {"count", "count_star"}:
             return pa.array(counts, pa.int64())
@@ -131,7 +131,7 @@ class State:
 
 
 def state_of(function: str, kind: pa.DataType) -> State:
-    """The state of a function whose exported type is this. Raises Unsupported for another one."""
+    """The state of a function that DuckDB exports as ``kind``. Raises Unsupported."""
     if function in {"count", "count_star"}:
         fits = kind == pa.int64()
     elif function in {"min", "max"}:

@@ -17,7 +17,7 @@ from leaf.snapshot.selection import SelectedRows
 
 @dataclass(slots=True)
 class ScanTask:
-    """Rows of one part of a shard that a fragment reads, and how that went.
+    """Rows of one part of a shard that a fragment reads, with statistics.
 
     ``cache_hit``: a cached partial stood in for the rows. ``cache_missed``: one was built and
     cached. ``pruned``: indexes have shown that no row matches.
@@ -50,7 +50,7 @@ class TailPartial:
 
 
 def tails(tasks: Sequence[ScanTask]) -> Iterator[tuple[Hashable, list[ScanTask]]]:
-    """The chunks of each live tail in their order, and what names a tail while it only grows."""
+    """The chunks of each live tail in their order, and a key that lasts while the tail grows."""
     by_replica: dict[int, list[ScanTask]] = {}
     for task in tasks:
         by_replica.setdefault(task.shard_part.replica, []).append(task)
@@ -62,7 +62,7 @@ def tails(tasks: Sequence[ScanTask]) -> Iterator[tuple[Hashable, list[ScanTask]]
 def later_rows(tasks: Sequence[ScanTask], rows: int, columns: Sequence[str] = ()) -> list[ScanTask]:
     """The chunks of a tail without its first ``rows`` rows, as one chunk; none if that is all.
 
-    Whatever is read costs some calls of the engine, however few its rows are. The chunk has the
+    Each chunk costs several calls of DuckDB, no matter how few rows it has. The chunk has the
     selected rows only, with their row ids and these stored ``columns``.
     """
     tables: list[pa.Table] = []

@@ -17,17 +17,15 @@ from numpy.typing import NDArray
 
 from alder.catalog.field_types import quote
 from alder.contract.arrow_ipc import from_bytes
-from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
-from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, engine_names
 from leaf.format.buffers import single_array
 from leaf.kernels.states import Values, values_of
+from leaf.scan.row_values import RowValue, ValueReader
 from leaf.scan.unsupported import Unsupported
 
 SUM_MAX: Final = 1 << 53
 _SELECTED_MIN: Final = 256
-_RESULT: Final = "result"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +47,7 @@ class RequestedGroups:
 
     @classmethod
     def from_proto(cls, message: leaf_pb2.WantedGroups) -> "RequestedGroups":
-        """Raises AlderError(CORRUPT) where the keys are no Arrow stream."""
+        """Raises AlderError(CORRUPT) if the keys are not an Arrow stream."""
         threshold = message.threshold if message.HasField("threshold") else None
         keys = from_bytes(message.keys) if message.keys else None
         return cls(threshold, keys, message.all, message.apart, frozenset(message.known))
@@ -60,7 +58,7 @@ NONE_REQUESTED: Final = RequestedGroups()
 
 @dataclass(frozen=True, slots=True)
 class ChosenGroups:
-    """The numbers of the groups that are enough (None: all), and the ordering values, if computed.
+    """The indexes of the groups to send (None: all), and the ordering values, if computed.
 
     ``worst`` is the ordering value of the last of all groups, if that is an integer.
     """
@@ -73,10 +71,9 @@ class ChosenGroups:
 def top_groups(
     top: leaf_pb2.TopGroups,
     columns: pa.Table,
-    engine: Engine,
-    cancellation: Cancellation,
+    reader: ValueReader,
     zone: str,
-    threshold: int | None = None,
+    threshold: int | None,
 ) -> ChosenGroups:
     """The first groups, and those up to a threshold. ``columns`` has the aggregates of all groups.
 
@@ -86,7 +83,7 @@ def top_groups(
     if not columns.num_rows or (few and not top.result):
         return ChosenGroups()
     try:
-        order = order_of(top, columns, engine, cancellation, zone)
+        order = order_of(top, columns, reader, zone)
         if few:
             return ChosenGroups(None, order)
         values = ordering_values(order)
@@ -140,11 +137,7 @@ def _best_groups(
 
 
 def order_of(
-    top: leaf_pb2.TopGroups,
-    columns: pa.Table,
-    engine: Engine,
-    cancellation: Cancellation,
-    zone: str,
+    top: leaf_pb2.TopGroups, columns: pa.Table, reader: ValueReader, zone: str
 ) -> pa.Array:
     """The ordering values of groups. An expression is evaluated by the engine, in the time zone.
 
@@ -155,17 +148,8 @@ def order_of(
     read = columns.select(list(top.columns))
     if not top.sql:
         return single_array(read.column(0))
-    physical = read.rename_columns(engine_names(read.num_columns))
     items = []
-    for own, known_as in zip(read.schema, physical.column_names, strict=True):
+    for own, known_as in zip(read.schema, engine_names(read.num_columns), strict=True):
         value = f"{known_as}::HUGEINT" if pa.types.is_decimal(own.type) else known_as
         items.append(f"{value} AS {quote(own.name)}")
-    projection_sql = f"SELECT {', '.join(items)} FROM {TABLE}"
-    sql = f"SELECT {top.sql} AS {_RESULT} FROM rows"
-    try:
-        result = engine.run(physical, projection_sql, sql, cancellation, zone=zone)
-    except AlderError as error:
-        if error.reason is Reason.DEADLINE:
-            raise
-        raise Unsupported from error
-    return single_array(result.column(_RESULT))
+    return reader.run(read, f"SELECT {', '.join(items)} FROM {TABLE}", RowValue((), top.sql, zone))

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from alder.catalog.model import Snapshot
+from alder.contract.physical_plan import FragmentMode
 from alder.errors import AlderError, Reason
 from alder.runtime.lanes import watched
 from alder.runtime.lru import CacheUsage
@@ -24,7 +25,7 @@ from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import Follower, ShardKey, Shards
 from leaf.query.engine_scan import segment_partial
 from leaf.query.executor import run_fragment
-from leaf.query.model import FragmentMode, FragmentTools
+from leaf.query.model import FragmentTools
 from leaf.query.shard_read import horizon_of
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard

@@ -11,12 +11,13 @@ import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
+from alder.contract.physical_plan import FragmentMode
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import TABLE
 from leaf.format.keyspace import Counters
 from leaf.query.executor import run_fragment
-from leaf.query.model import FragmentMode, FragmentResult, FragmentTools
+from leaf.query.model import FragmentResult, FragmentTools
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.rows.tombstones import Tombstones

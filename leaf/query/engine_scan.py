@@ -1,6 +1,6 @@
 """Runs a fragment in DuckDB, over a scan of all rows that may match.
 
-This can answer every fragment, and the other ways are compared with it. Indexes and the row filter
+This can run every fragment, and tests compare other operators with it. Indexes and the row filter
 leave out rows that can't match; the fragment's own WHERE decides (I3). A caller in this process may
 get the scan itself, and then runs the fragment as a part of its own statement.
 
@@ -15,6 +15,7 @@ from functools import reduce
 import pyarrow as pa
 
 from alder.catalog.schema import Schema
+from alder.contract.physical_plan import accepts_any_rows
 from alder.errors import AlderError, Reason
 from alder.sql import integer_ranges
 from alder.v1 import leaf_pb2
@@ -26,7 +27,6 @@ from leaf.kernels.tail_partials import ScanTask
 from leaf.query import handover
 from leaf.query.kernel_choice import is_selective
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
-from leaf.query.plan import accepts_any_rows
 from leaf.query.scan import INLINE_ROWS_MAX, Scan, ScanPart
 from leaf.query.shard_read import Filtering, ShardAtCut
 from leaf.scan.conditions import conditions
@@ -70,8 +70,8 @@ class EngineScan:
         )
         if self.row_filter is None or not pays:
             return self.plan
-        context = self.row_filter.context
-        return projection(fragment.columns, context.fields, context.keyed, scan.integer_bounds())
+        reader = self.row_filter.reader
+        return projection(fragment.columns, reader.fields, reader.keyed, scan.integer_bounds())
 
     def run(self, scan: Scan) -> pa.Table:
         """Runs the fragment over the rows of a scan."""

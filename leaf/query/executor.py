@@ -1,7 +1,7 @@
 """Runs a fragment over the views of some shards at one cut.
 
-The fragment is prepared (:mod:`leaf.query.prepared`) and planned (:mod:`leaf.query.plan`). Then the
-plan's operators run in order, until one of them has the result.
+The fragment is prepared (:mod:`leaf.query.prepared`) and planned
+(:mod:`alder.contract.physical_plan`). Then the operators run in order, until one has the result.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.common_errors import invalid
+from alder.contract.physical_plan import FragmentMode, Operator, Statistics, Step, physical_plan
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.kernels.runner import KernelJob
@@ -21,15 +22,14 @@ from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
 from leaf.query.estimate import estimated
-from leaf.query.first_rows import keep_first_rows
 from leaf.query.kernel_choice import Choice, choose
-from leaf.query.model import FragmentMode, FragmentResult, FragmentTools, JoinedCollection
-from leaf.query.plan import Operator, Statistics, Step, physical_plan
-from leaf.query.point_lookup import LookupShard, point_lookup
+from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
+from leaf.query.point_lookup import PointLookup
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_read import Filtering, ShardAtCut
+from leaf.query.top_n import keep_first_rows
 from leaf.scan.row_filter import RowFilter
-from leaf.scan.row_values import ReadContext
+from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.read_counts import counting_reads
 from leaf.segment.reader import Segment
@@ -51,10 +51,10 @@ def run_fragment(
     except_at: PositionVector | None = None,
     joined: JoinedCollection | None = None,
 ) -> FragmentResult:
-    """The answer of shards at a cut, or with their newest rows (``cut`` None).
+    """Runs a fragment on shards at a cut, or on their newest rows (``cut`` None).
 
     ``requested`` are groups that must not be omitted, ``stored`` the partials that shards keep on
-    disk. With ``except_at`` only rows are read that are not in the answer at that cut, and DuckDB
+    disk. With ``except_at`` only rows are read that are not visible at that cut, and DuckDB
     runs the fragment over them. Partials over ``joined`` rows are not cached, because they depend
     on both collections.
 
@@ -72,15 +72,16 @@ def run_fragment(
     filtering = Filtering(
         prepared.terms, keyed, mode.excluded_indexes, cancellation, prepared.terms_decide
     )
-    context = ReadContext(prepared.columns.fields, keyed, cancellation, threads=tools.threads)
+    reader = ValueReader(
+        tools.kernels.engine, prepared.columns.fields, keyed, cancellation, threads=tools.threads
+    )
     others: list[ShardAtCut] = []
     with counting_reads() as counts:
         shards = [
             ShardAtCut(number, view, cut, except_at, filtering, stored.get(number))
             for number, view in ordered
         ]
-        row_filter = prepared.row_filter(tools.kernels.columns.values, context)
-        run = _Run(shards, prepared, row_filter, tools, mode, requested)
+        run = _Run(shards, prepared, prepared.row_filter(reader), tools, mode, requested)
         if joined is not None:
             run.joined, others = joined_rows(joined, tools, cancellation, mode.excluded_indexes)
         result = run.result()
@@ -125,11 +126,15 @@ class _Run:
         )
         for step in physical_plan(prepared.fragment, statistics, self.mode):
             self.notes.append(f"{step.operator}: {step.reason}")
+            paths = [dict(shard.access_paths) for shard in shards]
             try:
                 if (result := _OPERATORS[step.operator](self, step)) is not None:
                     return result
             except Unsupported as refusal:
                 self.notes[-1] = f"{step.operator} skipped: {refusal}"
+                for shard, own in zip(shards, paths, strict=True):
+                    shard.forget_scanned()
+                    shard.access_paths = own
         raise AssertionError("the last operator of a plan must have a result")
 
     def kernel_job(self) -> KernelJob:
@@ -140,7 +145,7 @@ class _Run:
             prepared.name,
             prepared.columns.projection,
             [task for shard in self.shards for task in shard.tasks],
-            self.row_filter.context,
+            self.row_filter.reader,
             self.mode.memoise,
         )
 
@@ -154,14 +159,8 @@ def _top_n(run: _Run, _: Step) -> None:
 
 
 def _lookup(run: _Run, step: Step) -> FragmentResult:
-    reads = [LookupShard(one.filter, one.tasks, step.rows_max) for one in run.shards]
-    table = point_lookup(run.prepared, reads, run.row_filter, run.tools.engine)
-    for shard, read in zip(run.shards, reads, strict=True):
-        shard.engine = leaf_pb2.FRAGMENT_ENGINE_DIRECT
-        shard.rows_scanned, shard.rows_candidate = read.rows_read, read.rows_candidate
-        shard.segments_pruned = read.segments_pruned
-        shard.access_paths.update(read.paths)
-    return FragmentResult(table)
+    lookup = PointLookup(run.prepared, run.row_filter, step.rows_max)
+    return FragmentResult(lookup.result(run.shards, run.tools.engine))
 
 
 def _stored_partials(run: _Run, _: Step) -> FragmentResult:
@@ -201,7 +200,7 @@ def _engine(run: _Run, step: Step) -> FragmentResult:
         columns.projection,
         run.row_filter,
         run.tools,
-        run.row_filter.context.cancellation,
+        run.row_filter.reader.cancellation,
         prepared.name if is_cached and not (run.joined or columns.watched) else b"",
         hands_over=step.operator is Operator.HANDOVER,
         repeats=run.choice is Choice.KERNELS,
@@ -227,8 +226,8 @@ _OPERATORS: Final[Mapping[Operator, Callable[[_Run, Step], FragmentResult | None
 
 
 def _build_inputs(kernels: KernelJob, cancellation: Cancellation) -> None:
-    context = replace(kernels.context, cancellation=cancellation, builds=True)
-    replace(kernels, context=context, tasks=[replace(task) for task in kernels.tasks]).build()
+    reader = replace(kernels.reader, cancellation=cancellation, builds=True)
+    replace(kernels, reader=reader, tasks=[replace(task) for task in kernels.tasks]).build()
 
 
 def _without_top_groups(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
@@ -251,9 +250,7 @@ def _take_stored_partials(
     for shard in shards:
         rest = []
         for task in shard.tasks:
-            table = (
-                None if shard.stored is None else _stored_partial(shard.stored, name, task, tools)
-            )
+            table = _stored_partial(shard.stored, name, task, tools)
             if table is None:
                 rest.append(task)
             else:
@@ -267,11 +264,11 @@ def _take_stored_partials(
 
 
 def _stored_partial(
-    stored: PartialStore, name: bytes, task: ScanTask, tools: FragmentTools
+    stored: PartialStore | None, name: bytes, task: ScanTask, tools: FragmentTools
 ) -> pa.Table | None:
     """The partial of a segment that is on disk, from memory if it was read before."""
     selected = task.selected
-    if not isinstance(selected.part, Segment) or not stored.has(name, selected):
+    if stored is None or not isinstance(selected.part, Segment) or not stored.has(name, selected):
         return None
     key = (name, *rows_key(selected.part, selected))
     found = tools.partials.get(key)

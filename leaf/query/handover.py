@@ -12,11 +12,16 @@ from typing import Final
 import pyarrow as pa
 
 from alder.contract.fragment_answer import FixedRows
+from alder.contract.physical_plan import (
+    PICKED_SHARE,
+    TABLE_ROWS_MAX,
+    WHOLE_ROWS_MAX,
+    accepts_any_rows,
+)
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import Projection, engine_names
 from leaf.query.model import FragmentResult
-from leaf.query.plan import PICKED_SHARE, TABLE_ROWS_MAX, WHOLE_ROWS_MAX, accepts_any_rows
 from leaf.query.scan import Scan
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import row_bytes

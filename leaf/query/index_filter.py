@@ -14,11 +14,10 @@ from functools import cached_property, partial, reduce
 from typing import Final
 
 import numpy as np
-import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog import members
-from alder.catalog.field_types import arrow_type, column_name
+from alder.catalog.field_types import column_name
 from alder.catalog.index_settings import ACCESS_KINDS
 from leaf.format.pages import PAGE_ROWS
 from leaf.indexes import zones
@@ -26,6 +25,7 @@ from leaf.indexes.base import Candidates, ColumnIndex
 from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, of_ranges, union
 from leaf.indexes.search_values import SearchValues
 from leaf.rows.row_ids import Streams, is_id, parse_ids
+from leaf.scan.checks import Comparison
 from leaf.scan.conditions import (
     EQUAL_OR_IN,
     NULL_TESTS,
@@ -40,9 +40,9 @@ from leaf.segment.reader import Segment
 ABSENT: Final = "absence"
 """The access path where no row of the segment has the field, or such a value."""
 BIRTHS: Final = "births"
-"""The access path of identities, which row ids are in other words."""
+"""The access path for conditions on ``_id``, which are converted to row ids."""
 WHOLE_SHARE: Final = 0.5
-"""Share of the rows of a segment from which on all of them are read."""
+"""If indexes leave more than this share of a segment's rows, all rows are read."""
 ENTRIES_FEW: Final = 1 << 13
 """Up to this many entries of an index are always read."""
 _ROWS_PER_ENTRY: Final = 16
@@ -54,7 +54,7 @@ _STORED_INDEXES: Final = frozenset(ACCESS_KINDS) - {zones.KIND}
 
 @dataclass(frozen=True)
 class IndexScope:
-    """What the index filter knows of a shard: types by path, whether rows have keys, partitions.
+    """A shard's types by path, whether its rows have keys, and its log partitions.
 
     ``excluded_indexes`` are kinds of index that are not used, by their names in
     `alder.catalog.index_settings.ACCESS_KINDS`.
@@ -103,7 +103,7 @@ class CandidateRows:
 
 @dataclass(frozen=True, slots=True)
 class _ConditionMatch:
-    """What indexes say of one condition.
+    """The result of the index lookups for one condition.
 
     ``unread`` is the number of rows whose index entries must still be read to get ``rows``.
     """
@@ -188,16 +188,14 @@ def _candidate_rows(
     return CandidateRows(paths, count, exact, None if whole else rows)
 
 
-def stored_equality(condition: Condition, scope: IndexScope) -> tuple[str, pa.Array] | None:
-    """The column and values of an equality on a path with only strings, integers or booleans."""
+def stored_equality(condition: Condition, scope: IndexScope) -> Comparison | None:
+    """The check for an equality on a path with only strings, integers or booleans."""
     columns = _columns(condition.path, scope)
     if condition.operator not in {"=", "in"} or condition.path == "_time" or len(columns) != 1:
         return None
     ((name, tag),) = columns.items()
     values = stored_values(condition, tag, False) if tag in {"string", "int", "bool"} else None
-    if values is None:
-        return None
-    return name, pa.array(condition.values if tag == "bool" else values, arrow_type(tag))
+    return Comparison(name, "in" if len(values) > 1 else "=", values) if values else None
 
 
 def _match_condition(

@@ -1,4 +1,4 @@
-"""The types that all operators share: tools, mode and result.
+"""The types that all operators share: tools and result.
 
 All operators give the same kind of result, so one can replace another, and tests compare them.
 """
@@ -23,7 +23,7 @@ from leaf.snapshot.view import ShardView
 
 @dataclass(frozen=True, slots=True)
 class FragmentTools:
-    """What fragments run with.
+    """The DuckDB pool, threads, caches and limits that all fragments of a leaf share.
 
     ``scan_bytes_max`` bounds the result of one fragment, ``input_bytes_max`` the tables
     that may come with it.
@@ -54,26 +54,8 @@ class FragmentTools:
 
 
 @dataclass(frozen=True, slots=True)
-class FragmentMode:
-    """Which operators are allowed. They all give the same rows.
-
-    ``memoise``: partials are cached and reused. ``excluded_indexes`` are the kinds of index that
-    are not used. ``hands_over``: the result may also be the rows that the fragment reads; the
-    caller then runs the fragment over them. ``defers_builds``: someone waits for the result, so
-    the kernels leave costly inputs to a build in the background.
-    """
-
-    memoise: bool = True
-    kernels: bool = True
-    point_lookup: bool = True
-    excluded_indexes: frozenset[str] = frozenset()
-    hands_over: bool = False
-    defers_builds: bool = False
-
-
-@dataclass(frozen=True, slots=True)
 class FragmentResult:
-    """The rows of the answer, how each shard was read, and what is known of omitted groups.
+    """A fragment's result, with each shard's statistics and a bound for omitted groups.
 
     ``sealed_groups``: which rows are groups of sealed segments, if the caller asked for them
     separately. ``joined`` is how the shards of joined rows were read.

@@ -1,6 +1,6 @@
 """Point lookup: reads the few rows that are left, and compares their values without DuckDB.
 
-To set up DuckDB costs more than to compare a few rows. This runs fragments that only select or
+Setting up DuckDB costs more than comparing a few rows. This runs fragments that only select or
 count rows by simple conditions. Indexes may leave rows that don't match, so the conditions are
 checked again, unless the indexes are exact (I3). An exact count needs no row to be read.
 
@@ -9,7 +9,7 @@ may fail, too many rows. DuckDB then runs the fragment.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -18,18 +18,16 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import ROW_COLUMN
+from alder.contract.physical_plan import accepts_any_rows
 from alder.v1 import leaf_pb2
-from leaf.engine.duckdb_pool import Cancellation, Engine
-from leaf.engine.projection import (
-    unnested_path,
-)
+from leaf.engine.duckdb_pool import Engine
+from leaf.engine.projection import unnested_path
 from leaf.format.buffers import single_array
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.document_objects import is_object, objects_at
 from leaf.query.index_filter import CandidateRows
-from leaf.query.plan import accepts_any_rows
 from leaf.query.prepared import PreparedFragment
-from leaf.query.shard_filter import ShardFilter
+from leaf.query.shard_read import ShardAtCut
 from leaf.rows.row_ids import Streams
 from leaf.scan.checks import TAGS, AnyElement, Check
 from leaf.scan.list_reads import whole_batch
@@ -43,22 +41,6 @@ from leaf.snapshot.selection import SelectedRows, stored_column
 _TOO_MANY: Final = "indexes leave too many rows"
 
 
-@dataclass(slots=True)
-class LookupShard:
-    """A shard to read, and how it was read.
-
-    ``rows_max`` bounds the rows of sealed segments that are read.
-    """
-
-    filter: ShardFilter
-    tasks: Sequence[ScanTask]
-    rows_max: int
-    rows_read: int = 0
-    rows_candidate: int = 0
-    segments_pruned: int = 0
-    paths: dict[str, None] = field(default_factory=dict)
-
-
 @dataclass(frozen=True, slots=True)
 class _MatchedRows:
     """Rows of a part of a shard that meet all conditions."""
@@ -67,25 +49,13 @@ class _MatchedRows:
     streams: Streams
 
 
-def point_lookup(
-    prepared: PreparedFragment,
-    shards: Sequence[LookupShard],
-    row_filter: RowFilter,
-    engine: Engine,
-) -> pa.Table:
-    """The result of a fragment that selects or counts rows.
+class PointLookup:
+    """Selects or counts rows without DuckDB, reading up to ``rows_max`` rows of each shard."""
 
-    Raises Unsupported, and AlderError: CORRUPT, DEADLINE, INVALID_ARGUMENT, LIMIT.
-    """
-    lookup, cancellation = _Lookup(prepared, row_filter), row_filter.context.cancellation
-    return lookup.with_objects(lookup.result(shards, cancellation), engine, cancellation)
-
-
-class _Lookup:
-    """A fragment that point lookup can run."""
-
-    def __init__(self, prepared: PreparedFragment, row_filter: RowFilter) -> None:
-        """Raises Unsupported for a fragment that is left to DuckDB."""
+    def __init__(self, prepared: PreparedFragment, row_filter: RowFilter, rows_max: int) -> None:
+        """Raises Unsupported for a fragment that needs DuckDB."""
+        self._rows_max = rows_max
+        self._cancellation = row_filter.reader.cancellation
         fragment = self._fragment = prepared.fragment
         columns = prepared.columns
         self._filter = row_filter
@@ -116,15 +86,17 @@ class _Lookup:
         if not all(one.kind in TAGS for one in self._orders):
             raise Unsupported
 
-    def result(self, shards: Sequence[LookupShard], cancellation: Cancellation) -> pa.Table:
-        """The rows, or their number. Raises Unsupported, and AlderError: CORRUPT, DEADLINE."""
+    def result(self, shards: Sequence[ShardAtCut], engine: Engine) -> pa.Table:
+        """The rows, or their count. Raises Unsupported, AlderError: CORRUPT, DEADLINE, LIMIT."""
+        for shard in shards:
+            shard.engine = leaf_pb2.FRAGMENT_ENGINE_DIRECT
         if not self._fragment.HasField("selection"):
-            return self._counted(shards, cancellation)
+            return self._counted(shards)
         left = self._fragment.selection.limit if self._accepts_any_rows else None
         found: list[_MatchedRows] = []
         for shard in shards:
             for task in shard.tasks:
-                cancellation.check()
+                self._cancellation.check()
                 if left is not None and left <= 0:
                     break
                 if not task.selected.rows_count:
@@ -138,25 +110,26 @@ class _Lookup:
                 )
                 if self._flat and left is not None:
                     selected = selected.between(0, left)
-                found.append(_MatchedRows(selected, shard.filter.scope.streams))
+                found.append(_MatchedRows(selected, shard.view.streams))
                 left = None if left is None else left - selected.rows_count
-        return self._selected([one for one in found if one.selected.rows_count])
+        table = self._selected([one for one in found if one.selected.rows_count])
+        return self._with_objects(table, engine) if self._objects else table
 
-    def with_objects(self, table: pa.Table, engine: Engine, cancellation: Cancellation) -> pa.Table:
+    def _with_objects(self, table: pa.Table, engine: Engine) -> pa.Table:
         """The result, with the selected objects in the place of the documents that have them."""
-        if not self._objects:
-            return table
-        found = objects_at(table[DOCUMENTS], list(self._objects.values()), engine, cancellation)
+        found = objects_at(
+            table[DOCUMENTS], list(self._objects.values()), engine, self._cancellation
+        )
         made = dict(zip(self._objects, found, strict=True))
         names = self._fragment.selection.columns
         return pa.table({name: made[name] if name in made else table[name] for name in names})
 
-    def _counted(self, shards: Sequence[LookupShard], cancellation: Cancellation) -> pa.Table:
-        """How many rows there are; where an index counts them exactly, nothing is read."""
+    def _counted(self, shards: Sequence[ShardAtCut]) -> pa.Table:
+        """Counts the matching rows. Reads none if an index has the exact count."""
         count = 0
         for shard in shards:
             for task in shard.tasks:
-                cancellation.check()
+                self._cancellation.check()
                 candidates = self._filter_by_indexes(task, shard)
                 is_whole = task.selected.rows is None and not self._flat and self._terms_decide
                 if candidates is not None and candidates.exact and is_whole:
@@ -167,28 +140,24 @@ class _Lookup:
         column = pa.array([count], pa.int64())
         return pa.Table.from_arrays([column] * len(names), names=names)
 
-    def _filter_by_indexes(self, task: ScanTask, shard: LookupShard) -> CandidateRows | None:
-        """What indexes say of a sealed segment."""
+    def _filter_by_indexes(self, task: ScanTask, shard: ShardAtCut) -> CandidateRows | None:
+        """Looks up a sealed segment's candidate rows in its indexes; None for the live tail."""
         segment = task.shard_part.data
         if not isinstance(segment, Segment):
             return None
         candidates = shard.filter.of_segment(segment)
-        shard.paths.update(dict.fromkeys(candidates.paths))
+        shard.access_paths.update(dict.fromkeys(candidates.paths))
         shard.rows_candidate += candidates.count
         shard.segments_pruned += not candidates.count
         return candidates
 
     def _matching_rows(
-        self,
-        task: ScanTask,
-        shard: LookupShard,
-        candidates: CandidateRows | None,
-        limit: int | None,
+        self, task: ScanTask, shard: ShardAtCut, candidates: CandidateRows | None, limit: int | None
     ) -> SelectedRows:
         """The rows of a part that meet all conditions; with a limit, the first ones."""
         selected, checks = task.selected, self._checks
         count = 0 if candidates is None else min(candidates.count, selected.rows_count)
-        if count > shard.rows_max and limit is None:
+        if count > self._rows_max and limit is None:
             raise Unsupported(_TOO_MANY)
         if candidates is not None or limit is None:
             selected, exact = shard.filter.matching(selected)
@@ -205,12 +174,12 @@ class _Lookup:
         return SelectedRows(selected.part, np.concatenate(parts)[:limit])
 
     def _checked(
-        self, selected: SelectedRows, shard: LookupShard, checks: Sequence[Check]
+        self, selected: SelectedRows, shard: ShardAtCut, checks: Sequence[Check]
     ) -> SelectedRows:
-        shard.rows_read += selected.rows_count
-        if isinstance(selected.part, Segment) and shard.rows_read > shard.rows_max:
+        shard.rows_scanned += selected.rows_count
+        if isinstance(selected.part, Segment) and shard.rows_scanned > self._rows_max:
             raise Unsupported(_TOO_MANY)
-        streams = shard.filter.scope.streams
+        streams = shard.view.streams
         if checks and selected.rows_count:
             left, undecided = self._filter.checked(whole_batch(selected, streams), checks)
             if undecided:
@@ -232,15 +201,12 @@ class _Lookup:
         schema = pa.schema([(name, one.kind) for name, one in self._columns.items()])
         chosen = self._sorted_places(found) if self._orders and found else None
         if chosen is not None:
-            ends = np.cumsum([one.selected.rows_count for one in found])
+            begins = np.cumsum([0, *(one.selected.rows_count for one in found[:-1])])
             ascending = np.sort(chosen)
-            begins = np.searchsorted(ascending, ends - [one.selected.rows_count for one in found])
-            parts = np.split(ascending, begins[1:])
+            parts = np.split(ascending, ascending.searchsorted(begins[1:]))
             found = [
-                _MatchedRows(
-                    one.selected.taken(part - (end - one.selected.rows_count)), one.streams
-                )
-                for one, part, end in zip(found, parts, ends, strict=True)
+                _MatchedRows(one.selected.taken(part - begin), one.streams)
+                for one, part, begin in zip(found, parts, begins, strict=True)
             ]
         tables = [
             pa.Table.from_arrays(
@@ -256,7 +222,7 @@ class _Lookup:
         return table.take(pa.array(np.argsort(np.argsort(chosen))))
 
     def _sorted_places(self, found: Sequence[_MatchedRows]) -> NDArray[np.int64]:
-        """The places of the rows that come first, in order. Raises Unsupported for NaN."""
+        """The indexes of the top-N rows, in order. Raises Unsupported for NaN."""
         selection = self._fragment.selection
         columns = [
             pa.chunked_array(

@@ -20,7 +20,7 @@ from leaf.scan.checks import Check, key_check, term_checks
 from leaf.scan.conditions import conditions
 from leaf.scan.lookup_values import BoundColumn
 from leaf.scan.row_filter import RowCondition, RowFilter
-from leaf.scan.row_values import ReadContext, ValueReader
+from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import PageCache
 from leaf.snapshot.partial_cache import fingerprint
@@ -108,12 +108,12 @@ class PreparedFragment:
         own, complete = self._conditions
         return complete and all(one.terms and {*one.terms} <= {*self.terms} for one in own)
 
-    def row_filter(self, reader: ValueReader, context: ReadContext) -> RowFilter:
+    def row_filter(self, reader: ValueReader) -> RowFilter:
         """Creates the filter for one run."""
         checks = [check for binding, keys in self._keys if (check := key_check(binding, keys))]
         own, complete = self._conditions
         complete = complete and len(checks) == len(self._keys)
-        return RowFilter(checks, own, complete, reader, context)
+        return RowFilter(checks, own, complete, reader)
 
     @cached_property
     def _conditions(self) -> tuple[list[RowCondition], bool]:

@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 
 from leaf.engine.duckdb_pool import Cancellation
+from leaf.format.buffers import single_array
 from leaf.format.segment_meta import Index
 from leaf.query.index_filter import CandidateRows, IndexScope, filter_by_indexes, stored_equality
+from leaf.scan.checks import Comparison
 from leaf.scan.conditions import Condition
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
@@ -21,7 +21,7 @@ from leaf.snapshot.selection import Rows, SelectedRows
 
 
 class ShardFilter:
-    """Conditions on one shard. Made for one query. All raises AlderError: CORRUPT, DEADLINE."""
+    """Conditions on one shard. For one query. Methods raise AlderError: CORRUPT, DEADLINE."""
 
     def __init__(
         self,
@@ -34,12 +34,12 @@ class ShardFilter:
         self.wanted: Final = wanted
         self.scope: Final = scope
         self._cancellation = cancellation
-        self._equalities: dict[Condition, tuple[str, pa.Array] | None] = {}
+        self._equalities: dict[Condition, Comparison | None] = {}
         self._found: dict[Segment, CandidateRows] = {}
         self._compared: dict[tuple[MemtableChunk, Condition], Rows | None] = {}
 
     def of_segment(self, segment: Segment) -> CandidateRows:
-        """What indexes say of a segment. They are asked once."""
+        """The candidate rows of a segment. Its indexes are searched only once."""
         if segment not in self._found:
             self._cancellation.check()
             self._found[segment] = filter_by_indexes(segment, self.wanted, self.scope)
@@ -73,9 +73,6 @@ class ShardFilter:
         equality = self._equalities[condition]
         if equality is None or Index.TERMS in self.scope.excluded_indexes:
             return None
-        name, values = equality
-        if not chunk.has(name):
+        if not chunk.has(equality.column):
             return np.empty(0, dtype=np.int64)
-        column = chunk.table.column(name)
-        met = pc.equal(column, values[0]) if len(values) == 1 else pc.is_in(column, values)
-        return np.asarray(pc.indices_nonzero(met)).astype(np.int64)
+        return np.flatnonzero(equality.of(single_array(chunk.table.column(equality.column))))

@@ -46,7 +46,7 @@ EQUAL_OR_IN: Final = frozenset({"=", "in"})
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """One of the conditions that all rows of the answer meet; values hold no null.
+    """A condition that all rows of the result meet. None of its values is NULL.
 
     On a member path, some element must meet it, in a column of one of the types ``tags``.
     """
@@ -60,7 +60,7 @@ class Condition:
 def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
     """The conditions of a fragment that indexes can use.
 
-    Raises AlderError(INVALID_ARGUMENT) for values that are no JSON.
+    Raises AlderError(INVALID_ARGUMENT) for values that are not JSON.
     """
     comparable = {
         binding.path
@@ -175,7 +175,7 @@ def _comparable(value: Scalar, tag: str, mixed: bool) -> bool:
 
 
 def microseconds(values: Sequence[Scalar]) -> list[int] | None:
-    """Times as microseconds since 1970; None where one is no time."""
+    """Times as microseconds since 1970; None if any value is not a time."""
     found = []
     for value in values:
         if not isinstance(value, str) or not _TIME.match(value):

@@ -20,13 +20,13 @@ import pyarrow as pa
 
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
-from leaf.engine.projection import Projection, engine_names, projection, reads_lists
+from leaf.engine.projection import Projection, reads_lists
 from leaf.format.buffers import true_mask
 from leaf.scan.batches import Batch, row_bytes
 from leaf.scan.checks import Check, Comparison, Mask, TermMatches, mask_by_terms, term_checks
 from leaf.scan.conditions import Condition, conditions
 from leaf.scan.list_reads import record_batch
-from leaf.scan.row_values import ReadContext, RowValue, ValueReader
+from leaf.scan.row_values import RowValue, ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.snapshot.selection import ColumnNeeds
 
@@ -68,7 +68,7 @@ class RowCondition:
         is_plain = all(isinstance(one, Comparison) for one in self.checks)
         return not self.checks, not is_plain, self.value.bindings[0].sql_type == "VARCHAR"
 
-    def mask(self, batch: Batch, reader: ValueReader, context: ReadContext) -> Mask | None:
+    def mask(self, batch: Batch, reader: ValueReader) -> Mask | None:
         """True for the rows that match; None if DuckDB would have to evaluate each row."""
         value = self.value
         masks = [mask for check in self.checks if (mask := check.mask(batch)) is not None]
@@ -77,7 +77,7 @@ class RowCondition:
 
         def decide(terms: pa.Array) -> TermMatches | None:
             try:
-                results = reader.of_terms(value, terms, context)
+                results = reader.of_terms(value, terms)
             except Unsupported:
                 return None
             if results.type != pa.bool_():
@@ -100,7 +100,6 @@ class RowFilter:
     conditions: Sequence[RowCondition]
     complete: bool
     reader: ValueReader
-    context: ReadContext
     _rows_evaluated: int = 0
     _rows_passed: int = 0
     _engine_failed: bool = False
@@ -154,7 +153,7 @@ class RowFilter:
         met: Mask | None = None
         for step in steps:
             if isinstance(step, RowCondition):
-                mask = step.mask(batch, self.reader, self.context)
+                mask = step.mask(batch, self.reader)
             else:
                 mask = step.mask(batch)
             if mask is None:
@@ -170,11 +169,9 @@ class RowFilter:
 
     def values(self, batch: Batch, value: RowValue) -> pa.Array:
         """Evaluates an expression for each row with DuckDB. Raises Unsupported if that fails."""
-        plan = projection(value.bindings, self.context.fields, self.context.keyed)
-        schema = plan.needs.schema()
-        named = pa.schema(zip(engine_names(len(schema)), schema.types, strict=True))
-        table = pa.Table.from_batches([record_batch(batch, plan.needs, named)])
-        return self.reader.run(table, plan.sql, value, self.context)
+        plan = self.reader.projection(value.bindings)
+        rows = record_batch(batch, plan.needs, plan.needs.schema())
+        return self.reader.run(pa.Table.from_batches([rows]), plan.sql, value)
 
     def _evaluated(self, batch: Batch, some: Sequence[RowCondition]) -> Mask | None:
         """Which rows meet the conditions according to DuckDB; None if it fails on them."""
@@ -194,7 +191,7 @@ class RowFilter:
         return mask
 
     def _plan(self, some: Sequence[RowCondition]) -> Projection:
-        return projection(_bindings(some), self.context.fields, self.context.keyed)
+        return self.reader.projection(_bindings(some))
 
 
 def _bindings(some: Sequence[RowCondition]) -> tuple[leaf_pb2.ColumnBinding, ...]:

@@ -18,7 +18,7 @@ from alder.catalog.field_types import column_name, quote, single_sql_type
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
-from leaf.engine.projection import TABLE, engine_names, is_stored, projection
+from leaf.engine.projection import TABLE, Projection, engine_names, is_stored, projection
 from leaf.format.buffers import converted, single_array
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
@@ -40,7 +40,7 @@ Rows = NDArray[np.intp]
 class ShardPart:
     """A segment or a chunk of the memtable, with the partitions and the number of its replica.
 
-    ``temporary``: made for one query, so nothing that is computed of it is worth keeping.
+    ``temporary``: it exists for one query only, so nothing is cached for it.
     """
 
     data: Segment | MemtableChunk
@@ -65,7 +65,7 @@ class RowValue:
         self.key: Final = texts, sql, self.zone
         """Equal for values that mean the same."""
         self.stored: Final = plain_column(bindings[0]) if len(bindings) == 1 else None
-        """The one stored column that the only binding's column is; None if there is none."""
+        """The stored column, if the value reads exactly one and needs no cast; else None."""
 
     @property
     def expression(self) -> str:
@@ -79,12 +79,14 @@ class RowValue:
 
 
 @dataclass(frozen=True, slots=True)
-class ReadContext:
-    """What all reads of a query share: types by path, whether rows have keys, and the deadline.
+class ValueReader:
+    """Reads values of rows for one query. Thread-safe; calls may block on the store and DuckDB.
 
-    ``builds``: the purpose is to fill the caches, so the values of all rows are read.
+    ``fields`` has the stored types by path. ``builds``: the purpose is to fill the caches, so the
+    values of all rows are read.
     """
 
+    engine: Engine
     fields: Mapping[str, Iterable[str]]
     keyed: bool
     cancellation: Cancellation
@@ -97,22 +99,16 @@ class ReadContext:
             return list(map(call, items))
         return list(self.threads.in_order(partial(copy_context().run, call, one) for one in items))
 
+    def projection(self, bindings: Sequence[leaf_pb2.ColumnBinding]) -> Projection:
+        """How DuckDB reads some columns."""
+        return projection(bindings, self.fields, self.keyed)
 
-class ValueReader:
-    """Reads values of rows. Thread-safe; calls may block on the store and the engine."""
-
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
-
-    def kind(self, value: RowValue, context: ReadContext) -> pa.DataType:
+    def kind(self, value: RowValue) -> pa.DataType:
         """The Arrow type of a value. Raises Unsupported, DEADLINE."""
-        if value.stored is not None:
-            column = pa.array([], column_type(value.stored))
-            return self.evaluated(value, column, context).type if value.sql else column.type
-        plan = projection(value.bindings, {}, context.keyed)
-        nothing = plan.needs.schema().empty_table()
-        nothing = nothing.rename_columns(engine_names(nothing.num_columns))
-        return self.run(nothing, plan.sql, value, context).type
+        if value.stored is not None and not value.sql:
+            return column_type(value.stored)
+        plan = projection(value.bindings, {}, self.keyed)
+        return self.run(plan.needs.schema().empty_table(), plan.sql, value).type
 
     def stored_codes(
         self, shard_part: ShardPart, value: RowValue
@@ -123,25 +119,22 @@ class ValueReader:
             return None
         return segment.dictionary_codes(stored)
 
-    def column(
-        self, shard_part: ShardPart, value: RowValue, context: ReadContext, rows: Rows | None = None
-    ) -> pa.Array:
+    def column(self, shard_part: ShardPart, value: RowValue, rows: Rows | None = None) -> pa.Array:
         """The value of each of the rows (None: all)."""
         selected = SelectedRows(shard_part.data, rows)
         coded = self.stored_codes(shard_part, value) if value.sql and rows is None else None
         if coded is not None:
-            results = self.of_terms(value, coded[0], context)
+            results = self.of_terms(value, coded[0])
             if pa.types.is_primitive(results.type):
                 return results.take(coded[1])
         if value.stored is not None:
             array = self._stored(selected, value.stored)
-            return self.evaluated(value, array, context) if value.sql else _joined(array)
-        plan = projection(value.bindings, context.fields, context.keyed)
+            return self.evaluated(value, array) if value.sql else _joined(array)
+        plan = self.projection(value.bindings)
         if plan.watched:
             raise Unsupported
         table = selected_table(selected, shard_part.streams, plan.needs)
-        table = table.rename_columns(engine_names(table.num_columns))
-        return self.run(table, plan.sql, value, context)
+        return self.run(table, plan.sql, value)
 
     def _stored(self, selected: SelectedRows, name: str) -> pa.ChunkedArray:
         segment = selected.part
@@ -150,26 +143,23 @@ class ValueReader:
             return pa.chunked_array([converted(segment.whole(name), column_type(name))])
         return stored_column(selected, name)
 
-    def of_terms(self, value: RowValue, terms: pa.Array, context: ReadContext) -> pa.Array:
+    def of_terms(self, value: RowValue, terms: pa.Array) -> pa.Array:
         """The value's expression for NULL, and then for each term of its column's dictionary."""
-        return self.evaluated(value, pa.chunked_array([pa.nulls(1, terms.type), terms]), context)
+        return self.evaluated(value, pa.chunked_array([pa.nulls(1, terms.type), terms]))
 
-    def evaluated(
-        self, value: RowValue, column: pa.Array | pa.ChunkedArray, context: ReadContext
-    ) -> pa.Array:
+    def evaluated(self, value: RowValue, column: pa.Array | pa.ChunkedArray) -> pa.Array:
         """The value's expression over values of its only column, which is a stored one."""
         (name,) = engine_names(1)
         sql = f"SELECT {name} AS {quote(value.bindings[0].name)} FROM {TABLE}"
-        return self.run(pa.table({name: column}), sql, value, context)
+        return self.run(pa.table({name: column}), sql, value)
 
-    def run(
-        self, physical: pa.Table, projection_sql: str, value: RowValue, context: ReadContext
-    ) -> pa.Array:
+    def run(self, physical: pa.Table, projection_sql: str, value: RowValue) -> pa.Array:
         """Evaluates a value for each row of a table. Raises Unsupported if that fails."""
+        physical = physical.rename_columns(engine_names(physical.num_columns))
         sql = f"SELECT {value.expression} AS {_RESULT} FROM rows"
         try:
-            result = self._engine.run(
-                physical, projection_sql, sql, context.cancellation, zone=value.zone
+            result = self.engine.run(
+                physical, projection_sql, sql, self.cancellation, zone=value.zone
             )
         except AlderError as error:
             if error.reason in {Reason.DEADLINE, Reason.CORRUPT, Reason.INTERNAL}:

@@ -10,10 +10,11 @@ from typing import Final
 
 import pyarrow.compute as pc
 
+from alder.contract.physical_plan import FragmentMode
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.query.executor import run_fragment
-from leaf.query.model import FragmentMode, FragmentResult, FragmentTools
+from leaf.query.model import FragmentResult, FragmentTools
 from leaf.snapshot.view import ShardView
 from leaf.verify.predicates import Predicate
 

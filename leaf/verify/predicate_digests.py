@@ -15,11 +15,12 @@ import pyarrow as pa
 
 from alder.catalog.field_types import column_name, sql_type
 from alder.catalog.positions import PositionVector
+from alder.contract.physical_plan import FragmentMode
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, proof_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.query.executor import run_fragment
-from leaf.query.model import FragmentMode, FragmentTools
+from leaf.query.model import FragmentTools
 from leaf.rows.digests import group_sums, origins, pair_hashes, seeds_of, to_hex
 from leaf.rows.row_ids import PLACE_BITS, RowIds, places_of, streams_of
 from leaf.snapshot.selection import SelectedRows, parts_of, stored_column

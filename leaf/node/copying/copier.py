@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from alder.catalog.positions import PositionVector
 from alder.common_errors import unavailable
+from alder.contract.physical_plan import FragmentMode
 from alder.errors import AlderError
 from alder.runtime.logs.repeats import ALWAYS
 from alder.v1 import leaf_pb2
@@ -26,7 +27,7 @@ from leaf.node.copying.staging import Impossible
 from leaf.node.placement import ShardKey
 from leaf.node.threads import interruptible
 from leaf.query.executor import run_fragment
-from leaf.query.model import FragmentMode, FragmentTools
+from leaf.query.model import FragmentTools
 
 logger = logging.getLogger(__name__)
 FIRST_RETRY_S: Final = 0.05

@@ -1,5 +1,6 @@
 """The operators that a leaf chooses, and the fixed cost of a selective query."""
 
+import re
 import sys
 import threading
 from contextlib import contextmanager
@@ -79,12 +80,17 @@ def test_a_selective_join_makes_few_calls_and_decodes_few_pages(loaded, truth):
         ),
     ],
 )
-def test_explain_analyze_names_the_operators(loaded, truth, sql, operators):
+def test_explain_names_the_operators_that_run(loaded, truth, sql, operators):
+    def listed(command):
+        lines = server.execute(f"{command} {sql}").fetchall()
+        return re.findall(r"─ operator ([^:]+): \w", str(lines))
+
     with serving(loaded) as server, counting() as work:
+        planned = listed("EXPLAIN")
+        assert not work.scans
         assert same_rows(server.execute(sql).fetchall(), truth.sql(sql).fetchall(), "LIMIT" in sql)
-        lines = [line for (line,) in server.execute(f"EXPLAIN ANALYZE {sql}").fetchall()]
-    found = [line.split("operator ")[1].split(": ") for line in lines if "operator " in line]
-    assert [name for name, _reason in found] == operators
+        assert listed("EXPLAIN ANALYZE") == operators
+    assert planned[: len(operators)] == [one.removesuffix(" skipped") for one in operators]
     assert "top-N" not in operators or work.scans[0].rows_scanned < 100
 
 

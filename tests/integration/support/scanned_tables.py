@@ -50,14 +50,14 @@ _TABLES = {
 }
 _LOWERED = {
     "leaf.query.handover.TABLE_ROWS_MAX": 0,
-    "leaf.query.plan.TABLE_ROWS_MAX": 0,
+    "alder.contract.physical_plan.TABLE_ROWS_MAX": 0,
     "leaf.scan.row_values.PARALLEL_ROWS_MIN": 0,
     "leaf.kernels.partials.BATCH_ROWS": BATCH_ROWS,
     "alder.sql.integer_ranges.ROWS_MIN": 100,
-    "leaf.query.plan.WHOLE_ROWS_MAX": 0,
-    "leaf.query.plan.LOOKUP_ROWS_MAX": 256,
+    "alder.contract.physical_plan.WHOLE_ROWS_MAX": 0,
+    "alder.contract.physical_plan.LOOKUP_ROWS_MAX": 256,
     "leaf.query.kernel_choice.BUILT_ROWS_MAX": 0,
-    "leaf.query.plan.TOP_N_ROWS_MIN": 0,
+    "alder.contract.physical_plan.TOP_N_ROWS_MIN": 0,
     "leaf.query.scan.INLINE_ROWS_MAX": 100,
     "leaf.query.engine_scan.INLINE_ROWS_MAX": 100,
     "leaf.scan.row_filter._SAVED_BYTES_MIN": 0,

@@ -17,10 +17,11 @@ from aggregator.reads.distribution import Distribution
 from aggregator.statement import security
 from aggregator.statement.syntax import Parser
 from alder.catalog.positions import PositionVector
+from alder.contract.physical_plan import FragmentMode
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.query.executor import run_fragment
-from leaf.query.model import FragmentMode, FragmentTools
+from leaf.query.model import FragmentTools
 from leaf.shard.shard import Shard
 
 

@@ -57,6 +57,8 @@ def test_an_aggregate_is_explained_with_the_users_names(cluster: Cluster) -> Non
         "│  ├─ columns: type VARCHAR, n BIGINT, actor.login VARCHAR",
         "│  ├─ pushed down: (n > 3) AND (actor.login IN ('u1', 'u2'))",
         '│  ├─ for indexes: n > 3; actor.login in ("u1", "u2")',
+        "│  ├─ operator kernels: the aggregates are counts, sums, averages or extremes",
+        "│  ├─ operator DuckDB: runs any fragment over a scan",
         '│  └─ fragment: SELECT "type" AS key0, count_star() EXPORT_STATE AS state0, '
         "sum(n) EXPORT_STATE AS state1 FROM ev "
         "WHERE ((n > 3) AND (actor.login IN ('u1', 'u2'))) GROUP BY 1",

@@ -7,6 +7,7 @@ from decimal import Decimal
 import pytest
 from aggregator_model import Cluster
 
+from aggregator.planning.join_order import Costs
 from aggregator.planning.join_strategy import SMALL_ROWS, JoinLimits, Size, may_broadcast
 from aggregator.service import AggregatorSettings
 from alder.errors import AlderError, Reason
@@ -273,3 +274,18 @@ def test_row_counts_choose_the_strategy() -> None:
     assert not broadcast(10, SMALL_ROWS)
     assert broadcast(10, 1, "broadcast")
     assert not broadcast(10, many, "reduce")
+
+
+def test_keys_replace_a_broadcast_unless_they_have_more_rows_than_expected(monkeypatch):
+    monkeypatch.setattr("aggregator.gather.stages.SMALL_ROWS", 40)
+    monkeypatch.setattr("aggregator.planning.join_strategy.SMALL_ROWS", 40)
+    monkeypatch.setattr("aggregator.planning.join_order.NETWORK", Costs(30, 0, 0.5))
+    orders = [{"who": n if n < 100 else 0} for n in range(1000)]
+    made = Cluster({"o": orders, "p": [{"id": n, "name": f"p{n}"} for n in range(100)]}, shards=4)
+    try:
+        for name, rows in [("p7", 1), ("p0", 901)]:
+            sql = f"select count(*) from o join p on who = id where name = '{name}'"
+            assert made.rows(sql) == [(rows,)]
+            assert ("broadcast: " in str(made.rows(f"explain analyze {sql}"))) == (rows > 120)
+    finally:
+        made.close()

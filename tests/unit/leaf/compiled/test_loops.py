@@ -3,6 +3,7 @@
 import logging
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import numpy as np
 import pyarrow as pa
@@ -112,3 +113,13 @@ def test_no_code_is_loaded_from_where_others_can_write(tmp_path, monkeypatch, ca
         own._try_to_load()
     assert not own.functions
     assert "set XDG_CACHE_HOME" in caplog.text
+
+
+@pytest.mark.parametrize(("busy", "waits"), [(0, 1), (3, 4), (1000, 40)])
+def test_loading_waits_for_a_pause_but_not_forever(monkeypatch, busy, waits):
+    slept, loaded = [], []
+    clock = SimpleNamespace(sleep=slept.append, process_time=lambda: sum(slept[:busy]))
+    monkeypatch.setattr(library, "time", clock)
+    monkeypatch.setattr(library.Library, "load", lambda _: loaded.append(len(slept)))
+    library.Library()._try_to_load()
+    assert loaded == [waits]

@@ -24,6 +24,7 @@ from aggregator.statement.syntax import Parser
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import CollectionSettings
 from alder.catalog.schema import Schema
+from alder.contract.physical_plan import FragmentMode
 from alder.sql.geo_points import Box
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
@@ -32,7 +33,6 @@ from leaf.indexes.base import Candidates, Column, Scalar
 from leaf.indexes.geo import PATH, Geo, GeoIndex, cells_of_box
 from leaf.indexes.row_sets import of_numbers
 from leaf.query.executor import run_fragment
-from leaf.query.model import FragmentMode
 from leaf.shard.shard import Shard
 from leaf.verify.index_check import CheckContext, check_shard
 

@@ -19,6 +19,7 @@ from aggregator.statement.names import Field
 from aggregator.statement.syntax import Parser
 from alder.catalog.index_settings import IndexSetting, check_index_settings
 from alder.catalog.model import CollectionSettings
+from alder.contract.physical_plan import FragmentMode
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.v1 import leaf_pb2
@@ -31,7 +32,6 @@ from leaf.indexes.base import Column
 from leaf.indexes.ngrams import OPERATOR, PATH, Ngrams
 from leaf.query.executor import run_fragment
 from leaf.query.index_filter import IndexScope, filter_by_indexes
-from leaf.query.model import FragmentMode
 from leaf.scan.conditions import Condition
 from leaf.segment import merge_job
 from leaf.verify.index_check import CheckContext, check_shard

@@ -33,6 +33,7 @@ from leaf.kernels.ranking import ranking_of
 from leaf.kernels.states import State, state_of, values_of
 from leaf.kernels.top_groups import top_groups
 from leaf.scan.checks import Comparison, TermMatches
+from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 
 SIZES = (4, 1000)
@@ -222,7 +223,9 @@ def test_the_best_groups_are_chosen_with_all_their_equals(
     table = pa.table({"a": pa.array(numbers, pa.int64())})
     for sql in ("", "a * 2 - 1"):
         wanted.sql = sql
-        found = top_groups(wanted, table, engine, Cancellation(), "", threshold)
+        found = top_groups(
+            wanted, table, ValueReader(engine, {}, False, Cancellation()), "", threshold
+        )
         chosen = found.groups
         kept = numbers if chosen is None else [numbers[at] for at in chosen.tolist()]
         present = sorted((n for n in numbers if n is not None), reverse=descending)

@@ -106,5 +106,5 @@ def test_few_rows_of_many_are_picked_by_an_index(
         assert many.projection
         assert many.rows.num_rows == 600
 
-    monkeypatch.setattr("leaf.query.plan.WHOLE_ROWS_MAX", 100)
+    monkeypatch.setattr("alder.contract.physical_plan.WHOLE_ROWS_MAX", 100)
     with_rows(tmp_path, [documents(600)], body, seal_rows=250, shards=SHARDS)

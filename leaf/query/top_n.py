@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
-from leaf.engine.projection import Projection, projection, reads_lists, unnested_path
+from leaf.engine.projection import Projection, reads_lists, unnested_path
 from leaf.format.buffers import numbers_of, validity
 from leaf.format.zonemap import Zone
 from leaf.kernels.tail_partials import ScanTask
@@ -30,7 +30,7 @@ from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import Batch
 from leaf.scan.checks import TAGS, Comparison
 from leaf.scan.row_filter import RowFilter
-from leaf.scan.row_values import ReadContext, RowValue
+from leaf.scan.row_values import RowValue
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import Rows, SelectedRows
@@ -46,7 +46,7 @@ Values = NDArray[Any]
 
 @dataclass(slots=True)
 class _First:
-    """The best values of rows that are surely in question, at most ``limit`` of them.
+    """The best sort keys so far among rows that surely match, at most ``limit`` of them.
 
     ``alone``: no further column decides between equal values. ``last`` is the value of the last row
     that may be needed; None while there are too few rows.
@@ -59,7 +59,7 @@ class _First:
     values: Values = field(default_factory=lambda: np.empty(0, np.int64))
 
     def add(self, values: Values) -> None:
-        """Takes the values of further rows."""
+        """Adds the sort keys of more rows."""
         both = np.concatenate([self.values, values]) if len(self.values) else values
         if len(both) > self.limit:
             both = np.partition(both, -self.limit if self.descending else self.limit - 1)
@@ -106,18 +106,18 @@ def keep_first_rows(
     row_filter: RowFilter,
     tools: FragmentTools,
 ) -> None:
-    """Takes the rows out of the shards' tasks that can't be in the result.
+    """Narrows the shards' tasks to the rows that can be in the result.
 
     Raises Unsupported, and AlderError: CORRUPT, DEADLINE.
     """
-    key, selection, context = _sort_key(fragment), fragment.selection, row_filter.context
+    key, selection, reader = _sort_key(fragment), fragment.selection, row_filter.reader
     column = "" if key.sql else str(key.stored)
     if not row_filter.complete and not all(shard.terms_decide for shard in shards):
         raise Unsupported("a condition needs DuckDB")
     if fragment.terms and not _more_may_match(shards, selection.limit):
         return
     first = _First(selection.limit, selection.orders[0].descending, len(selection.orders) == 1)
-    search = _Search(key, column, first, row_filter, context, tools)
+    search = _Search(key, column, first, row_filter, tools)
     tasks = [
         (first.best_of(_bounds(task, column)), shard, task)
         for shard in shards
@@ -126,7 +126,7 @@ def keep_first_rows(
     tasks.sort(key=lambda one: one[0], reverse=first.descending)
     found: list[_Found] = []
     for best, shard, task in tasks:
-        context.cancellation.check()
+        reader.cancellation.check()
         if not first.may_need(best):
             break
         found += search.of_task(shard, task)
@@ -149,7 +149,6 @@ class _Search:
     column: str
     first: _First
     row_filter: RowFilter
-    context: ReadContext
     tools: FragmentTools
     zones: int = 1
 
@@ -157,16 +156,12 @@ class _Search:
         """Yields the rows of a task that may be needed. Raises Unsupported."""
         candidates, exact = shard.filter.matching(task.selected)
         exact = exact and shard.terms_decide
-        needs = self.row_filter.needs
-        stored: Sequence[str] = [self.column]
-        if not self.column:
-            stored = projection(
-                self.key.bindings, self.context.fields, self.context.keyed
-            ).needs.stored
+        needs, reader = self.row_filter.needs, self.row_filter.reader
+        stored = [self.column] if self.column else reader.projection(self.key.bindings).needs.stored
         plan = Projection("", replace(needs, stored=(*stored, *needs.stored)), (), "")
         for selected in self._best_zones_first(candidates):
             parts = [ScanPart(shard, selected, exact)]
-            scan = Scan(parts, plan, None, self.tools, self.context.cancellation)
+            scan = Scan(parts, plan, None, self.tools, reader.cancellation)
             with closing(scan.each(partial(self._of_batch, task))) as results:
                 for _, rows in results:
                     if rows is not None:
@@ -273,7 +268,7 @@ def _more_may_match(shards: Sequence[ShardAtCut], limit: int) -> bool:
 def _select(found: Sequence[_Found], first: _First) -> None:
     """Selects the rows before the last one that is needed, and those with its value.
 
-    Of the latter only as many as are needed where no further column decides between them. If too
+    If no other column breaks ties, only as many of the latter are selected as are needed. If too
     few rows have a value, all rows that were found are selected.
     """
     last = first.last

@@ -3,6 +3,8 @@
 All operators give the same rows, so a plan only decides what a result costs. Some facts are known
 only from the data, such as how many rows an index leaves. So an operator may pass the fragment on
 to the next one. The last operator of a plan can run any fragment.
+
+Leaves run these plans. Aggregators compute them too, so that EXPLAIN need not run a fragment.
 """
 
 from collections.abc import Iterator
@@ -10,8 +12,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from alder.v1 import leaf_pb2
-from leaf.query.model import FragmentMode
+from alder.v1 import leaf_pb2, query_pb2
 
 TOP_N_ROWS_MIN: Final = 1 << 15
 """Fewer rows are sorted in less time than the search for the first ones takes."""
@@ -26,7 +27,7 @@ PICKED_SHARE: Final = 512
 
 
 class Operator(StrEnum):
-    """The operators, with their names in EXPLAIN ANALYZE."""
+    """The operators, with their names in EXPLAIN."""
 
     ESTIMATE = "estimate"
     TOP_N = "top-N"
@@ -35,6 +36,38 @@ class Operator(StrEnum):
     KERNELS = "kernels"
     HANDOVER = "handover"
     ENGINE = "DuckDB"
+
+
+@dataclass(frozen=True, slots=True)
+class FragmentMode:
+    """Which operators are allowed. They all give the same rows.
+
+    ``memoise``: partials are cached and reused. ``excluded_indexes`` are the kinds of index that
+    are not used. ``hands_over``: the result may also be the rows that the fragment reads; the
+    caller then runs the fragment over them. ``defers_builds``: someone waits for the result, so
+    the kernels leave costly inputs to a build in the background.
+    """
+
+    memoise: bool = True
+    kernels: bool = True
+    point_lookup: bool = True
+    excluded_indexes: frozenset[str] = frozenset()
+    hands_over: bool = False
+    defers_builds: bool = False
+
+    @classmethod
+    def of(
+        cls, request: leaf_pb2.FragmentRequest | query_pb2.ExecuteRequest, hands_over: bool
+    ) -> "FragmentMode":
+        """The mode for a user's query."""
+        return cls(
+            not request.no_memoised_partials,
+            not request.no_code_kernels,
+            not request.no_direct_lookup,
+            frozenset(request.no_index_kinds),
+            hands_over,
+            defers_builds=True,
+        )
 
 
 @dataclass(frozen=True, slots=True)
