@@ -28,9 +28,11 @@ from leaf.query import handover
 from leaf.query.kernel_choice import is_selective
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.scan import INLINE_ROWS_MAX, Scan, ScanPart
-from leaf.query.shard_read import Filtering, ShardAtCut
+from leaf.query.shard_filter import Filtering
+from leaf.query.shard_read import ShardAtCut
 from leaf.scan.conditions import conditions
 from leaf.scan.row_filter import RowFilter
+from leaf.scan.row_values import ValueReader
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import rows_key
 from leaf.snapshot.selection import SelectedRows
@@ -186,15 +188,16 @@ def joined_rows(
     """
     asked = leaf_pb2.Fragment(columns=joined.message.columns, terms=joined.message.terms)
     check_overflow(joined.views, asked)
-    filtering = Filtering(conditions(asked), joined.keyed, excluded_indexes, cancellation)
+    fields = reduce(Schema.merged, (one.schema for one in joined.views.values()), Schema()).fields
+    reader = ValueReader(tools.engine, fields, joined.keyed, cancellation)
+    filtering = Filtering(conditions(asked), reader, excluded_indexes)
     shards = [
         ShardAtCut(number, view, joined.cut, None, filtering)
         for number, view in sorted(joined.views.items())
     ]
     for shard in shards:
         shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
-    fields = reduce(Schema.merged, (shard.view.schema for shard in shards), Schema()).fields
-    plan = projection(asked.columns, fields, joined.keyed)
+    plan = reader.projection(asked.columns)
     context = EngineScan(asked, (), plan, None, tools, cancellation)
     tasks = [(shard, task) for shard in shards for task in shard.tasks]
     scan = context.scan(_candidates(tasks, context))
@@ -214,10 +217,12 @@ def segment_partial(
     Raises what :func:`engine_result` raises.
     """
     check_overflow({0: view}, fragment)
-    plan = projection(fragment.columns, view.schema.fields, keyed)
-    context = EngineScan(fragment, [], plan, None, tools, cancellation)
+    reader = ValueReader(tools.engine, view.schema.fields, keyed, cancellation)
+    context = EngineScan(
+        fragment, [], reader.projection(fragment.columns), None, tools, cancellation
+    )
     alone = replace(view, segments=(), tail=())
-    shard = ShardAtCut(0, alone, None, None, Filtering((), keyed, frozenset(), cancellation))
+    shard = ShardAtCut(0, alone, None, None, Filtering((), reader))
     return context.run(context.scan([ScanPart(shard, selected)]))
 
 

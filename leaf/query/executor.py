@@ -26,9 +26,9 @@ from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import PointLookup
 from leaf.query.prepared import PreparedFragment
-from leaf.query.shard_read import Filtering, ShardAtCut
+from leaf.query.shard_filter import Filtering
+from leaf.query.shard_read import ShardAtCut
 from leaf.query.top_n import keep_first_rows
-from leaf.scan.row_filter import RowFilter
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.read_counts import counting_reads
@@ -69,19 +69,17 @@ def run_fragment(
     prepared = tools.prepared.get(fragment, schemas, keyed, tools.input_bytes_max)
     if except_at is None and prepared.columns.projection.needs.causes:
         raise invalid("only rows that changed between two cuts have causes")
-    filtering = Filtering(
-        prepared.terms, keyed, mode.excluded_indexes, cancellation, prepared.terms_decide
-    )
     reader = ValueReader(
         tools.kernels.engine, prepared.columns.fields, keyed, cancellation, threads=tools.threads
     )
+    filtering = Filtering(prepared.terms, reader, mode.excluded_indexes, prepared.terms_decide)
     others: list[ShardAtCut] = []
     with counting_reads() as counts:
         shards = [
             ShardAtCut(number, view, cut, except_at, filtering, stored.get(number))
             for number, view in ordered
         ]
-        run = _Run(shards, prepared, prepared.row_filter(reader), tools, mode, requested)
+        run = _Run(shards, prepared, reader, tools, mode, requested)
         if joined is not None:
             run.joined, others = joined_rows(joined, tools, cancellation, mode.excluded_indexes)
         result = run.result()
@@ -105,7 +103,7 @@ class _Run:
 
     shards: Sequence[ShardAtCut]
     prepared: PreparedFragment
-    row_filter: RowFilter
+    reader: ValueReader
     tools: FragmentTools
     mode: FragmentMode
     requested: RequestedGroups
@@ -145,7 +143,7 @@ class _Run:
             prepared.name,
             prepared.columns.projection,
             [task for shard in self.shards for task in shard.tasks],
-            self.row_filter.reader,
+            self.reader,
             self.mode.memoise,
         )
 
@@ -155,11 +153,13 @@ def _estimate(run: _Run, _: Step) -> FragmentResult:
 
 
 def _top_n(run: _Run, _: Step) -> None:
-    keep_first_rows(run.shards, run.prepared.fragment, run.row_filter, run.tools)
+    keep_first_rows(
+        run.shards, run.prepared.fragment, run.prepared.row_filter(run.reader), run.tools
+    )
 
 
 def _lookup(run: _Run, step: Step) -> FragmentResult:
-    lookup = PointLookup(run.prepared, run.row_filter, step.rows_max)
+    lookup = PointLookup(run.prepared, run.reader, step.rows_max)
     return FragmentResult(lookup.result(run.shards, run.tools.engine))
 
 
@@ -198,9 +198,9 @@ def _engine(run: _Run, step: Step) -> FragmentResult:
         fragment,
         (*prepared.inputs, run.joined) if run.joined else prepared.inputs,
         columns.projection,
-        run.row_filter,
+        prepared.row_filter(run.reader),
         run.tools,
-        run.row_filter.reader.cancellation,
+        run.reader.cancellation,
         prepared.name if is_cached and not (run.joined or columns.watched) else b"",
         hands_over=step.operator is Operator.HANDOVER,
         repeats=run.choice is Choice.KERNELS,

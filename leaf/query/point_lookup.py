@@ -9,8 +9,7 @@ may fail, too many rows. DuckDB then runs the fragment.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -33,6 +32,7 @@ from leaf.scan.checks import TAGS, AnyElement, Check
 from leaf.scan.list_reads import whole_batch
 from leaf.scan.lookup_values import BoundColumn, flat_rows
 from leaf.scan.row_filter import RowFilter
+from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
@@ -41,10 +41,7 @@ from leaf.snapshot.selection import SelectedRows, stored_column
 _TOO_MANY: Final = "indexes leave too many rows"
 
 
-@dataclass(frozen=True, slots=True)
-class _MatchedRows:
-    """Rows of a part of a shard that meet all conditions."""
-
+class _MatchedRows(NamedTuple):
     selected: SelectedRows
     streams: Streams
 
@@ -52,18 +49,19 @@ class _MatchedRows:
 class PointLookup:
     """Selects or counts rows without DuckDB, reading up to ``rows_max`` rows of each shard."""
 
-    def __init__(self, prepared: PreparedFragment, row_filter: RowFilter, rows_max: int) -> None:
+    def __init__(self, prepared: PreparedFragment, reader: ValueReader, rows_max: int) -> None:
         """Raises Unsupported for a fragment that needs DuckDB."""
         self._rows_max = rows_max
-        self._cancellation = row_filter.reader.cancellation
+        self._cancellation = reader.cancellation
         fragment = self._fragment = prepared.fragment
         columns = prepared.columns
-        self._filter = row_filter
+        self._filter = RowFilter((), (), False, reader)
         self._flat = columns.projection.needs if unnested_path(columns.bindings) else None
         self._accepts_any_rows = accepts_any_rows(fragment)
         checks = prepared.term_checks
         self._terms_decide = prepared.terms_decide
         if checks is None:
+            row_filter = prepared.row_filter(reader)
             conditions = row_filter.conditions
             if not row_filter.complete or not all(one.checks for one in conditions):
                 raise Unsupported("a condition needs DuckDB")
@@ -210,8 +208,7 @@ class PointLookup:
             ]
         tables = [
             pa.Table.from_arrays(
-                [values.of(one.selected, one.streams) for values in self._columns.values()],
-                schema=schema,
+                [values.of(*one) for values in self._columns.values()], schema=schema
             )
             for one in found
             if one.selected.rows_count
@@ -226,8 +223,7 @@ class PointLookup:
         selection = self._fragment.selection
         columns = [
             pa.chunked_array(
-                [chunk for one in found for chunk in values.of(one.selected, one.streams).chunks],
-                values.kind,
+                [chunk for one in found for chunk in values.of(*one).chunks], values.kind
             )
             for values in self._orders
         ]

@@ -4,46 +4,75 @@ Each segment is searched by itself (:mod:`leaf.query.index_filter`), so no query
 later ones. The live tail has no index, so its ids and values are compared.
 """
 
+import time
 from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 import numpy as np
 
-from leaf.engine.duckdb_pool import Cancellation
 from leaf.format.buffers import single_array
 from leaf.format.segment_meta import Index
 from leaf.query.index_filter import CandidateRows, IndexScope, filter_by_indexes, stored_equality
 from leaf.scan.checks import Comparison
 from leaf.scan.conditions import Condition
+from leaf.scan.row_values import ValueReader
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import Rows, SelectedRows
+from leaf.snapshot.view import ShardView
+
+LARGE_ROWS_MIN: Final = 1 << 18
+COSTLY_S: Final = 0.002
+"""A lookup in a large segment takes this much CPU time if it has to decode a dictionary."""
+
+
+@dataclass(frozen=True, slots=True)
+class Filtering:
+    """A fragment's conditions for indexes, and the kinds of index that are not used."""
+
+    wanted: Sequence[Condition]
+    reader: ValueReader
+    excluded_indexes: frozenset[str] = frozenset()
+    decides: bool = False
+    """True if every row that meets the conditions is in the fragment's input."""
 
 
 class ShardFilter:
     """Conditions on one shard. For one query. Methods raise AlderError: CORRUPT, DEADLINE."""
 
-    def __init__(
-        self,
-        segments: Sequence[Segment],
-        wanted: Sequence[Condition],
-        scope: IndexScope,
-        cancellation: Cancellation,
-    ) -> None:
-        self.segments: Final = segments
-        self.wanted: Final = wanted
-        self.scope: Final = scope
-        self._cancellation = cancellation
+    def __init__(self, view: ShardView, filtering: Filtering) -> None:
+        self._segments, self._reader = view.segments, filtering.reader
+        self.wanted: Final = filtering.wanted
+        self.scope: Final = IndexScope(
+            view.schema.fields, self._reader.keyed, view.streams, filtering.excluded_indexes
+        )
+        self._costly_lookups = 0
         self._equalities: dict[Condition, Comparison | None] = {}
         self._found: dict[Segment, CandidateRows] = {}
         self._compared: dict[tuple[MemtableChunk, Condition], Rows | None] = {}
 
     def of_segment(self, segment: Segment) -> CandidateRows:
-        """The candidate rows of a segment. Its indexes are searched only once."""
+        """The candidate rows of a segment. Its indexes are searched only once.
+
+        For each costly lookup so far, one more segment is searched in parallel. So a query that
+        stops early, at a LIMIT, has made at most twice the lookups that it needed.
+        """
         if segment not in self._found:
-            self._cancellation.check()
-            self._found[segment] = filter_by_indexes(segment, self.wanted, self.scope)
+            others = (
+                one for one in self._segments if one is not segment and one not in self._found
+            )
+            some = [segment, *islice(others, self._costly_lookups)]
+            rows = sum(one.rows for one in some[1:])
+            self._costly_lookups += sum(self._reader.map(self._search, some, rows))
         return self._found[segment]
+
+    def _search(self, segment: Segment) -> bool:
+        self._reader.cancellation.check()
+        begin_s = time.thread_time()
+        self._found[segment] = filter_by_indexes(segment, self.wanted, self.scope)
+        return segment.rows >= LARGE_ROWS_MIN and time.thread_time() - begin_s >= COSTLY_S
 
     def matching(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:
         """Those of the rows that may meet all conditions, and whether all of them surely do."""

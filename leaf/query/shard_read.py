@@ -6,39 +6,23 @@ because rows that were alive then may have been removed.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import cached_property
 
 from alder.catalog.periods import period_text
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
-from leaf.engine.duckdb_pool import Cancellation
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.diff import Changes
-from leaf.query.index_filter import IndexScope
-from leaf.query.shard_filter import ShardFilter
+from leaf.query.shard_filter import Filtering, ShardFilter
 from leaf.rows.row_ids import cut_ends
 from leaf.rows.tombstones import Horizon, horizon
-from leaf.scan.conditions import Condition
 from leaf.scan.row_values import ShardPart
 from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.selection import SelectedRows, parts_of, select_alive_of
 from leaf.snapshot.view import ShardView
-
-
-@dataclass(frozen=True, slots=True)
-class Filtering:
-    """A fragment's conditions for indexes, and the kinds of index that are not used."""
-
-    wanted: Sequence[Condition]
-    keyed: bool
-    excluded_indexes: frozenset[str]
-    cancellation: Cancellation
-    decides: bool = False
-    """True if every row that meets the conditions is in the fragment's input."""
 
 
 class ShardAtCut:
@@ -62,10 +46,7 @@ class ShardAtCut:
         self.view = view
         self.stored = stored
         self.terms_decide = filtering.decides
-        scope = IndexScope(
-            view.schema.fields, filtering.keyed, view.streams, filtering.excluded_indexes
-        )
-        self.filter = ShardFilter(view.segments, filtering.wanted, scope, filtering.cancellation)
+        self.filter = ShardFilter(view, filtering)
         self.kept: list[ScanTask] = []
         self.changes = (
             None if except_at is None else Changes.of(view, at, horizon_of(view, except_at))

@@ -51,6 +51,8 @@ _TABLES = {
 _LOWERED = {
     "leaf.query.handover.TABLE_ROWS_MAX": 0,
     "alder.contract.physical_plan.TABLE_ROWS_MAX": 0,
+    "leaf.query.shard_filter.LARGE_ROWS_MIN": 0,
+    "leaf.query.shard_filter.COSTLY_S": 0,
     "leaf.scan.row_values.PARALLEL_ROWS_MIN": 0,
     "leaf.kernels.partials.BATCH_ROWS": BATCH_ROWS,
     "alder.sql.integer_ranges.ROWS_MIN": 100,

@@ -11,6 +11,7 @@ from kernels_model import documents
 from shard_model import merge_now
 
 from leaf.query import index_filter
+from leaf.scan.row_values import ValueReader
 
 SEGMENTS = 5
 EQUALITIES = {
@@ -101,3 +102,14 @@ def test_values_are_converted_once_for_all_segments(
     converted = calls_of(monkeypatch, index_filter, "stored_values")
     assert count_and_reads(ordered, "few in (1, 11, 21, 31, 41) and word = 'w0'")[0] == 7
     assert len(converted) == 2
+
+
+def test_costly_lookups_run_in_parallel_and_stop_soon_after_a_limit(ordered, monkeypatch):
+    monkeypatch.setattr("leaf.query.shard_filter.LARGE_ROWS_MIN", 0)
+    monkeypatch.setattr("leaf.query.shard_filter.COSTLY_S", 0)
+    rounds = calls_of(monkeypatch, ValueReader, "map")
+    for limit, rows, segments in [(1, 1, [1]), (20, 20, [1, 2]), (1000, 72, [1, 2, 2])]:
+        rounds.clear()
+        found = ordered.ask(f"select n from c where word = 'w0' limit {limit}")
+        assert sorted(found) == [(7 * n,) for n in range(rows)]
+        assert [len(arguments[2]) for arguments in rounds] == segments
