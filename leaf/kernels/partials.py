@@ -129,10 +129,9 @@ class PartialBuilder:
             if call.argument is not None
         ]
         conditions = [*plan.conditions, *(call.only for call in plan.states if call.only)]
-        return [
-            *(one.key for one, form in inputs if not columns.has(part, one, form)),
-            *(one.value.column.key for one in conditions if not is_cached(part, one, columns)),
-        ]
+        values = [one for one, form in inputs if not columns.has(part, one, form)]
+        values += [one.value.column for one in conditions if not is_cached(part, one, columns)]
+        return [one.key for one in values]
 
     def codes(self, number: int, chosen: Sequence[Chosen]) -> list[Codes]:
         """The codes of one key, for the rows that are grouped."""

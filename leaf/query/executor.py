@@ -113,12 +113,10 @@ class _Run:
 
     def result(self) -> FragmentResult:
         prepared, shards = self.prepared, self.shards
+        stores = [one.stored.kept for one in shards if one.stored and one.stored.kept]
         statistics = Statistics(
             sum(shard.rows_total for shard in shards),
-            any(
-                one.stored and one.stored.kept and prepared.name in one.stored.kept
-                for one in shards
-            ),
+            any(prepared.name in names for names in stores),
             has_new_types=bool(prepared.columns.watched),
             is_joined=self.joined is not None,
         )

@@ -13,6 +13,7 @@ from typing import Final
 
 from leaf.compiled.library import LIBRARY
 from leaf.kernels.runner import KernelJob
+from leaf.kernels.states import is_number
 from leaf.query.estimate import distinct_values
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import row_bytes
@@ -88,9 +89,12 @@ def _is_cheap_to_build(job: KernelJob) -> bool:
     )
     if size_bytes > job.kernels.codes_bytes or copied > BUILT_ROWS_MAX * _COPIED_FACTOR:
         return False
-    counts = (
-        distinct_values(segments, str(key.stored)) for key in plan.keys if key.stored in names
-    )
+    # The kernels would refuse a decimal only after they have filtered all rows.
+    arguments = (one.argument for one in plan.states if one.state.function != "count")
+    if not all(is_number(job.reader.kind(one)) for one in arguments if one):
+        return False
+    stored = (str(key.stored) for key in plan.keys if key.stored in names)
+    counts = (distinct_values(segments, name) for name in stored)
     return len(plan.keys) < 2 or prod(count or 1 for count in counts) <= _GROUPS_FEW
 
 

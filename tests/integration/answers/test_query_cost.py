@@ -6,10 +6,12 @@ import threading
 from contextlib import contextmanager
 
 import pytest
+from asked_shard import calls_of
 from reference import same_rows
-from scanned_tables import counting, lowered_limits, reference, serving
+from scanned_tables import ROWS, counting, lowered_limits, reference, serving
 
 from aggregator.engine import engine
+from leaf.kernels import partials
 
 JOIN = (
     "SELECT name, sum(small) FROM events JOIN owners USING (owner) "
@@ -127,3 +129,14 @@ def test_a_handed_over_table_is_reused_until_it_changes(loaded):
                 for _ in range(5):
                     assert server.execute(sql).fetchall() == [(total,)]
             assert len(work.results) <= 2
+
+
+def test_the_kernels_filter_no_rows_for_a_sum_that_they_would_refuse(loaded, truth, monkeypatch):
+    filtered = calls_of(monkeypatch, partials, "matching_rows")
+    with lowered_limits(), serving(loaded) as server, monkeypatch.context() as patch:
+        patch.setattr("leaf.query.kernel_choice.BUILT_ROWS_MAX", ROWS // 8)
+        filtered.clear()
+        for factor, is_supported in [("0.5", False), ("5", True)]:
+            sql = f"SELECT sum(small * {factor}) FROM events WHERE id % 2 = 0"
+            assert server.execute(sql).fetchall() == truth.sql(sql).fetchall()
+            assert bool(filtered) == is_supported
