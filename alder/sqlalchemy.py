@@ -62,6 +62,15 @@ class _TypeCompiler(PGTypeCompiler):
         return "DOUBLE"
 
 
+class _Compiler(PGCompiler):
+    def visit_floordiv_binary(self, binary: Any, operator: Any, **options: Any) -> str:
+        """In DuckDB, only ``//`` divides integers to an integer."""
+        left, right = (self.process(one, **options) for one in (binary.left, binary.right))
+        if all(isinstance(one.type, types.Integer) for one in (binary.left, binary.right)):
+            return f"{left} // {right}"
+        return f"FLOOR({left} / {right})"
+
+
 class _Version1Compiler(PGCompiler):
     """Writes parameters as ``$name``, because SQLAlchemy 1.4 has no style with dollar signs."""
 
@@ -121,7 +130,7 @@ class AlderDialect(DefaultDialect):
         type_compiler: Any = _TypeCompiler
         dbapi: Any = classmethod(lambda _: alder)
     else:
-        statement_compiler = PGCompiler
+        statement_compiler = _Compiler
         type_compiler_cls = _TypeCompiler
         bind_typing = interfaces.BindTyping.RENDER_CASTS
     preparer = _Preparer

@@ -108,9 +108,14 @@ def _is_in_tier(item: pytest.Item, tier: str) -> bool:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if tier := config.getoption("--tier"):
-        config.hook.pytest_deselected(items=[item for item in items if not _is_in_tier(item, tier)])
-        items[:] = [item for item in items if _is_in_tier(item, tier)]
+    tier = config.getoption("--tier")
+
+    def runs(item: pytest.Item) -> bool:
+        is_too_long = not volume.IS_LONG and item.get_closest_marker("long")
+        return not is_too_long and (not tier or _is_in_tier(item, tier))
+
+    config.hook.pytest_deselected(items=[item for item in items if not runs(item)])
+    items[:] = filter(runs, items)
     # The tests that share the broker run one after the other and take longest, so they go first.
     items.sort(key=lambda item: not _BROKER.search(item.nodeid))
 

@@ -6,7 +6,7 @@ without looking at scopes. Only the columns of the result keep the user's names.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final
 
@@ -21,8 +21,10 @@ from aggregator.functions.text_statistics import Statistics
 from aggregator.statement import barriers, instants, tree
 from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.names import Names
+from aggregator.statement.postgres_text import IS_POSTGRES
 from aggregator.statement.scope import Bindings
 from aggregator.statement.syntax import Parser
+from aggregator.values import time_zones
 from aggregator.values.context import Context
 from alder.common_errors import unsupported
 from alder.errors import AlderError
@@ -80,7 +82,10 @@ class Binder:
 
         Stored timestamps are not converted there (:mod:`aggregator.statement.instants`).
         """
-        self.outputs.context.spend(_QUERY_NODES)
+        context = self.outputs.context
+        if node.get(IS_POSTGRES, context.is_postgres) != context.is_postgres:
+            return self._in_other_dialect(node, parent, ctes, closed)
+        context.spend(_QUERY_NODES)
         entries = node["cte_map"]["map"]
         uses = common_tables.table_names(node) if entries else {}
         shared = []
@@ -101,6 +106,18 @@ class Binder:
         query.node["cte_map"] = {"map": [entry for cte, entry in shared if cte.is_used]}
         if barriers.is_marked(node):
             query.node = barriers.marked(query.node)
+        return query
+
+    def _in_other_dialect(
+        self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, Cte], closed: bool
+    ) -> Query:
+        """A view keeps its own dialect, but its reader sees times as in a collection."""
+        context = self.outputs.context
+        with context.in_dialect(node[IS_POSTGRES]):
+            query = self.query(node, parent, ctes, closed)
+        if not (closed or context.parser.zone):
+            convert = time_zones.from_utc if context.is_postgres else time_zones.unconverted
+            query.columns = [replace(one, value=convert(one.value)) for one in query.columns]
         return query
 
     def cte_query(self, cte: Cte) -> Query:

@@ -4,12 +4,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, Protocol
 
-from aggregator.binding import functions
+from aggregator.binding import functions, postgres
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import Outputs, Query
 from aggregator.binding.scope import BOUND, Column, Cte, Found, Scope, unknown_column
 from aggregator.statement import instants, reader_values, tree
 from aggregator.statement.access import key_of, steps
+from aggregator.statement.postgres_text import RULE
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.security import CLOCK, is_scan, is_volatile
 from aggregator.statement.table_name import is_default_schema
@@ -75,6 +76,8 @@ class Expressions:
 
     def _value(self, node: tree.Node, scope: Scope) -> Value:
         context, kind = self.context, node["type"]
+        if RULE in node:
+            return postgres.bound(self, node, scope)
         if node["class"] == "COMPARISON":
             left, right = self.value(node["left"], scope), self.value(node["right"], scope)
             return Value(comparisons.compared(context, kind, left, right), types.BOOLEAN)
@@ -298,7 +301,8 @@ class Expressions:
         for level in chain:
             if first in level.variables:
                 return Column(parts[0], level.variables[first]), parts[1:]
-            found, position = level.find(parts), level.alias_position(first)
+            found = level.find(parts)
+            position = None if self.context.is_postgres else level.alias_position(first)
             if found is not None and position is not None and level.groups is not None and is_bare:
                 value = _key(found[0].value, level) or found[0].value
                 found = found if tree.identity(value.node) in level.groups else None

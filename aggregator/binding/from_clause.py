@@ -10,7 +10,9 @@ from aggregator.binding.ctes import only_filters
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Query, renamed
 from aggregator.binding.scope import Column, Cte, Joined, Scope, Table, find_in, unknown_column
+from aggregator.postgres.syntax import COLUMN
 from aggregator.statement import published, tree
+from aggregator.statement.postgres_text import RULE
 from aggregator.statement.scope import Reference
 from aggregator.statement.table_name import TableName
 from aggregator.values import coercions, comparisons, nested, types
@@ -122,8 +124,9 @@ class FromClause:
         columns = []
         for number, (nodes, common) in enumerate(unified):
             name = f"col{number}"
-            context.define(f"{alias}.{name}", Value(tree.first_of(nodes[:64]), common))
-            columns.append(Column(name, Value(tree.column(alias, name), common)))
+            context.define(f"{alias}.{name}", Value(tree.first_of(nodes), common))
+            label = f"column{number + 1}" if context.is_postgres else name
+            columns.append(Column(label, Value(tree.column(alias, name), common)))
         scope.tables.append(Table(node["alias"], columns))
         values = [list(row) for row in zip(*(nodes for nodes, _ in unified), strict=True)]
         return {**node, "alias": alias, "values": values}
@@ -148,6 +151,8 @@ class FromClause:
         elif name == "unnest" and len(arguments := tree.arguments(node["function"])) == 1:
             elements = Elements.of(coercions.as_list(self.expressions.value(arguments[0], scope)))
             call = tree.function(name, elements.source.node)
+            if RULE in arguments[0] and tree.function_name(arguments[0]) == "generate_series":
+                call = elements.source.node  # A list has a size limit, but a table has none.
             examples = {label: element_example(elements.source)}
         else:
             value = self.expressions.value(node["function"], scope)
@@ -163,6 +168,8 @@ class FromClause:
         if elements is not None:
             columns[0] = Column(label, elements.read(columns[0].value.node))
         unlisted = [] if aliases else [replace(columns[0], name=name)]
+        if COLUMN in node and not aliases:
+            unlisted, aliases = columns[:1], [node[COLUMN]]
         if name.startswith("json"):
             unlisted = self._fixed_columns(alias, _JSON_UNLISTED)
         scope.tables.append(Table(label, renamed(columns, aliases), unlisted))

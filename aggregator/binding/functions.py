@@ -51,9 +51,7 @@ def called(expressions: Arguments, node: tree.Node, scope: Scope) -> Value:
     arguments = tree.arguments(node)
     if name in _LAMBDA_FUNCTIONS and len(arguments) > 1 and arguments[1]["type"] == "LAMBDA":
         return _with_lambda(expressions, name, node, scope)
-    if node["class"] == "FUNCTION" and written in Catalog.of_engine().aggregates:
-        # The arguments of an aggregate are the rows' own values, not group keys.
-        scope = replace(scope, keys=scope.parent.keys if scope.parent else {}, groups=None)
+    scope = argument_scope(node, scope)
     columns = [expressions.column(one, scope) for one in arguments]
     values = [column.value for column in columns]
     if macro := _macro(expressions, node, values, scope):
@@ -68,6 +66,13 @@ def called(expressions: Arguments, node: tree.Node, scope: Scope) -> Value:
     describe = partial(_described, expressions, node)
     call = Call(name, values, builder.built, describe, labels, node["distinct"])
     return generic_calls.called(expressions.context, call)
+
+
+def argument_scope(node: tree.Node, scope: Scope) -> Scope:
+    """The arguments of an aggregate are the rows' own values, not group keys."""
+    if tree.function_name(node) not in Catalog.of_engine().aggregates:
+        return scope
+    return replace(scope, keys=scope.parent.keys if scope.parent else {}, groups=None)
 
 
 def _described(expressions: Arguments, node: tree.Node) -> str:

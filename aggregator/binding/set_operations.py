@@ -102,19 +102,24 @@ class _Union:
             nodes, common = [one.node for one in values], types.named_type("JSON")
         else:
             nodes, common = nested.unified(context, values)
+        widens = common.kind in {Kind.NUMBER, Kind.TIME}
         if not self._keeps_all:
             keys = [ordering.group_key(context, Value(one, common)) for one in nodes]
-            return Value(self._add(label, [one.node for one in keys]), keys[0].type)
+            return Value(self._add(label, [one.node for one in keys], widens), keys[0].type)
 
         @cache
         def member(key: str) -> Value:
             return self.value(key, [nested.member(context, one, key) for one in values])
 
         has_members = known and all(one.member for one in known)
-        return Value(self._add(label, nodes), common, member=member if has_members else None)
+        return Value(
+            self._add(label, nodes, widens), common, member=member if has_members else None
+        )
 
-    def _add(self, label: str, nodes: Sequence[tree.Node]) -> tree.Node:
-        example = next((one for one in nodes if one is not _NULL.node), _NULL.node)
+    def _add(self, label: str, nodes: Sequence[tree.Node], widens: bool = False) -> tree.Node:
+        """``widens``: the column has the widest type of all inputs, not that of the first."""
+        known = [one for one in nodes if one is not _NULL.node] or [_NULL.node]
+        example = tree.first_of(known) if widens else known[0]
         name = self._outputs.add(label, Value(example, types.OTHER))
         if self._keeps_all:
             self._outputs.optional.add(name)

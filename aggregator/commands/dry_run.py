@@ -4,7 +4,7 @@ Planning turns parameters into literals. So each parameter without a value is re
 value of its type.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -19,11 +19,13 @@ from aggregator.commands.saved_queries import Execute
 from aggregator.execution.model import Run
 from aggregator.execution.queries import Queries
 from aggregator.statement import parameters, tree
+from aggregator.statement.postgres_text import IS_POSTGRES
 from aggregator.statement.syntax import Parser
 from aggregator.values.parameter_places import POLYGON, Place, places
 from alder.catalog.field_types import NULL_TYPE
 from alder.contract.arrow_ipc import SQL_TYPE_KEY, to_bytes
 from alder.errors import AlderError, Reason
+from alder.sql.postgres_dialect import without_prefix
 from alder.v1 import query_pb2
 from alder.v1.query_pb2 import Parameter
 
@@ -40,6 +42,7 @@ _EXAMPLES: Final = {
     "DOUBLE": Parameter(float_value=0.5),
     "BOOLEAN": Parameter(bool_value=True),
     "TIMESTAMP": Parameter(timestamp_us_value=0),
+    "TIMESTAMP WITH TIME ZONE": Parameter(timestamp_us_value=0),
     "DATE": Parameter(date_value=0),
     POLYGON: Parameter(string_value="POLYGON((0 0, 1 0, 1 1, 0 0))"),
 }
@@ -109,7 +112,9 @@ class _Select:
             for place in await self._queries.with_parser(lambda _: places(statement.node)):
                 if place.name not in self._given and not self._types.get(place.name):
                     self._types[place.name] = await self._type(place)
-        return self._types, list(await self._columns(self._run.sql, self._run.zone))
+        return self._types, list(
+            await self._columns(self._run, statement.parameters, self._run.zone)
+        )
 
     async def _type(self, place: Place) -> str:
         if isinstance(place.hint, str):
@@ -127,9 +132,11 @@ class _Select:
             return ""
         sql = await self._queries.with_parser(partial(Parser.to_sql, query=query))
         if sql not in self._probed:
+            is_postgres = without_prefix(self._run.sql) is not None
+            run = replace(self._run, sql=sql, node={**query, IS_POSTGRES: is_postgres})
             try:
                 # In UTC, so that a driver encodes a parameter in the same way in every zone.
-                columns = await self._columns(sql, zone="")
+                columns = await self._columns(run, tree.parameters(query), zone="")
                 self._probed[sql] = columns[0].metadata[SQL_TYPE_KEY].decode()
             except AlderError as error:
                 if error.reason not in _EXAMPLE_ERRORS:
@@ -137,15 +144,13 @@ class _Select:
                 self._probed[sql] = ""
         return self._probed[sql]
 
-    async def _columns(self, sql: str, zone: str) -> pa.Schema:
-        names = (await self._queries.statement(sql)).statement.parameters
-
+    async def _columns(self, run: Run, names: Set[str], zone: str) -> pa.Schema:
         async def with_examples(examples: Mapping[str, Parameter]) -> pa.Schema:
             request = query_pb2.ExecuteRequest(time_zone=zone)
             for name in names:
                 value = self._given.get(name, examples.get(self._types[name], _NULL))
                 request.parameters.add(name=name).MergeFrom(value)
-            return await self._queries.columns(replace(self._run, sql=sql, request=request))
+            return await self._queries.columns(replace(run, request=request))
 
         try:
             return await with_examples(_EXAMPLES)

@@ -1,6 +1,7 @@
 """Recognises commands. All other statements go to DuckDB's parser and must be a SELECT."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import Final
 
@@ -17,6 +18,8 @@ from aggregator.commands import (
 )
 from aggregator.commands.model import Command, Parse
 from aggregator.commands.parsing import TOKENS_MAX
+from alder.common_errors import unsupported
+from alder.sql.postgres_dialect import PREFIX, without_prefix
 from alder.sql.tokens import tokens
 
 _PARSERS: Final[Sequence[Parse]] = (
@@ -34,5 +37,18 @@ _PARSERS: Final[Sequence[Parse]] = (
 
 def command_of(sql: str) -> Command | None:
     """Parses a command; None if the text is not one. Raises AlderError(SYNTAX) if malformed."""
+    if (postgres := without_prefix(sql)) is None:
+        return _command(sql)
+    match command := _command(postgres):
+        case diff.Diff():
+            raise unsupported("DIFF is not part of PostgreSQL's dialect; use the database alder")
+        case explain.Explain() if _command(command.sql) is not None:
+            return command
+        case explain.Explain() | views.CreateView() | saved_queries.CreateQuery():
+            return replace(command, sql=PREFIX + (without_prefix(command.sql) or command.sql))
+    return command
+
+
+def _command(sql: str) -> Command | None:
     first = list(islice(tokens(sql), TOKENS_MAX))
     return next(filter(None, (parse(sql, first) for parse in _PARSERS)), None)

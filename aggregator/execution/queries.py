@@ -299,7 +299,7 @@ class Queries:
                 f"may read that data only through {run.lent_by}; wrap the expression in try(...) "
                 "to get NULL instead of this error",
             ) from None
-        if not run.zone:
+        if not (run.zone or prepared.plan.instants):
             return answered
         result = in_zone(answered.result, prepared.plan.instants, run.zone)
         return replace(answered, result=result)

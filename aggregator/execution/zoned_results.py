@@ -1,7 +1,7 @@
 """Labels the instants of a result with the connection's time zone. The values stay in UTC."""
 
 import zoneinfo
-from collections.abc import Container
+from collections.abc import Collection
 from functools import cache
 
 import pyarrow as pa
@@ -10,13 +10,14 @@ from aggregator.statement import instants
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 
 
-def in_zone(result: pa.Table, in_utc: Container[int], zone: str) -> pa.Table:
+def in_zone(result: pa.Table, in_utc: Collection[int], zone: str) -> pa.Table:
     """The result in which all instants have a time zone that clients can look up.
 
     The columns at the positions ``in_utc`` are still TIMESTAMP, as they are stored.
     """
-    if not zone:
+    if not (zone or in_utc):
         return result
+    zone = zone or "UTC"
     for at, field in enumerate(result.schema):
         labelled = field
         if at in in_utc:

@@ -7,6 +7,7 @@ from typing import Final
 from aggregator.planning import statement_shapes
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_shapes import Shape
+from aggregator.postgres.syntax import in_postgres_dialect, with_extensions
 from aggregator.statement import (
     dialect,
     open_pivots,
@@ -21,6 +22,7 @@ from aggregator.statement.syntax import Statement
 from alder.auth.model import Identity
 from alder.catalog.definitions import Version
 from alder.runtime.lru import LruCache
+from alder.sql.postgres_dialect import without_prefix
 
 _STATEMENTS_MAX: Final = 256
 _ENTRY_BYTES: Final = 128 << 10
@@ -140,8 +142,12 @@ class StatementCache:
     def _checked(self, sql: str) -> Statement:
         """Parses one SELECT and checks the functions that it calls."""
         statement = dialect.parsed(self._threads.parser, sql)
-        self._threads.functions.check(statement.node)
-        return statement
+        if without_prefix(sql) is None:
+            node = with_extensions(statement.node, sql)
+        else:
+            node = in_postgres_dialect(statement.node)
+        self._threads.functions.check(node)
+        return replace(statement, node=node)
 
     def _rewritten(self, parsed: ParsedStatement, node: tree.Node) -> ParsedStatement:
         return _derived(self._of_tree(node), parsed)

@@ -14,11 +14,12 @@ import re
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from aggregator.statement import open_pivots, tables_read
-from aggregator.statement.syntax import SQL_BYTES_MAX, Parser, Statement
+from aggregator.statement import open_pivots, postgres_text, tables_read
+from aggregator.statement.syntax import SQL_BYTES_MAX, Parser, Statement, check_size
 from aggregator.statement.table_name import POSITION, TIMESTAMP, AsOf, TableName
 from alder.catalog.field_types import quote
 from alder.errors import AlderError, Reason
+from alder.sql.postgres_dialect import without_prefix
 from alder.sql.tokens import Kind, Token, name_of, tokens
 
 _MAY_NEED_REWRITE: Final = re.compile(r'[\w"]@\d|\bOF\b', re.IGNORECASE)
@@ -48,8 +49,12 @@ def parsed(parser: Parser, sql: str) -> Statement:
     In the returned tree, each table name is an encoded :class:`TableName`. Raises the errors of
     :func:`rewritten` and :meth:`Parser.parse`.
     """
-    text = rewritten(sql)
+    check_size(sql)
+    postgres = without_prefix(sql)
+    text = rewritten(postgres_text.respelled(postgres or sql, postgres is not None))
     statement = parser.parse(open_pivots.with_placeholders(text.sql))
+    if postgres is not None:
+        statement = replace(statement, sql=sql)
     if text.as_of is None:
         return statement
     return replace(statement, node=tables_read.read_at(statement.node, text.as_of))

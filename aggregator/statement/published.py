@@ -20,6 +20,7 @@ from typing import Final
 from aggregator.statement import tables_read, tree
 from aggregator.statement.access import key_of, steps
 from aggregator.statement.names import ANY_KEY, Keys, folded, is_reserved, needs_publishing, path_of
+from aggregator.statement.postgres_text import IS_POSTGRES, RULE
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.table_name import TableName
 from alder.catalog import members, paths
@@ -110,11 +111,15 @@ def visible_columns(table: tree.Node, columns: Sequence[str]) -> list[str]:
 
 
 def marks(query: tree.Node) -> tuple[str, ...]:
-    """Returns the name bindings that :func:`marked` attached to a query; empty if there are none.
+    """Returns the name bindings and the marks of dialects in a query; empty if there are none.
 
     Cache keys must include them, because the query's SQL text does not show them.
     """
-    found = tuple(part.get(MARK, "") for part in tree.walk(query) if part.get("type") in _TABLES)
+    found = tuple(
+        part.get(MARK) or part.get(RULE) or IS_POSTGRES * part.get(IS_POSTGRES, False)
+        for part in tree.walk(query)
+        if part.get("type") in _TABLES or RULE in part or IS_POSTGRES in part
+    )
     return found if any(found) else ()
 
 

@@ -15,6 +15,7 @@ from aggregator.functions.allowed import CHANGING_ROWS, OWN, VOLATILE
 from aggregator.functions.engine_functions import engine_functions
 from aggregator.statement import tree
 from aggregator.statement.parameters import as_instant, timestamp_literal
+from aggregator.statement.postgres_text import RULE
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.table_name import is_default_schema
 from alder.common_errors import forbidden, unsupported
@@ -88,7 +89,8 @@ class Catalog:
             return
         if is_refused(name):
             raise _forbidden(name)
-        raise unsupported(f"there is no function {name} here; check the spelling")
+        if RULE not in part:
+            raise unsupported(f"there is no function {name} here; check the spelling")
 
 
 def with_fixed_clock(node: tree.Node, now_us: int, zoned: bool = False) -> tree.Node:

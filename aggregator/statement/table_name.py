@@ -9,11 +9,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from alder.sql.postgres_dialect import DATABASE
+
 POSITION: Final = "POSITION"
 TIMESTAMP: Final = "TIMESTAMP"
 _DEFAULT_SCHEMAS: Final = frozenset(
     {("main",), ("alder",), ("alder", "main"), ("memory",), ("memory", "main")}
-    | {("public",), ("alder", "public")}
+    | {("public",), ("alder", "public"), (DATABASE, "public")}
 )
 _KINDS: Final = {POSITION[0]: POSITION, TIMESTAMP[0]: TIMESTAMP}
 _ENCODED: Final = re.compile(

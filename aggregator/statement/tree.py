@@ -237,6 +237,11 @@ def function(name: str, *arguments: Node) -> Node:
     }
 
 
+def renamed_function(call: Node, name: str) -> Node:
+    """The call of another function, with the same arguments, filter, order and window."""
+    return {**call, "function_name": name, "qualified_name": {"path": [name]}}
+
+
 def lambda_of(parameter: str, body: Node) -> Node:
     """A lambda of one parameter."""
     return _expression(

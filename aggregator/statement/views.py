@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from aggregator.statement import barriers, published, tables_read, tree
+from aggregator.statement.postgres_text import IS_POSTGRES
 from aggregator.statement.syntax import NODES_MAX, Statement
 from aggregator.statement.table_name import TableName
 from alder.catalog.definitions import Definition, Version, no_version
@@ -167,6 +168,7 @@ class _Expansion:
                 self._uses[key] += 1
                 if key not in self._parts:
                     node = published.marked(self.parse(view.version.sql).node, view.version)
+                    node = {IS_POSTGRES: False, **node}
                     node = node if name.as_of is None else tables_read.read_at(node, name.as_of)
                     self.add(node, view)
                     self._parts[key] = _Part(view, node)

@@ -237,7 +237,7 @@ def _exactly(operator: str, left: Value, right: Value) -> tree.Node | None:
 def _among_literals(
     context: Context, value: Value, texts: Sequence[str], options: list[tree.Node]
 ) -> tree.Node:
-    numbers = [_number(one) for one in map(spelled_number, texts) if one is not None]
+    numbers = [number_literal(one) for one in map(spelled_number, texts) if one is not None]
     if value.kind is Kind.NUMBER and numbers:
         return tree.one_of(value.node, numbers)
     if not (coercions.is_flexible(value) or value.kind is Kind.NUMBER):
@@ -279,7 +279,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
     if value.as_interval is not None and number is None:
         return tree.comparison(operator, value.as_interval, literal)
     if value.kind is Kind.NUMBER and number is not None:
-        return compared(context, operator, value, Value(_number(number), types.NUMBER))
+        return compared(context, operator, value, Value(number_literal(number), types.NUMBER))
     if value.kind is Kind.TIME and moment is not None:
         if context.zone and (
             text_times.has_offset(text) or context.sql_type(value) in types.WITH_ZONE
@@ -295,7 +295,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
     found: list[tree.Node] = []
     if number is not None and value.kind is Kind.MIXED:
         sent = coercions.sent_numbers(value)
-        found += [tree.comparison(operator, one, _number(number)) for one in sent]
+        found += [tree.comparison(operator, one, number_literal(number)) for one in sent]
     string = coercions.text(value)
     as_text = tree.comparison(operator, string, literal)
     template = moment and _time_key(context, value, [text])
@@ -346,7 +346,8 @@ def _days_around(operator: str, string: tree.Node, moment: str) -> list[tree.Nod
     return found
 
 
-def _number(text: str) -> tree.Node:
+def number_literal(text: str) -> tree.Node:
+    """The literal for a result of :func:`spelled_number`."""
     return tree.constant("INTEGER" if text.lstrip("+-").isdigit() else "NUMERIC", text.lstrip("+"))
 
 

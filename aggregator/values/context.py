@@ -24,11 +24,23 @@ class Context:
 
     def __init__(self, parser: Parser, bindings: Bindings) -> None:
         self.zone = parser.zone
+        """If set, stored times are TIMESTAMPTZ. PostgreSQL's dialect sets it even in UTC."""
+        self.is_postgres = False
         self.parser = parser
         self._bindings = bindings
         self._definitions: dict[str, Value] = {}
         self._variables = 0
         self._spent = 0
+
+    @contextmanager
+    def in_dialect(self, is_postgres: bool) -> Iterator[None]:
+        """Sets the dialect while the query of a statement or view is bound."""
+        before = self.is_postgres, self.zone
+        self.is_postgres, self.zone = is_postgres, self.parser.zone or "UTC" * is_postgres
+        try:
+            yield
+        finally:
+            self.is_postgres, self.zone = before
 
     def spellings(self, origins: frozenset[Origin]) -> Spellings:
         """The spellings of all strings with these origins. The plan then depends on them."""

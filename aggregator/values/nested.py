@@ -229,6 +229,8 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
     """
     values = time_zones.in_one_column(context, values)
+    if context.is_postgres and len({one.type.sql for one in values if one.kind is Kind.NUMBER}) > 1:
+        values = [_widening(one) for one in values]
     if any(one.type.has_schema for one in values):
         values = [sized(context, one) for one in values]
     common = types.common_type(one.type for one in values)
@@ -246,6 +248,19 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
     for node in nodes:
         context.measure(node)
     return nodes, common
+
+
+def _widening(value: Value) -> Value:
+    """A number in a type that DuckDB combines with others as PostgreSQL does.
+
+    DuckDB would narrow a literal to SMALLINT, and round other decimals to fit a very wide one.
+    """
+    sql = ""
+    if found := re.fullmatch(r"DECIMAL\((\d+),(\d+)\)", value.type.sql):
+        sql = f"DECIMAL({20 + int(found[2])},{found[2]})" * (int(found[1]) - int(found[2]) > 20)
+    elif value.type.sql == "SMALLINT":
+        sql = "INTEGER"
+    return Value(templates.cast(value.node, sql), types.named_type(sql)) if sql else value
 
 
 def one_of(

@@ -19,6 +19,7 @@ from alder.config import TlsSettings, is_address
 from alder.contract.interfaces import QueryService
 from alder.errors import AlderError
 from alder.rpc.ports import listening_socket
+from alder.sql.postgres_dialect import DATABASE
 from alder.v1 import query_pb2
 from alder_server.gateways.backend import Backend
 from alder_server.nodes.controller_states import ControllerStates
@@ -40,8 +41,11 @@ class Listeners:
     def described(self, tls: TlsSettings) -> str:
         """Formats the gateway addresses for the message that the server prints when it is ready."""
         scheme = "https" if tls.cert else "http"
-        words = {"PostgreSQL on ": self.postgres, f"HTTP on {scheme}://": self.http}
-        named = [text + _address(one) for text, one in words.items() if one]
+        lines = {
+            f"PostgreSQL on {{}}, database {DATABASE}": self.postgres,
+            f"HTTP on {scheme}://{{}}": self.http,
+        }
+        named = [text.format(_address(one)) for text, one in lines.items() if one]
         return f" ({', '.join(named)})" if named else ""
 
 

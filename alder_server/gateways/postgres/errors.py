@@ -111,6 +111,11 @@ def warning(message: str) -> messages.NoticeResponse:
     return messages.NoticeResponse(_fields("WARNING", "01000", message))
 
 
+def notice(message: str) -> messages.NoticeResponse:
+    """Builds a hint for the client, which is less urgent than a warning."""
+    return messages.NoticeResponse(_fields("NOTICE", "00000", message))
+
+
 def _fields(severity: str, state: str, message: str) -> dict[str, str]:
     # A zero byte would end the field.
     text = message[:_MESSAGE_CHARACTERS_MAX].replace("\0", "\\0")

@@ -129,7 +129,7 @@ class _Gateway:
         self._catalog = self._catalog or SystemCatalog(self._backend)
         key = messages.BackendKeyData(secrets.randbits(31), secrets.token_bytes(4))
         session_id = _session_id(key)
-        queries = Queries(self._backend, self._catalog, parameters, key.process_id, session_id)
+        queries = Queries(self._backend, self._catalog, parameters, session_id)
         session = self._sessions[session_id] = Session(wire, self._backend.login, queries)
         self._clients[wire] = parameters["user"], wire.silence
         try:

@@ -11,6 +11,8 @@ from alder.contract.arrow_ipc import SQL_TYPE_KEY
 
 OID_KEY: Final = b"pg_oid"
 """The Arrow metadata key that sets a field's OID explicitly."""
+DIALECT_KEY: Final = b"pg_dialect"
+"""The Arrow metadata key that marks a result column of PostgreSQL's dialect."""
 EPOCH_DAYS: Final = 10_957
 EPOCH_US: Final = EPOCH_DAYS * 86_400_000_000
 """The offset between PostgreSQL's epoch (2000) and Arrow's epoch (1970)."""

@@ -1,15 +1,12 @@
 """Random values of every type are encoded byte for byte like real PostgreSQL, and decoded."""
 
 import random
-import tempfile
 import uuid
 from decimal import Decimal
-from pathlib import Path
 
 import pyarrow as pa
 import pytest
-from jvm import free_port
-from postgres_client import connected
+from postgres_client import real_postgres
 from pygwire.messages import CopyData, DataRow
 
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
@@ -21,8 +18,6 @@ from alder_server.gateways.postgres.values.binary import binaries
 from alder_server.gateways.postgres.values.reading import read
 from alder_server.gateways.postgres.values.rows import data_rows
 from alder_server.gateways.postgres.values.text import texts
-from bench.peers.base import MissingError
-from bench.peers.postgres import Postgres
 
 
 def number(rng, digits):
@@ -70,18 +65,8 @@ BEYOND_PYTHON = {
 
 @pytest.fixture(scope="module")
 def real():
-    with tempfile.TemporaryDirectory() as name:
-        Path(name).chmod(0o755)
-        try:
-            server = Postgres(Path(name), port := free_port())
-        except MissingError as error:
-            pytest.skip(f"POSTGRESQL TESTS SKIPPED: {error}")
-        try:
-            with connected(port, user="bench", password=server.password, dbname="postgres") as pg:
-                pg.execute("SET TIME ZONE 'UTC'")
-                yield pg
-        finally:
-            server.close()
+    with real_postgres() as connect, connect() as pg:
+        yield pg
 
 
 def columns(name):

@@ -157,6 +157,7 @@ def test_values_keep_their_types_through_the_dialect(server):
         earlier = sa.literal(datetime(2026, 1, 31)) - timedelta(days=1)
         assert connection.scalar(sa.select(earlier)) == datetime(2026, 1, 30)
         assert connection.scalar(sa.select(sa.cast("0.1", sa.Float))) == 0.1
+        assert repr(connection.scalar(sa.select(sa.literal(7) // 2))) == "3"
         parity = (sa.column("id") % 2).label("parity")
         groups = sa.select(parity).select_from(sa.table("orders")).group_by(parity).order_by(parity)
         assert connection.scalars(groups).all() == [0, 1]
@@ -311,10 +312,10 @@ def test_a_user_sees_only_what_was_granted_and_nothing_after_a_revocation(server
 
 
 def test_unavailable_collections_fail_only_statements_that_list_their_columns(server, monkeypatch):
-    async def columns_of(catalog, relation, real=SystemCatalog._columns):
+    async def columns_of(catalog, relation, is_postgres, real=SystemCatalog._columns):
         if relation.name in {"Odd", "empty"}:
             raise AlderError(Reason.UNAVAILABLE, f"{relation.name} is away")
-        return await real(catalog, relation)
+        return await real(catalog, relation, is_postgres)
 
     monkeypatch.setattr(SystemCatalog, "_columns", columns_of)
     sql, warnings = (

@@ -108,7 +108,8 @@ def test_the_example_of_the_manual_works_on_all_ports_of_query_processes(tmp_pat
         ran = [shell.run(one.replace(" &", more)) for one in commands("docs/tls.md", "Try it")]
         assert ran[-1].stdout == "answer\n42\n"
         assert (
-            f"(PostgreSQL on 127.0.0.1:{pg}, HTTP on https://127.0.0.1:{http})\n" in ran[1].stdout
+            f"(PostgreSQL on 127.0.0.1:{pg}, database alder_pg, "
+            f"HTTP on https://127.0.0.1:{http})\n" in ran[1].stdout
         )
         token = shell.run("echo $ALDER_TOKEN").stdout.strip()
         with connect(shell.target, tls_ca=ca, token=token) as ann:
@@ -157,7 +158,8 @@ def test_a_server_that_is_open_to_its_network_works_and_warns_how_to_secure_it(t
     line = [*OWN_NETWORK, "bash", "-ec", script, sys.executable]
     subprocess.run(line, cwd=tmp_path, check=True, timeout=WAIT_S_MAX)
     assert (tmp_path / "out").read_text().splitlines()[0] == (
-        "alder ready on 0.0.0.0:7700 (data in alder-data, 1 leaf) (PostgreSQL on 127.0.0.1:5433)"
+        "alder ready on 0.0.0.0:7700 (data in alder-data, 1 leaf) "
+        "(PostgreSQL on 127.0.0.1:5433, database alder_pg)"
     )
     for name in ("out", "log", "status"):
         assert "start it with --auth required" in (tmp_path / name).read_text(), name

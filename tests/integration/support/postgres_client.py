@@ -1,17 +1,42 @@
 """Clients of PostgreSQL's protocol: psycopg, and one that sends whatever a test wants."""
 
 import socket
+import tempfile
 from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
 
 import psycopg
 import pytest
+from jvm import free_port
 from pygwire import messages
 from waiting import WAIT_S_MAX
+
+from bench.peers.base import MissingError
+from bench.peers.postgres import Postgres
 
 
 def connected(port: int, **options) -> psycopg.Connection:
     usual = {"host": "127.0.0.1", "user": "admin", "gssencmode": "disable", "autocommit": True}
     return psycopg.connect(port=port, **(usual | options))
+
+
+@contextmanager
+def real_postgres():
+    """Starts a PostgreSQL server, and yields a function that connects to it in UTC."""
+    with tempfile.TemporaryDirectory() as name:
+        Path(name).chmod(0o755)
+        try:
+            server = Postgres(Path(name), port := free_port())
+        except MissingError as error:
+            pytest.skip(f"POSTGRESQL TESTS SKIPPED: {error}")
+        try:
+            login = partial(connected, port, user="bench", password=server.password)
+            with login(dbname="postgres") as pg:
+                pg.execute("CREATE DATABASE real TEMPLATE template0 LC_CTYPE 'C.UTF-8'")
+            yield partial(login, dbname="real", options="-c timezone=UTC")
+        finally:
+            server.close()
 
 
 @contextmanager

@@ -15,7 +15,12 @@ from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
 from alder_server.gateways.postgres.catalog.functions import BARE, Context
-from alder_server.gateways.postgres.catalog.model import Column, Relation, SessionInfo
+from alder_server.gateways.postgres.catalog.model import (
+    CANCELLED_KEY,
+    Column,
+    Relation,
+    SessionInfo,
+)
 from alder_server.gateways.postgres.catalog.tables import DEFINITIONS
 from alder_server.gateways.postgres.catalog.translation import Translation, Translator
 from alder_server.gateways.postgres.catalog.type_names import TYPE_OIDS, TYPES
@@ -47,9 +52,15 @@ class Engine:
         self._database = duckdb_engine.connect(1, MEMORY_BYTES_MAX, settings)
         self._database.execute(DEFINITIONS).fetchall()
         self._fill("types", list(TYPES.values()))
-        self._database.create_function(
-            "postgres", self._call, ["VARCHAR", "VARCHAR[]"], "VARCHAR", null_handling=SPECIAL
-        )
+        for name, acts in (("postgres", False), ("postgres_action", True)):
+            self._database.create_function(
+                name,
+                self._call,
+                ["VARCHAR", "VARCHAR[]"],
+                "VARCHAR",
+                null_handling=SPECIAL,
+                side_effects=acts,
+            )
         words = self._database.execute("SELECT word FROM pg_get_keywords WHERE catcode <> 'U'")
         self._keywords = BARE | {word for (word,) in words.fetchall()}
         columns = self._database.execute(
@@ -99,6 +110,7 @@ class Engine:
         context = Context(session, relations, self._keywords)
         inputs: dict[str, Sequence[Sequence[object]]] = {
             "session": [(session.user, session.database)],
+            "activity": session.activity,
             "settings": list(context.settings.items()),
             "relations": [(one.oid, one.name, one.definition) for one in relations],
             "columns": [
@@ -113,7 +125,8 @@ class Engine:
                 self._context = context
                 for name in query.inputs & inputs.keys():
                     self._fill(name, inputs[name])
-                return self._result(query, parameters)
+                result = self._result(query, parameters)
+                return result.replace_schema_metadata({CANCELLED_KEY: " ".join(context.cancelled)})
             finally:
                 self._context = None
                 self._database.rollback()

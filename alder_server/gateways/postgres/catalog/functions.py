@@ -41,6 +41,7 @@ class Context:
     ) -> None:
         self.session = session
         self.settings = _SETTINGS | {key.lower(): text for key, text in session.settings.items()}
+        self.cancelled: set[str] = set()
         self._keywords = keywords
         self._oids = _SYSTEM_OIDS | {one.name: one.oid for one in relations}
         self._names = {oid: name for name, oid in self._oids.items()}
@@ -62,6 +63,12 @@ class Context:
         if name.lower() not in self.settings and missing_ok != "true":
             raise invalid(f"there is no setting {name!r}")
         return self.settings.get(name.lower())
+
+    def pg_cancel_backend(self, pid: str, _timeout: str = "") -> bool:
+        is_running = any(one[0] == int(pid) for one in self.session.activity)
+        if is_running:
+            self.cancelled.add(pid)
+        return is_running
 
     def version(self) -> str:
         return f"PostgreSQL {self.settings['server_version']} (Alder {__version__})"
@@ -141,12 +148,12 @@ class Function:
     """The definition of an emulated PostgreSQL system function.
 
     ``compute`` is the implementation, which takes a :class:`Context` and the function's arguments.
-    ``result`` is the DuckDB type of the return value.
+    ``result`` is the DuckDB type of the return value. ``reads`` is an input table that it needs.
     """
 
     compute: Callable[..., object]
     result: str = "text"
-    reads_relations: bool = False
+    reads: str = ""
 
 
 def _each(names: str, function: Function) -> dict[str, Function]:
@@ -162,15 +169,21 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
         lambda _, implicit: ["pg_catalog", "public"] if implicit == "true" else ["public"], "text[]"
     ),
     "pg_backend_pid": Function(lambda context: context.session.pid, "int"),
-    "pg_get_viewdef": Function(Context.pg_get_viewdef, reads_relations=True),
+    "pg_my_temp_schema": Function(lambda _: 0, "uint32"),
+    "pg_partition_ancestors": Function(lambda *_: None, "uint32"),
+    **_each(
+        "pg_cancel_backend pg_terminate_backend",
+        Function(Context.pg_cancel_backend, "bool", reads="activity"),
+    ),
+    "pg_get_viewdef": Function(Context.pg_get_viewdef, reads="relations"),
     "format_type": Function(lambda _, oid, modifier: format_type(int(oid), int(modifier or -1))),
     "format": Function(Context.format),
     "quote_ident": Function(Context.quote_ident),
     "quote_literal": Function(lambda _, text: _quoted(text, "'")),
     "parse_ident": Function(lambda _, text: _parse_ident(text), "text[]"),
-    "regclass": Function(Context.regclass, "uint32", reads_relations=True),
-    "to_regclass": Function(Context.to_regclass, "uint32", reads_relations=True),
-    "regclassout": Function(Context.regclassout, reads_relations=True),
+    "regclass": Function(Context.regclass, "uint32", reads="relations"),
+    "to_regclass": Function(Context.to_regclass, "uint32", reads="relations"),
+    "regclassout": Function(Context.regclassout, reads="relations"),
     "regtypeout": Function(lambda _, oid: format_type(int(oid))),
     "regnamespaceout": Function(_namespace_name),
     "regproc": Function(lambda _, name: name.removeprefix("pg_catalog.")),
@@ -186,14 +199,17 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
     ),
     **_each(
         "has_table_privilege has_any_column_privilege",
-        Function(Context.has_table_privilege, "bool", reads_relations=True),
+        Function(Context.has_table_privilege, "bool", reads="relations"),
     ),
     **_each("has_schema_privilege has_database_privilege", Function(_is_reading, "bool")),
     **_each(
         "pg_table_is_visible pg_type_is_visible pg_function_is_visible pg_collation_is_visible",
         Function(lambda *_: True, "bool"),
     ),
-    **_each("pg_is_in_recovery pg_relation_is_publishable", Function(lambda *_: False, "bool")),
+    **_each(
+        "pg_is_other_temp_schema pg_is_in_recovery pg_relation_is_publishable",
+        Function(lambda *_: False, "bool"),
+    ),
     **_each(
         "pg_table_size pg_relation_size pg_total_relation_size pg_indexes_size pg_database_size",
         Function(lambda *_: None, "int8"),

@@ -1,10 +1,13 @@
 """The data that the system catalog shows to one caller: session, relations and columns."""
 
+import re
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+CANCELLED_KEY: Final = b"cancelled"
+"""The metadata of a result that lists the pids for which it called ``pg_cancel_backend``."""
 _OIDS: Final = range(16_384, 1 << 31)
 """The OIDs for relations. PostgreSQL reserves smaller ones; JDBC reads larger ones as negative."""
 
@@ -17,6 +20,8 @@ class SessionInfo:
     database: str
     pid: int
     settings: Mapping[str, str]
+    activity: Sequence[tuple[int, str, int, str]] = ()
+    """The running statements that the caller may see: pid, user, start in microseconds, text."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +42,15 @@ class Relation:
     definition: str | None = None
     columns: Sequence[Column] = ()
     readable: bool = True
+
+
+def pid_of(query_id: str) -> int | None:
+    """The pid of the session that a query id or session id belongs to; None for other protocols.
+
+    It differs from the pid in the session's cancel key, because that is half of a secret.
+    """
+    found = re.match(r"pg-([0-9a-f]{8})", query_id)
+    return int(found[1], 16) >> 1 if found else None
 
 
 def oids_of(names: Iterable[str]) -> dict[str, int]:

@@ -28,7 +28,15 @@ def is_catalog_query(sql: str) -> bool:
         return False
     if "from" not in words and not BARE.isdisjoint(words) and _CLAIMS.isdisjoint(words):
         return True
+    if "from" in words:
+        # Tools also qualify ordinary functions and types in queries of collections.
+        ahead = zip(words, [*words[2:], "", ""], strict=False)
+        words = ["" if one == "pg_catalog" and not _is_own(name) else one for one, name in ahead]
     return any(map(_is_system_name, ["", *words], words, [*words[1:], ""]))
+
+
+def _is_own(name: str) -> bool:
+    return name.startswith(("pg_", "reg", "unnest", "generate_series")) and "regexp" not in name
 
 
 def _is_system_name(before: str, word: str, after: str) -> bool:

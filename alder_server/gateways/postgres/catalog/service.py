@@ -11,10 +11,25 @@ from alder.catalog.field_types import quote
 from alder.common_errors import over_limit
 from alder.contract.arrow_ipc import from_bytes, join_chunks
 from alder.errors import AlderError, Reason
-from alder.v1.query_pb2 import DescribeStatementRequest, ExecuteRequest
+from alder.sql.postgres_dialect import DATABASE, PREFIX
+from alder.v1.query_pb2 import (
+    CancelQueryRequest,
+    DescribeStatementRequest,
+    ExecuteRequest,
+    ListQueriesRequest,
+    RunningQuery,
+)
 from alder_server.gateways.backend import Backend
-from alder_server.gateways.postgres.catalog.model import Column, Relation, SessionInfo, oids_of
+from alder_server.gateways.postgres.catalog.model import (
+    CANCELLED_KEY,
+    Column,
+    Relation,
+    SessionInfo,
+    oids_of,
+    pid_of,
+)
 from alder_server.gateways.postgres.catalog.process import EngineProcess
+from alder_server.gateways.postgres.dialects import postgres_schema
 from alder_server.gateways.postgres.types import modifier_of, oid_of_field
 
 __all__ = ["SessionInfo", "SystemCatalog"]
@@ -63,8 +78,13 @@ class SystemCatalog:
         relations = await self._relations(caller) if inputs & {"relations", "columns"} else []
         failures: dict[str, AlderError] = {}
         if "columns" in inputs:
-            relations, failures = await self._described(relations)
-        session = replace(session, settings=dict(session.settings))
+            relations, failures = await self._described(relations, session.database == DATABASE)
+        running = await self._running() if "activity" in inputs else {}
+        activity = [
+            (pid, one.user or session.user, one.started_us, one.sql.removeprefix(PREFIX))
+            for pid, one in running.items()
+        ]
+        session = replace(session, settings=dict(session.settings), activity=activity)
         arguments = sql, parameters, session, relations
         if failures:
             if needed := await self._engine.call("first_shown", *arguments, list(failures)):
@@ -72,7 +92,22 @@ class SystemCatalog:
             (name, error), *others = failures.items()
             more = f" and of {len(others):,} more" if others else ""
             warn(f"the columns of {name}{more} are left out: {error.message}")
-        return await self._engine.call("run", *arguments)
+        result = await self._engine.call("run", *arguments)
+        for pid in map(int, result.schema.metadata[CANCELLED_KEY].split()):
+            await self._cancel(running[pid].query_id)
+        return result
+
+    async def _running(self) -> dict[int, RunningQuery]:
+        """The newest query of each session. The aggregator lists those that the caller may see."""
+        listed = await self._backend.query.list_queries(ListQueriesRequest())
+        return {pid: one for one in listed.queries if (pid := pid_of(one.query_id)) is not None}
+
+    async def _cancel(self, query_id: str) -> None:
+        try:
+            await self._backend.query.cancel_query(CancelQueryRequest(query_id=query_id))
+        except AlderError as error:
+            if error.reason is not Reason.INVALID_ARGUMENT:  # It has ended by itself.
+                raise
 
     def close(self) -> None:
         """Stops the worker process."""
@@ -98,7 +133,7 @@ class SystemCatalog:
         ]
 
     async def _described(
-        self, relations: Sequence[Relation]
+        self, relations: Sequence[Relation], is_postgres: bool
     ) -> tuple[list[Relation], dict[str, AlderError]]:
         """Looks up the columns of each relation.
 
@@ -108,7 +143,7 @@ class SystemCatalog:
         described, failures = [], {}
         for one in relations:
             try:
-                described.append(replace(one, columns=await self._columns(one)))
+                described.append(replace(one, columns=await self._columns(one, is_postgres)))
             except AlderError as error:
                 if error.reason in _NOT_OF_A_RELATION:
                     raise
@@ -116,11 +151,12 @@ class SystemCatalog:
                 failures[one.name] = error
         return described, failures
 
-    async def _columns(self, relation: Relation) -> list[Column]:
+    async def _columns(self, relation: Relation, is_postgres: bool) -> list[Column]:
         if not relation.readable:
             return []  # Looking up the columns would add a refusal to the audit log.
-        items = "*, _id, _time" if relation.definition is None else "*"
-        sql = f"SELECT {items} FROM {quote(relation.name)}"
+        # Tools for PostgreSQL rely on `*` having exactly the columns that the catalog lists.
+        items = "*, _id, _time" if relation.definition is None and not is_postgres else "*"
+        sql = f"{PREFIX * is_postgres}SELECT {items} FROM {quote(relation.name)}"
         try:
             answer = await self._backend.query.describe_statement(DescribeStatementRequest(sql=sql))
         except AlderError as error:
@@ -128,6 +164,7 @@ class SystemCatalog:
                 return []
             raise
         schema = from_bytes(answer.arrow).schema
+        schema = postgres_schema(schema) if is_postgres else schema
         return [Column(one.name, oid_of_field(one), modifier_of(one.type)) for one in schema]
 
     async def _ask(self, sql: str) -> pa.Table:

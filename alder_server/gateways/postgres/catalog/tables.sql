@@ -6,6 +6,7 @@
 CREATE SCHEMA input;
 CREATE SCHEMA info;
 CREATE TABLE input.session (username text, dbname text);
+CREATE TABLE input.activity (pid int, username text, started_us int8, query text);
 CREATE TABLE input.settings (name text, setting text);
 CREATE TABLE input.relations (oid uint32, name text, definition text);
 CREATE TABLE input.columns (relation uint32, number int2, name text, type uint32, modifier int);
@@ -33,6 +34,11 @@ CREATE VIEW pg_settings AS
   SELECT name, setting, NULL::text AS unit, NULL::text AS short_desc, 'user' AS context,
     'string' AS vartype
   FROM input.settings;
+CREATE VIEW pg_stat_activity AS
+  SELECT dbname AS datname, pid, a.username AS usename, '' AS application_name,
+    make_timestamptz(started_us) AS query_start, 'active' AS state, query,
+    'client backend' AS backend_type
+  FROM input.activity a, input.session;
 CREATE VIEW pg_tablespace AS
   SELECT 1663::uint32 AS oid, 'pg_default' AS spcname, 10::uint32 AS spcowner,
     NULL::text[] AS spcacl, NULL::text[] AS spcoptions;
@@ -60,8 +66,11 @@ CREATE VIEW pg_type AS
     0::uint32 AS typrelid, element AS typelem, array_oid AS typarray,
     if(element > 0, 'array_in', name || 'in') AS typinput, false AS typnotnull,
     0::uint32 AS typbasetype, -1 AS typtypmod, 0 AS typndims, 0::uint32 AS typcollation,
-    NULL::text AS typdefault, NULL::text[] AS typacl
-  FROM input.types;
+    NULL::text AS typdefault, NULL::text[] AS typacl, stem || 'recv' AS typreceive,
+    stem || 'send' AS typsend
+  FROM input.types, (SELECT CASE WHEN element > 0 THEN 'array_'
+    WHEN regexp_matches(name, '^(date|time|interval|numeric|uuid|json)') THEN name || '_'
+    ELSE name END AS stem);
 CREATE VIEW pg_tables AS
   SELECT 'public' AS schemaname, name AS tablename, username AS tableowner,
     NULL::text AS tablespace, false AS hasindexes, false AS hasrules, false AS hastriggers,
@@ -115,7 +124,8 @@ CREATE TABLE pg_constraint (
   oid uint32, conname text, connamespace uint32, contype text, condeferrable bool,
   condeferred bool, convalidated bool, conrelid uint32, contypid uint32, conindid uint32,
   conparentid uint32, confrelid uint32, confupdtype text, confdeltype text, confmatchtype text,
-  conkey int2[], confkey int2[], conbin text);
+  conkey int2[], confkey int2[], conbin text, connoinherit bool, conislocal bool,
+  coninhcount int, conperiod bool);
 CREATE TABLE pg_depend (
   classid uint32, objid uint32, objsubid int, refclassid uint32, refobjid uint32, refobjsubid int,
   deptype text);
@@ -138,7 +148,7 @@ CREATE TABLE pg_policy (
 CREATE TABLE pg_proc (
   oid uint32, proname text, pronamespace uint32, proowner uint32, prokind text, proretset bool,
   prorettype uint32, proargtypes uint32[], proallargtypes uint32[], proargmodes text[],
-  proargnames text[]);
+  proargnames text[], proargdefaults text);
 CREATE TABLE pg_publication (oid uint32, pubname text, puballtables bool);
 CREATE TABLE pg_publication_namespace (oid uint32, pnpubid uint32, pnnspid uint32);
 CREATE TABLE pg_publication_rel (

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import duckdb
 
+from aggregator.statement.memberships import unnested
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.refused_functions import is_refused
@@ -18,14 +19,23 @@ from alder_server.gateways.postgres.catalog.functions import BARE, FUNCTIONS
 from alder_server.gateways.postgres.catalog.spelling import respelled
 from alder_server.gateways.postgres.catalog.tables import INPUTS
 from alder_server.gateways.postgres.catalog.type_names import TYPE_OIDS
+from alder_server.gateways.postgres.types import ARRAYS
 
 Node = dict[str, Any]
 
 _RENAMED: Final = {"json_build_object": "json_object", "btrim": "trim", "cardinality": "length"}
 _LIKE: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*": "not_ilike"}
 """LIKE operators. In PostgreSQL, unlike DuckDB, a backslash in the pattern is an escape."""
-_TYPES: Final = {"oid": "uint32", "name": "text", "char": "text", "jsonb": "json"}
+_TYPES: Final = {
+    "oid": "uint32",
+    "name": "text",
+    "char": "text",
+    "jsonb": "json",
+    "regtype": "text",
+}
 _OBJECT_IDS: Final = frozenset({"regclass", "regtype", "regnamespace"})
+_FUNCTION_COLUMNS: Final = frozenset({"typreceive", "typsend"})
+"""These hold names here, but tools also compare them with the OID 0."""
 _ENGINE_PREFIXES: Final = ("duckdb_", "pragma_", "sqlite_", "pg_")
 _ASYNCPG_TYPES: Final = "typeinfo_tree"
 """The name of a CTE by which asyncpg's type introspection query is recognized.
@@ -143,8 +153,13 @@ class Translator:
                 return self._translated_cast(node)
             case "TYPE" if name := _TYPES.get(node["type_name"].lower()):
                 return {**node, "type_name": name, "qualified_name": {"path": [name]}}
+            case "COMPARISON" if _label(node["left"]) in _FUNCTION_COLUMNS:
+                return self._inside({**node, "right": self._cast(node["right"], "text")})
             case "COMPARISON" if node["left"]["class"] == "COLUMN_REF":
                 self._note_parameter(node["right"], self._column_types.get(_label(node["left"]), 0))
+            case "SUBQUERY" if node.get("subquery_type") == "ANY" and (listed := unnested(node)):
+                element = self._column_types.get(_label(node["child"]), 0)
+                self._note_parameter(listed, ARRAYS.get(element, 0))
             case "PARAMETER":
                 self._note_parameter(node, 0)
         return self._inside(node)
@@ -207,10 +222,11 @@ class Translator:
                 raise _unsupported(f"the function {name}")
             return self._inside(_renamed(self._with_array(node), name))
         function = FUNCTIONS[name]
-        if function.reads_relations:
-            self._made.inputs.add("relations")
+        if function.reads:
+            self._made.inputs.add(function.reads)
+        runner = "postgres_action" if function.reads == "activity" else "postgres"
         texts = (self._cast(self._visit(one["expression"]), "text") for one in node["arguments"])
-        call = self._call("postgres", self._text(name), self._call("list_value", *texts))
+        call = self._call(runner, self._text(name), self._call("list_value", *texts))
         return self._cast(call, function.result)
 
     def _translated_cast(self, node: Node) -> Node:

@@ -21,6 +21,8 @@ class Options:
     null: str = "\\N"
     header: bool = False
     quote: str = '"'
+    quotes_anywhere: bool = False
+    """As in PostgreSQL, quotes may begin in the middle of a CSV value."""
 
 
 def parse_options(reader: TokenReader) -> Options:

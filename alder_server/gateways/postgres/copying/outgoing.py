@@ -10,10 +10,9 @@ import pyarrow.compute as pc
 from pygwire import messages
 
 from alder_server.gateways.postgres.copying.options import BINARY_HEADER, BINARY_TRAILER, Options
-from alder_server.gateways.postgres.types import oid_of_field
 from alder_server.gateways.postgres.values import arrays
 from alder_server.gateways.postgres.values.rows import BINARY, data_rows
-from alder_server.gateways.postgres.values.text import concatenated, texts
+from alder_server.gateways.postgres.values.text import concatenated, texts_of
 
 _ESCAPES: Final = {"\\": "\\", "\b": "b", "\f": "f", "\n": "n", "\r": "r", "\t": "t", "\v": "v"}
 
@@ -43,7 +42,7 @@ class Writer:
             return b"d" + length.to_bytes(4) + header + data[5:]
         protect = _quoted if self._options.format == "csv" else _escaped
         columns = [
-            protect(texts(column, oid_of_field(field)), self._options).fill_null(self._options.null)
+            protect(texts_of(field, column), self._options).fill_null(self._options.null)
             for field, column in zip(batch.schema, batch.columns, strict=True)
         ]
         lines = pc.binary_join_element_wise(*columns, self._options.delimiter).view(pa.binary())

@@ -102,6 +102,8 @@ class Splitter:
             octal = b"\\%03o" % ord(options.delimiter)
             parts = lines.split(b"\\\\")
             lines = b"\\\\".join(part.replace(escaped_delimiter, octal) for part in parts)
+        if quoted and options.quotes_anywhere:
+            lines = _with_outer_quotes(lines, options)
         names = [f"f{index}" for index in range(count or COLUMNS_MAX)]
         try:
             table = csv.read_csv(
@@ -129,6 +131,20 @@ class Splitter:
             raise _bad(str(error).removeprefix("CSV parse error: ")) from error
         columns = [column.combine_chunks() for column in table.columns]
         return columns if quoted else [_unescaped(column) for column in columns]
+
+
+def _with_outer_quotes(lines: bytes, options: Options) -> bytes:
+    """Moves quotes to the ends of their values, where alone Arrow's parser recognizes them."""
+    quote, special = options.quote.encode(), f"{options.quote}{options.delimiter}\r\n".encode()
+    codes = np.frombuffer(lines, np.uint8)
+    opening = np.flatnonzero(codes == quote[0])[::2]
+    if np.isin(codes[opening - 1], list(special)).all():
+        return lines
+    part = re.compile(b"Q((?:[^Q]|QQ)*+)Q".replace(b"Q", re.escape(quote)))
+    value = re.compile(b"(?:[^%b]+|%b)+" % (re.escape(special), part.pattern))
+    return value.sub(
+        lambda one: quote + part.sub(rb"\1", one[0]) + quote if quote in one[0] else one[0], lines
+    )
 
 
 def _unescaped(column: pa.Array) -> pa.Array:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -10,9 +11,10 @@ from pygwire import messages
 
 from alder.client.documents import Target
 from alder.contract.arrow_ipc import SMALL_BYTES, exceeds
+from alder.sql.postgres_dialect import DATABASE
 from alder_server.gateways.postgres.copying.incoming import Reader
 from alder_server.gateways.postgres.copying.outgoing import Writer
-from alder_server.gateways.postgres.errors import Fatal, PgError, State, warning
+from alder_server.gateways.postgres.errors import Fatal, PgError, State, notice, warning
 from alder_server.gateways.postgres.session.portals import (
     PORTALS_MAX,
     STATEMENTS_MAX,
@@ -64,6 +66,7 @@ class Executor:
         self._settings = queries.settings
         self._rows_stored = 0
         self._has_changed = False
+        self._owes_notice = not self._settings.is_postgres
 
     async def start(self, portal: Portal) -> pa.Schema | None:
         """Starts the query of a portal (a bound statement), unless it has already started.
@@ -102,6 +105,14 @@ class Executor:
             end = messages.CommandComplete(tag)
         else:
             end = messages.EmptyQueryResponse()
+        if isinstance(statement, Query) and statement.difference and self._owes_notice:
+            self._owes_notice = False
+            self._wire.send(
+                notice(
+                    f"this database uses Alder's SQL, in which {statement.difference}; for "
+                    f"PostgreSQL's meaning, connect to the database {DATABASE}"
+                )
+            )
         while self._queries.warnings:
             self._wire.send(warning(self._queries.warnings.pop(0)))
         self._wire.send(end)
@@ -235,7 +246,8 @@ class Executor:
 
     async def _copy_in(self, statement: CopyIn) -> int:
         columns = await self._queries.columns_to_append(statement.collection)
-        reader = Reader(statement.options, statement.columns, columns)
+        options = replace(statement.options, quotes_anywhere=self._settings.is_postgres)
+        reader = Reader(options, statement.columns, columns)
         self._wire.send(messages.CopyInResponse(reader.binary, [reader.binary] * len(reader.names)))
         await self._wire.flush()
         target, stored, last = Target(statement.collection, None), 0, False

@@ -30,6 +30,11 @@ _CASTS: Final[Mapping[int, str]] = {
     Oid.JSONB: "JSON",
 }
 """Casts for the types whose values reach the aggregator as text or as a time without a zone."""
+_POSTGRES_CASTS: Final[Mapping[int, str]] = {
+    **_CASTS,
+    Oid.TIMESTAMP: "TIMESTAMP",
+    Oid.NUMERIC: "NUMERIC",
+}
 _AT_ZONE: Final = re.compile(r"\s+AT\s+TIME\b", re.IGNORECASE)
 """Matches AT TIME ZONE, the only place where a timestamptz parameter gets a cast.
 
@@ -61,16 +66,19 @@ def types_of(count: int, declared: Sequence[int]) -> list[int]:
     return oids + [UNTYPED] * (count - len(oids))
 
 
-def with_casts(sql: str, oids: Sequence[int]) -> str:
+def with_casts(sql: str, oids: Sequence[int], is_postgres: bool = False) -> str:
     """Adds casts to the SQL text for parameters of types such as UUID, JSON and INTERVAL.
 
     Values of these types reach the aggregator as plain text or without their time zone, so the
     declared type would otherwise be lost.
     """
-    casts = {number: _CASTS[oid] for number, oid in enumerate(oids, 1) if oid in _CASTS}
+    known = _POSTGRES_CASTS if is_postgres else _CASTS
+    casts = {number: known[oid] for number, oid in enumerate(oids, 1) if oid in known}
     parts, done = [], 0
     for number, end in _places(sql) if casts else ():
-        if number in casts and (casts[number] != "TIMESTAMPTZ" or _AT_ZONE.match(sql, end)):
+        if number in casts and (
+            is_postgres or casts[number] != "TIMESTAMPTZ" or _AT_ZONE.match(sql, end)
+        ):
             parts.append(f"{sql[done:end]}::{casts[number]} ")
             done = end
     return "".join(parts) + sql[done:]
@@ -111,6 +119,14 @@ def values_of(bind: messages.Bind, oids: Sequence[int]) -> list[Value]:
         )
     sent = zip(bind.param_values, oids, each_format(bind.param_formats, len(oids)), strict=True)
     return [read(data, oid or Oid.TEXT, bool(code)) for data, oid, code in sent]
+
+
+def with_local_times(values: Sequence[Value], oids: Sequence[int]) -> list[Value]:
+    """Turns each ``timestamp`` into a string, because the aggregator would take it for UTC."""
+    return [
+        str(value) if oid == Oid.TIMESTAMP and value is not None else value
+        for value, oid in zip(values, oids, strict=True)
+    ]
 
 
 def _places(sql: str) -> Iterator[tuple[int, int]]:

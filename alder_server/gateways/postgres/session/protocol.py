@@ -138,7 +138,7 @@ class Session:
         await self._wire.flush()
 
     async def _query(self, payload: bytes) -> None:
-        statements, _ = await _analysed(decoded(messages.Query, payload).query_string, ())
+        statements, _ = await _analysed(decoded(messages.Query, payload).query_string, (), False)
         for statement in statements or (None,):
             portal = Portal(Prepared(statement))
             await self._open("", portal)
@@ -151,7 +151,9 @@ class Session:
         message = decoded(messages.Parse, payload)
         if not message.statement:
             self._executor.statements.remove("")
-        statements, oids = await _analysed(message.query, tuple(message.param_types))
+        statements, oids = await _analysed(
+            message.query, tuple(message.param_types), self._queries.settings.is_postgres
+        )
         if len(statements) > 1:
             raise PgError(State.SYNTAX, "a prepared statement can't hold several statements")
         prepared = Prepared(
@@ -169,6 +171,8 @@ class Session:
             values = await asyncio.to_thread(parameters.values_of, message, prepared.oids)
         else:
             values = parameters.values_of(message, prepared.oids)
+        if self._queries.settings.is_postgres:
+            values = parameters.with_local_times(values, prepared.oids)
         await self._open(
             message.portal, Portal(prepared, values, message.result_formats, len(payload))
         )
@@ -252,16 +256,20 @@ REQUESTS: Final[Mapping[bytes, tuple[str, Callable[[Session, bytes], Awaitable[N
 
 
 async def _analysed(
-    sql: str, declared: tuple[int, ...]
+    sql: str, declared: tuple[int, ...], is_postgres: bool
 ) -> tuple[Sequence[Statement], Sequence[int]]:
     """Parses SQL text into statements, and returns them with the parameter OIDs."""
     if len(sql) + len(declared) > _SHORT_BYTES:
-        statements, count = await asyncio.to_thread(_analysis.__wrapped__, sql, declared)
+        statements, count = await asyncio.to_thread(
+            _analysis.__wrapped__, sql, declared, is_postgres
+        )
     else:
-        statements, count = _analysis(sql, declared)
+        statements, count = _analysis(sql, declared, is_postgres)
     return statements, parameters.types_of(count, declared)
 
 
 @lru_cache(maxsize=512)
-def _analysis(sql: str, declared: tuple[int, ...]) -> tuple[Sequence[Statement], int]:
-    return parse(parameters.with_casts(sql, declared)), parameters.count_in(sql)
+def _analysis(
+    sql: str, declared: tuple[int, ...], is_postgres: bool
+) -> tuple[Sequence[Statement], int]:
+    return parse(parameters.with_casts(sql, declared, is_postgres)), parameters.count_in(sql)

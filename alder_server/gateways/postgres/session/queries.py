@@ -16,10 +16,13 @@ from alder.client.token import Token
 from alder.contract.arrow_ipc import from_bytes
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import RECHECKS, Recheck
+from alder.sql.postgres_dialect import PREFIX
 from alder.v1 import log_pb2, query_pb2
 from alder_server.gateways.backend import Backend, as_stream
 from alder_server.gateways.pieces import Pieces
+from alder_server.gateways.postgres.catalog.model import pid_of
 from alder_server.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
+from alder_server.gateways.postgres.dialects import postgres_schema
 from alder_server.gateways.postgres.session.results import Result
 from alder_server.gateways.postgres.session.settings import Settings
 from alder_server.gateways.postgres.session.statements import Query
@@ -40,7 +43,6 @@ class Queries:
         backend: Backend,
         catalog: SystemCatalog,
         parameters: Mapping[str, str],
-        pid: int,
         session_id: str,
     ) -> None:
         """``parameters`` are the parameters of the client's startup message."""
@@ -49,7 +51,11 @@ class Queries:
         self.warnings: list[str] = []
         self._backend = backend
         self._catalog = catalog
-        self._who = parameters["user"], parameters.get("database") or "alder", pid
+        self._who = (
+            parameters["user"],
+            parameters.get("database") or "alder",
+            pid_of(session_id) or 0,
+        )
         self._query_ids = (f"{session_id}-{number}" for number in itertools.count(1))
         self._unread: dict[str, PositionVector] = {}
         """For read-your-writes: the positions of appends that no query result has included yet."""
@@ -62,7 +68,7 @@ class Queries:
             return Result(
                 await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
             )
-        request = query_pb2.ExecuteRequest(sql=query.sql, query_id=next(self._query_ids))
+        request = query_pb2.ExecuteRequest(sql=self._sql(query), query_id=next(self._query_ids))
         request.MergeFrom(self.settings.request)
         if values:
             request.parameters.extend(to_proto(values))
@@ -85,11 +91,21 @@ class Queries:
         if query.of_catalog:
             oids, schema = await self._catalog.describe(query.sql)
             return {str(number): oid for number, oid in enumerate(oids, 1)}, schema
-        request = query_pb2.DescribeStatementRequest(sql=query.sql, parameters=to_proto(values))
+        request = query_pb2.DescribeStatementRequest(
+            sql=self._sql(query), parameters=to_proto(values)
+        )
         request.time_zone = self.settings.request.time_zone
         answer = await self._backend.query.describe_statement(request, self.settings.timeout_s)
         types = {one.name: oid_of_sql_type(one.sql_type) for one in answer.parameters}
-        return types, from_bytes(answer.arrow).schema
+        return types, self._labelled(from_bytes(answer.arrow)).schema
+
+    def _sql(self, query: Query) -> str:
+        return PREFIX + query.sql if self.settings.is_postgres else query.sql
+
+    def _labelled(self, table: pa.Table) -> pa.Table:
+        if not self.settings.is_postgres:
+            return table
+        return pa.Table.from_arrays(table.columns, schema=postgres_schema(table.schema))
 
     async def columns_to_append(self, collection: str) -> Sequence[query_pb2.Column]:
         """Returns the columns of the collection that a COPY FROM STDIN will append to.
@@ -160,7 +176,7 @@ class Queries:
                 if last:
                     self._note(response.trailer)
                 elif table is not None:
-                    yield table
+                    yield self._labelled(table)
         finally:
             if isinstance(responses, AsyncGenerator):
                 await responses.aclose()
@@ -169,7 +185,7 @@ class Queries:
                 Reason.INTERNAL, "the result ended before it was complete; retry the query"
             )
         # Yield the last rows only now, so the query ends even if the client fetches no more.
-        yield table
+        yield self._labelled(table)
 
     def _note(self, trailer: query_pb2.ExecuteTrailer) -> None:
         self.warnings += trailer.warnings

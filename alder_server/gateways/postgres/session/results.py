@@ -55,7 +55,7 @@ class Result:
         fields = []
         for old, new in zip(described, self.schema, strict=True):
             oids = {oid_of_field(old), oid_of_field(new)}
-            if len(oids) > 1 and (not may_cast or Oid.JSON in oids):
+            if len(oids) > 1 and (not may_cast or oids & {Oid.JSON, Oid.JSONB}):
                 raise ColumnsChanged
             fields.append(old if len(oids) > 1 else new)
         self.schema, self._cast = pa.schema(fields), True

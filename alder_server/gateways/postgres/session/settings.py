@@ -8,6 +8,7 @@ from typing import Final
 
 from alder.client import settings as own
 from alder.client.cursor import request_of
+from alder.sql.postgres_dialect import DATABASE
 from alder.sql.zone_names import checked_zone
 from alder_server.gateways.postgres.errors import PgError, State
 
@@ -52,6 +53,22 @@ def _is_setting(name: str) -> bool:
     return name in _FIXED or name in _FREE or name in _OWN or bool(_CUSTOM.fullmatch(name))
 
 
+def _named_zone(zone: str) -> str:
+    """The name for an offset. A number or an interval counts to the east, all else to the west."""
+    if (offset := _OFFSET.fullmatch(zone)) is None:
+        return zone
+    hours = re.fullmatch(r"(\d\d?)(:00)*", offset[1])
+    if hours is None:
+        raise PgError(
+            State.INVALID_VALUE,
+            f"the time zone {zone[:80]!r} is not a whole number of hours; use a name such as "
+            "'Asia/Kolkata'",
+        )
+    counts_east = zone.lower().startswith("interval") or zone.lstrip("+-").isdecimal()
+    is_east = counts_east != zone[: offset.start(1)].endswith("-")
+    return f"Etc/GMT{'-' if is_east else '+'}{int(hours[1])}" if int(hours[1]) else "UTC"
+
+
 class Settings:
     """The settings of one PostgreSQL session, which SET changes and SHOW reads.
 
@@ -64,8 +81,10 @@ class Settings:
         given = {name.lower(): value for name, value in parameters.items()}
         for name, value in _OPTION.findall(given.get("options", "")):
             given[name.lower().replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
+        self.is_postgres = parameters.get("database") == DATABASE
         # Drivers such as JDBC send the zone of their machine without being asked.
-        given.pop("timezone", None)
+        if (zone := given.pop("timezone", None)) and self.is_postgres:
+            given["timezone"] = _named_zone(zone)
         self._user = parameters["user"]
         self._initial = {name: value for name, value in given.items() if _is_setting(name)}
         self._reported: dict[str, str] = {}
@@ -83,7 +102,9 @@ class Settings:
         Returns false if the setting is read-only and ``value`` differs from its fixed value, or
         if a time zone is an offset other than zero.
         """
-        if name == "timezone" and (offset := _OFFSET.fullmatch(value or "")):
+        if name == "timezone" and value and self.is_postgres:
+            value = _named_zone(value)
+        elif name == "timezone" and (offset := _OFFSET.fullmatch(value or "")):
             # Some drivers, such as Sequelize, set an offset by themselves. That must not fail.
             if offset[1].strip("0:."):
                 return False

@@ -13,6 +13,7 @@ from alder.sql.tokens import Kind, statements
 from alder_server.gateways.postgres.catalog.recognition import is_catalog_query
 from alder_server.gateways.postgres.copying.options import Options, parse_options
 from alder_server.gateways.postgres.copying.splitting import COLUMNS_MAX
+from alder_server.gateways.postgres.dialects import difference_in
 from alder_server.gateways.postgres.errors import PgError, State
 from alder_server.gateways.postgres.words import folded_name, reader_of, value
 
@@ -22,11 +23,12 @@ class Query:
     """A statement that the gateway passes on as SQL text.
 
     It runs on the emulated PostgreSQL catalog if ``of_catalog`` is true, and otherwise on the
-    aggregator.
+    aggregator. ``difference`` names a construct in it that the two dialects read differently.
     """
 
     sql: str
     of_catalog: bool
+    difference: str = ""
 
     @property
     def is_change(self) -> bool:
@@ -133,7 +135,7 @@ def parse(sql: str) -> tuple[Statement, ...]:
 
 
 def _query(sql: str) -> Query:
-    return Query(sql, is_catalog_query(sql))
+    return Query(sql, True) if is_catalog_query(sql) else Query(sql, False, difference_in(sql))
 
 
 def _with_modes(tag: str, reader: TokenReader) -> Control:

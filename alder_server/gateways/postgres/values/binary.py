@@ -125,4 +125,5 @@ _WRITERS: Final[Mapping[int, Callable[[pa.Array], pa.Array]]] = {
     Oid.TIMESTAMPTZ: _timestamps,
     Oid.INTERVAL: _intervals,
     Oid.UUID: _uuids,
+    Oid.JSONB: lambda column: concatenated("\x01", texts(column, Oid.JSONB)).view(pa.binary()),
 }

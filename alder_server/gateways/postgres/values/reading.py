@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from alder.client.parameters import Value
+from alder.sql.postgres_dialect import array_elements
 from alder_server.gateways.postgres.errors import PgError, State
 from alder_server.gateways.postgres.types import ELEMENTS, Oid
 from alder_server.gateways.postgres.values.binary import NEGATIVE
@@ -23,8 +24,6 @@ _TRUTHS: Final = dict.fromkeys(("t", "true", "y", "yes", "on", "1"), True) | dic
     ("f", "false", "n", "no", "off", "0"), False
 )
 _NOT_FINITE: Final = {0xC000: "nan", 0xD000: "inf", 0xF000: "-inf"}
-_ELEMENT: Final = re.compile(r'\s*+(?:"((?:[^"\\]|\\.)*+)"\s*+|((?:[^{}",\\]|\\.)++)),', re.DOTALL)
-_ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
 _OCTAL: Final = re.compile(rb"\\([0-3][0-7]{2}|\\)")
 _ZONE_OF_DATE: Final = re.compile(r"(?<=^\d{4}-\d\d-\d\d) [+-][\d:]+$")
 _NAMES: Final[Mapping[int, str]] = {oid: oid.name.lower() for oid in Oid}
@@ -47,25 +46,10 @@ def read(data: bytes | None, oid: int, binary: bool) -> Value:
 
 def _from_text(text: str, oid: int) -> Value:
     if oid in ELEMENTS:
-        return _text_array(text.strip(), ELEMENTS[oid])
+        return [
+            None if one is None else _from_text(one, ELEMENTS[oid]) for one in array_elements(text)
+        ]
     return _TEXT_READERS.get(oid, str)(text)
-
-
-def _text_array(text: str, oid: int) -> list[Value]:
-    if text[0] != "{" or text[-1] != "}":
-        raise ValueError(text)
-    inside = text[1:-1] + "," if text[1:-1].strip() else ""
-    values: list[Value] = []
-    place = 0
-    while place < len(inside):
-        match = _ELEMENT.match(inside, place)
-        if match is None:
-            raise ValueError(text)
-        element = match[1] if match[2] is None else match[2].rstrip(" \t\r\n")
-        null = match[2] is not None and element.upper() == "NULL"
-        values.append(None if null else _from_text(_ESCAPED.sub(r"\1", element), oid))
-        place = match.end()
-    return values
 
 
 def _text_bytes(text: str) -> bytes:

@@ -14,7 +14,7 @@ from alder_server.gateways.postgres.errors import PgError, State
 from alder_server.gateways.postgres.types import SIZES, modifier_of, oid_of_field
 from alder_server.gateways.postgres.values import arrays
 from alder_server.gateways.postgres.values.binary import binaries
-from alder_server.gateways.postgres.values.text import texts
+from alder_server.gateways.postgres.values.text import texts_of
 
 TEXT: Final = 0
 BINARY: Final = 1
@@ -48,10 +48,9 @@ def description(schema: pa.Schema, formats: Sequence[int]) -> messages.RowDescri
 def data_rows(formats: Sequence[int], batch: pa.RecordBatch, kind: bytes = b"D") -> memoryview:
     """Encodes a non-empty batch as one message per row."""
     codes = each_format(formats, batch.num_columns)
-    oids = map(oid_of_field, batch.schema)
     columns = [
-        binaries(column, oid) if code else texts(column, oid).view(pa.binary())
-        for column, oid, code in zip(batch.columns, oids, codes, strict=True)
+        binaries(column, oid_of_field(field)) if code else texts_of(field, column).view(pa.binary())
+        for column, field, code in zip(batch.columns, batch.schema, codes, strict=True)
     ]
     # Each extra input makes the concatenation slower. So it only leaves gaps for the lengths of
     # the values, and numpy then fills the gaps.

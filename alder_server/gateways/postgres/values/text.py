@@ -15,7 +15,7 @@ from alder.catalog.arrow_types import is_string, plain
 from alder.client.conversion.json_rows import json_text
 from alder.runtime import duckdb_engine
 from alder_server.gateways.postgres.errors import PgError, State
-from alder_server.gateways.postgres.types import ELEMENTS, Oid
+from alder_server.gateways.postgres.types import DIALECT_KEY, ELEMENTS, Oid, oid_of_field
 from alder_server.gateways.postgres.values import arrays
 
 _FIRST_DAY: Final = -719_162
@@ -25,6 +25,8 @@ _DAY_AFTER_LAST: Final = 2_932_897
 Within these bounds, Arrow formats dates the same way as PostgreSQL.
 """
 _DAY_US: Final = 86_400_000_000
+_ANY_SCALE: Final = pa.decimal128(38, 18)
+"""In PostgreSQL's dialect, the type of a ``numeric`` whose scale is not known."""
 _PLAIN_SCALE_MAX: Final = 6
 """Arrow formats decimals with a larger scale in exponent notation."""
 
@@ -37,6 +39,17 @@ def texts(column: pa.Array, oid: int) -> pa.Array:
         return _arrays(column, ELEMENTS[oid])
     write = _WRITERS.get(oid)
     return plain(column).cast(pa.string()) if write is None else write(column)
+
+
+def texts_of(field: pa.Field, column: pa.Array) -> pa.Array:
+    """Like :func:`texts`, for a column of a result."""
+    oid = oid_of_field(field)
+    if DIALECT_KEY in (field.metadata or ()):
+        if column.type == _ANY_SCALE:
+            return pc.ascii_rtrim(pc.ascii_rtrim(texts(column, oid), "0"), ".")
+        if oid == Oid.TIMESTAMPTZ and column.type.tz != "UTC":
+            return _local_timestamps(column)
+    return texts(column, oid)
 
 
 def concatenated(*parts: pa.Array | str) -> pa.Array:
@@ -87,6 +100,20 @@ def _timestamps(column: pa.Array) -> pa.Array:
     if column.null_count:
         far &= column.is_valid().to_numpy(zero_copy_only=False)
     return arrays.with_nulls(_with_outliers(written, us, far, zone), column)
+
+
+def _local_timestamps(column: pa.Array) -> pa.Array:
+    """Formats instants in their column's time zone. Those outside its rules stay in UTC."""
+    us = arrays.microseconds(column)
+    known = (us > (_FIRST_DAY + 1) * _DAY_US) & (us < (_DAY_AFTER_LAST - 1) * _DAY_US)
+    us = np.where(known, us, 0)
+    local = pc.local_timestamp(pa.array(us, pa.timestamp("us", column.type.tz)))
+    offsets, codes = np.unique(arrays.numbers(local, "i8") - us, return_inverse=True)
+    clocks = pc.replace_substring_regex(_clock(np.abs(offsets)), "(:00)+$", "")
+    zones = concatenated(pc.if_else(offsets < 0, "-", "+"), clocks).take(codes)
+    written = concatenated(_without_zeros(local), zones)
+    written = written if known.all() else pc.if_else(known, written, _timestamps(column))
+    return arrays.with_nulls(written, column)
 
 
 def _with_outliers(
@@ -183,4 +210,5 @@ _WRITERS: Final[Mapping[int, Callable[[pa.Array], pa.Array]]] = {
     Oid.TIMESTAMPTZ: _timestamps,
     Oid.INTERVAL: _intervals,
     Oid.JSON: _json,
+    Oid.JSONB: _json,
 }

@@ -20,7 +20,10 @@ def default(monkeypatch):
 
 def test_the_default_port_is_on_loopback_and_is_skipped_if_taken(default):
     with listening("127.0.0.2:0", "", "") as first, listening("127.0.0.1:0", "", "") as second:
-        assert first.described(TlsSettings()) == f" (PostgreSQL on 127.0.0.1:{default})"
+        assert (
+            first.described(TlsSettings())
+            == f" (PostgreSQL on 127.0.0.1:{default}, database alder_pg)"
+        )
         assert second == Listeners()
         with pytest.raises(AlderError, match="is taken"), listening("127.0.0.1:0", default, ""):
             pass

@@ -1,0 +1,135 @@
+"""Casts."""
+
+from dataclasses import replace
+from typing import Final
+
+from aggregator.postgres import numbers, printing, times
+from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
+from aggregator.statement import tree
+from aggregator.values import casts, types
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
+from alder.common_errors import invalid, unsupported
+from alder.sql.postgres_dialect import array_elements
+
+RULES: Final = Rules()
+_BOOLEAN: Final = "(CASE a0 WHEN 'on' THEN 't' WHEN 'off' THEN 'f' ELSE a0 END)::BOOLEAN"
+_JSON_SCALAR: Final = unless(
+    "json_type(a0) NOT IN ({})", "the jsonb value has another type than the cast", "a0::VARCHAR"
+)
+
+
+@RULES.of("::(any)")
+def _cast(call: Call, value: Value) -> Value:
+    if call.node["try_cast"]:
+        return call.native(value)
+    return _converted(call, value, call.node["type_expr"]) or call.native(value)
+
+
+def _converted(call: Call, value: Value, written: tree.Node) -> Value | None:
+    """The value in the type ``written``; None if the cast is the same as in Alder's dialect."""
+    name, sizes = written["type_name"].lower(), written["children"]
+    given = call.type_of(value)
+    if name == "bpchar":
+        raise unsupported("the type character(n) is not supported; use text or varchar(n)")
+    target = casts.type_of(call.context, {**call.node, "type_expr": written})
+    if name == "list" and target.element and (given == "array" or constant_of(value) is not None):
+        return _array(call, value, sizes[0], target.element)
+    if name == "decimal" and target.sql:
+        exact = _numeric(call, value)
+        return numbers.as_numeric(call, call.cast(exact, target.sql)) if sizes else exact
+    if target.kind is Kind.TEXT:
+        text = printing.text(call, value)
+        return call.sql("left(a0, a1)", text, Value(sizes[0], types.NUMBER)) if sizes else text
+    if given == "jsonb" and target.kind is Kind.NUMBER:
+        text = _json_number(call, value)
+        return call.cast(text, target.sql)
+    if given == "jsonb" and target.kind is Kind.BOOLEAN:
+        return call.cast(call.sql(_JSON_SCALAR.format("'BOOLEAN'"), value), target.sql)
+    if target.sql == "JSON" and value.kind is Kind.OBJECT:
+        return value
+    if given == "timestamptz" and target.sql in {"DATE", "TIMESTAMP", "TIME"}:
+        return call.cast(times.local(call, value), target.sql)
+    if value.kind is Kind.TEXT:
+        return _parsed(call, value, target)
+    return None
+
+
+def _parsed(call: Call, text: Value, target: types.Type) -> Value | None:
+    if target.kind is Kind.NUMBER:
+        number = _number_in(text)
+        is_exact = number and (number.type.sql == "BIGINT" or target.sql == "DOUBLE")
+        if number and is_exact:
+            source = number if target.sql in types.INTEGERS else None
+            return replace(call.cast(number, target.sql), source=source)
+        return numbers.parsed(call, text, target.sql)
+    if target.kind is Kind.BOOLEAN:
+        return call.sql(_BOOLEAN, call.sql("lower(trim(a0))", text))
+    if target.sql == "BLOB" and (constant_of(text) or "").startswith("\\x"):
+        return call.sql("unhex(a0[3:])", text)
+    return None
+
+
+def _number_in(text: Value) -> Value | None:
+    """The stored number that ``->>`` printed, whose column has indexes."""
+    return text.source if text.source and text.source.kind is Kind.NUMBER else None
+
+
+def _json_number(call: Call, value: Value) -> Value:
+    return call.sql(_JSON_SCALAR.format("'BIGINT', 'UBIGINT', 'DOUBLE'"), value)
+
+
+def _numeric(call: Call, value: Value) -> Value:
+    number = _number_in(value)
+    if number and number.type.sql == "BIGINT":
+        return replace(numbers.as_numeric(call, number), source=number)
+    if value.kind is Kind.NUMBER:
+        return numbers.as_numeric(call, value)
+    is_json = call.type_of(value) == "jsonb"
+    text = _json_number(call, value) if is_json else printing.text(call, value)
+    return numbers.parsed(call, text, numbers.NUMERIC)
+
+
+def _array(call: Call, value: Value, written: tree.Node, element: types.Type) -> Value:
+    def convert(one: Value) -> Value:
+        return _converted(call, one, written) or call.cast(one, element.sql)
+
+    elements = elements_of(value)
+    if elements is None:
+        return call.context.mapped(value, convert)
+    if not elements:
+        return call.sql(f"[]::{element.sql}[]")
+    nodes = [convert(one).node for one in elements]
+    is_decimal = element.sql.startswith("DECIMAL")
+    known = types.list_of(types.NUMBER if is_decimal else element)
+    return Value(tree.function("list_value", *nodes), known)
+
+
+def elements_of(array: Value) -> list[Value] | None:
+    """The elements of an array literal, or of a list of strings or integers; else None."""
+    if array.kind is Kind.TEXT and (text := constant_of(array)) is not None:
+        try:
+            return [string(one) for one in array_elements(text)]
+        except ValueError:
+            raise invalid(
+                f"{text[:80]!r} is not a one-dimensional array such as '{{a,b}}'"
+            ) from None
+    node, element = array.node, array.type.element or types.NULL
+    if tree.function_name(node) == "list_value":
+        nodes = tree.arguments(node)
+    elif node["type"] == "ARRAY_CONSTRUCTOR":
+        nodes = node["children"]
+    else:
+        return None
+    if element.sql in types.INTEGERS:
+        nodes = [_plain_integer(one) for one in nodes]
+    kinds = {(tree.literal(one) or ("",))[0] for one in nodes}
+    if kinds <= {"STRING"}:
+        return [string(one["literal"]["text"]) for one in nodes]
+    return [Value(one, types.NUMBER) for one in nodes] if kinds == {"INTEGER"} else None
+
+
+def _plain_integer(node: tree.Node) -> tree.Node:
+    _, text = tree.literal(node.get("child") or {}) or ("", "")
+    is_integer = text.isascii() and text.removeprefix("-").isdecimal()
+    return tree.constant("INTEGER", text) if is_integer else node

@@ -1,0 +1,110 @@
+"""Chooses the rule for an expression by the types of its operands.
+
+A parameter is one of the types of :meth:`Call.type_of`, a group of them, or ``any``. A parameter in
+upper case also takes literals, NULL and whatever Alder coerces, and converts these. A final ``...``
+repeats the last parameter. An expression that no rule fits is bound as in Alder's dialect.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from aggregator.postgres import (
+    arrays,
+    casts,
+    comparisons,
+    formats,
+    jsonb,
+    numbers,
+    patterns,
+    strings,
+    times,
+)
+from aggregator.postgres.calls import Call, Rule
+from aggregator.statement.security import Catalog
+from aggregator.values import coercions, types
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
+from alder.errors import AlderError, Reason
+
+RULES: Final[dict[str, list[tuple[Sequence[str], Rule | str]]]] = {}
+for _module in (casts, comparisons, jsonb, arrays, times, numbers, formats, patterns, strings):
+    for _name, _parameters, _rule in _module.RULES:
+        RULES.setdefault(_name, []).append((_parameters, _rule))
+
+_INTEGERS: Final = {"int2", "int4", "int8"}
+_NUMBERS: Final = {*_INTEGERS, "numeric", "float4", "float8"}
+_TIMES: Final = {"date", "timestamp", "timestamptz"}
+_UNTYPED: Final = {"unknown", "null", "mixed"}
+_GROUPS: Final = {
+    "int": _INTEGERS,
+    "exact": {*_INTEGERS, "numeric"},
+    "float": {"float4", "float8"},
+    "number": _NUMBERS,
+    "datetime": _TIMES,
+    "INT": _INTEGERS | _UNTYPED,
+    "NUMBER": {*_NUMBERS, *_UNTYPED, "text"},
+    "DATETIME": {*_TIMES, *_UNTYPED, "text"},
+    "INTERVAL": {"interval", "unknown", "null"},
+    "TEXT": {"text", *_UNTYPED},
+    "JSONB": {"jsonb", "array", *_UNTYPED},
+    "ARRAY": {"array", "jsonb", *_UNTYPED},
+}
+
+
+def applied(call: Call, operands: Sequence[Value]) -> Value:
+    """Binds an expression in PostgreSQL's dialect. Raises AlderError."""
+    operands = [_with_sql_type(call, one) for one in operands]
+    given = [call.type_of(one) for one in operands]
+    for parameters, rule in RULES[call.name]:
+        if parameters and parameters[-1] == "...":
+            parameters = [*parameters[:-2], *[parameters[-2]] * (len(given) + 2 - len(parameters))]
+        if len(parameters) == len(given) and all(map(_fits, parameters, given)):
+            passed = [_passed(call, *pair) for pair in zip(parameters, operands, strict=True)]
+            return call.sql(rule, *passed) if isinstance(rule, str) else rule(call, *passed)
+    name = call.node.get("function_name")
+    if name is not None and name not in Catalog.of_engine().scalars:
+        raise AlderError(
+            Reason.WRONG_TYPE,
+            f"there is no function {call.name}({', '.join(given)}); cast the arguments",
+        )
+    return call.native(*operands)
+
+
+def _with_sql_type(call: Call, value: Value) -> Value:
+    """Asking DuckDB for a type is slow, so it is done once for each operand."""
+    if value.type.sql or value.kind not in {Kind.NUMBER, Kind.TIME}:
+        return value
+    return replace(value, type=replace(value.type, sql=call.sql_type(value)))
+
+
+def _fits(parameter: str, given: str) -> bool:
+    return any(
+        one in {"any", given} or given in _GROUPS.get(one, ()) for one in parameter.split("|")
+    )
+
+
+def _passed(call: Call, parameter: str, value: Value) -> Value:
+    is_untyped = value.literal is not None or value.kind is Kind.NULL
+    match parameter:
+        case "INT" if is_untyped:
+            return numbers.parsed(call, value, "INTEGER")
+        case "INT":
+            return coercions.to(call.context, value, types.BIGINT)
+        case "NUMBER" if is_untyped:
+            return call.cast(value, "DOUBLE")
+        case "NUMBER":
+            return coercions.to(call.context, value, types.NUMBER)
+        case "DATETIME" if is_untyped or value.type.sql == "TIMESTAMPTZ_NS":
+            return call.cast(value, types.TIMESTAMPTZ.sql)
+        case "DATETIME":
+            return coercions.time(call.context, value)
+        case "INTERVAL":
+            return call.cast(value, "INTERVAL")
+        case "TEXT" if value.kind is not Kind.TEXT:
+            return Value(coercions.text(value), types.TEXT)
+        case "JSONB":
+            return jsonb.document(call, value)
+        case "ARRAY":
+            return arrays.as_array(call, value)
+    return value
