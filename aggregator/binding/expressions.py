@@ -133,6 +133,7 @@ class Expressions:
             case "OPERATOR_TRY":
                 return Value(plain, operands[0].type)
             case "GROUPING_FUNCTION":
+                operands = [one.source if one.source and one.ratio else one for one in operands]
                 keys = [one.typed or instants.unconverted(one.node) for one in operands]
                 return Value({**node, "children": keys}, types.NUMBER)
         if any(one.type.has_dynamic for one in operands):

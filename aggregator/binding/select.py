@@ -149,6 +149,8 @@ class Select:
     def _group_term(self, key: Value, position: int | None) -> tree.Node:
         if key.typed:
             return key.typed
+        if key.source and key.ratio and not is_volatile(key.node):
+            return key.source.node
         return instants.unconverted(key.node) if position is None else self._reference(position)
 
     def _separated(self, groups: list[Value], positions: list[int | None]) -> list[Value]:

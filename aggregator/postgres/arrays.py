@@ -11,8 +11,6 @@ from aggregator.values.value import Elements, Value
 from alder.common_errors import unsupported
 
 RULES: Final = Rules()
-IS_FILTER: Final = "is_filter"
-"""An extra key in a condition: NULL and false are the same for it."""
 _LENGTH: Final = "CASE WHEN a1 = 1 THEN nullif(len(a0), 0) END"
 
 

@@ -13,6 +13,8 @@ from aggregator.values.value import Value
 from alder.common_errors import unsupported
 
 NULL: Final = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
+IS_FILTER: Final = "is_filter"
+"""An extra key in a condition: NULL and false are the same for it."""
 _ARGUMENT: Final = re.compile(r"\ba\d\b")
 _BY_KIND: Final = {
     Kind.TEXT: "text", Kind.TIME_OF_DAY: "time", Kind.INTERVAL: "interval", Kind.BOOLEAN: "bool",

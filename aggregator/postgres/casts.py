@@ -46,7 +46,7 @@ def _converted(call: Call, value: Value, written: tree.Node) -> Value | None:
         return call.cast(text, target.sql)
     if given == "jsonb" and target.kind is Kind.BOOLEAN:
         return call.cast(call.sql(_JSON_SCALAR.format("'BOOLEAN'"), value), target.sql)
-    if target.sql == "JSON" and value.kind is Kind.OBJECT:
+    if target.sql == value.type.sql == "JSON" and given == "jsonb":
         return value
     if given == "timestamptz" and target.sql in {"DATE", "TIMESTAMP", "TIME"}:
         return call.cast(times.local(call, value), target.sql)
@@ -82,7 +82,7 @@ def _json_number(call: Call, value: Value) -> Value:
 def _numeric(call: Call, value: Value) -> Value:
     number = _number_in(value)
     if number and number.type.sql == "BIGINT":
-        return replace(numbers.as_numeric(call, number), source=number)
+        return numbers.of_integer(call, number)
     if value.kind is Kind.NUMBER:
         return numbers.as_numeric(call, value)
     is_json = call.type_of(value) == "jsonb"

@@ -3,7 +3,7 @@
 from typing import Final
 
 from aggregator.postgres import arrays, casts, jsonb
-from aggregator.postgres.calls import Call, Rules
+from aggregator.postgres.calls import IS_FILTER, Call, Rules
 from aggregator.statement import tree
 from aggregator.values import comparisons, types
 from aggregator.values.coercions import spelled_number
@@ -45,7 +45,7 @@ def _any(call: Call, value: Value, array: Value) -> Value:
         return Value(comparisons.among(context, value, elements), types.BOOLEAN)
     listed = arrays.as_array(call, array, "" if value.type.is_dynamic else value.type.sql)
     is_stored = listed.node["type"] == "COLUMN_REF" and tree.literal(value.node)
-    if operator == comparisons.EQUAL and is_stored and arrays.IS_FILTER in call.node:
+    if operator == comparisons.EQUAL and is_stored and IS_FILTER in call.node:
         return call.sql("list_contains(a0, a1)", listed, value)
 
     def test(element: Value) -> Value:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.postgres import casts, printing
-from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
+from aggregator.postgres.calls import IS_FILTER, Call, Rules, constant_of, string, unless
 from aggregator.statement import tree
 from aggregator.values import coercions, nested, types
 from aggregator.values.types import Kind
@@ -123,11 +123,14 @@ def _containment(call: Call, *values: Value) -> Value:
     except ValueError as error:
         raise invalid(f"the contained value of {call.name} is not valid JSON: {error}") from None
     value = document(call, value)
+    on_columns = _on_columns(call, value, wanted)
+    if all(on_columns) and IS_FILTER in call.node:
+        return _all([*filter(None, on_columns)])
     tests = _contains(call, value, wanted)
     if not isinstance(wanted, dict | list):
         tests = call.sql("a0 OR a1", tests, _contains(call, value, [wanted]))
     exact = call.sql("CASE WHEN a0 IS NOT NULL THEN coalesce(a1, false) END", value, tests)
-    return _all([*_on_columns(call, value, wanted), exact])
+    return _all([*filter(None, on_columns), exact])
 
 
 def _all(tests: list[Value]) -> Value:
@@ -151,16 +154,18 @@ def _has_element(call: Call, elements: Value, wanted: object) -> Value:
     return call.sql("list_contains(a0, true)", tests)
 
 
-def _on_columns(call: Call, value: Value, wanted: object) -> list[Value]:
-    """Conditions that follow from containment, and that indexes can serve."""
-    if isinstance(wanted, dict):
+def _on_columns(call: Call, value: Value | None, wanted: object) -> list[Value | None]:
+    """A condition for each contained value that indexes can serve, and None for any other."""
+    if value is None:
+        return [None]
+    if isinstance(wanted, dict) and wanted:
         pairs = ((_stored(call, value, key), one) for key, one in wanted.items())
-        return [test for stored, one in pairs if stored for test in _on_columns(call, stored, one)]
+        return [test for pair in pairs for test in _on_columns(call, *pair)]
     kind = {("VARCHAR", str): "STRING", ("BIGINT", int): "INTEGER"}.get(
         (value.type.sql, type(wanted))
     )
     if kind is None:
-        return []
+        return [None]
     return [call.sql("a0 = a1", value, Value(tree.constant(kind, str(wanted)), value.type))]
 
 

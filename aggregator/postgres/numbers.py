@@ -5,6 +5,7 @@ rounds silently where two decimals have no common type of 38 digits, and these a
 """
 
 import re
+from dataclasses import replace
 from typing import Final
 
 from aggregator.postgres.calls import Call, Rules, constant_of, unless
@@ -70,6 +71,11 @@ def as_numeric(call: Call, value: Value) -> Value:
     return value if fits else call.cast(value, decimal(scale))
 
 
+def of_integer(call: Call, value: Value) -> Value:
+    """A BIGINT as ``numeric``. Wide decimals are slow, so time buckets are computed from it."""
+    return replace(call.cast(value, decimal(0)), source=value, ratio=(value, 1))
+
+
 def parsed(call: Call, text: Value, sql_type: str) -> Value:
     """A string as a number. Unlike in DuckDB, an integer can't have a fraction."""
     known = constant_of(text) or ""
@@ -109,8 +115,13 @@ def _arithmetic(call: Call, left: Value, right: Value) -> Value:
 
 
 def _of_decimals(call: Call, sign: str, left: Value, right: Value) -> Value:
+    text = constant_of(right) or ""
+    factor = int(text) if text.isdecimal() and len(text) < _DIGITS["INTEGER"] else 0
     if sign == "//":
-        return quotient(call, left, right)
+        ratio = (left.ratio[0], left.ratio[1] * factor) if left.ratio and factor else None
+        return replace(quotient(call, left, right), ratio=ratio)
+    if left.source and left.source.type.sql == "BIGINT" and factor:
+        return of_integer(call, call.sql(f"a0 {sign} a1", left.source, right))
     (whole, scale), (other_whole, other_scale) = _digits(call, left), _digits(call, right)
     if sign == "*":
         whole, result_scale = whole + other_whole, scale + other_scale
@@ -156,6 +167,11 @@ def _rounded(call: Call, value: Value, places: Value) -> Value:
 
 @RULES.of("round trunc floor ceil ceiling sign(NUMBER)")
 def _whole(call: Call, value: Value) -> Value:
+    if call.name == "floor" and value.ratio and value.ratio[1] < 10**_IN_64_BITS:
+        integer, divisor = value.ratio
+        return of_integer(
+            call, call.sql(f"a0 // {divisor} - (a0 % {divisor} < 0)::BIGINT", integer)
+        )
     if call.type_of(value) == "numeric":
         return call.sql(f"{call.name}(a0)::{decimal(0)}", as_numeric(call, value))
     template = "round_even(a0, 0)" if call.name == "round" else f"{call.name}(a0)"

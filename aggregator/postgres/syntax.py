@@ -4,7 +4,7 @@ import re
 from decimal import Decimal
 from typing import Final
 
-from aggregator.postgres.arrays import IS_FILTER
+from aggregator.postgres.calls import IS_FILTER
 from aggregator.postgres.rules import RULES
 from aggregator.statement import memberships, tree
 from aggregator.statement.postgres_text import CALLED, IS_POSTGRES, OPERATORS, RULE
@@ -115,7 +115,8 @@ def _as_filter(condition: tree.Node) -> tree.Node:
     """Marks the parts of a WHERE for which NULL and false are the same."""
     if condition["class"] == "CONJUNCTION":
         return tree.mapped(condition, _as_filter)
-    return {**condition, IS_FILTER: True} if condition["class"] == "SUBQUERY" else condition
+    has_rule = condition["class"] == "SUBQUERY" or tree.function_name(condition) == "@>"
+    return {**condition, IS_FILTER: True} if has_rule else condition
 
 
 def _expression(node: tree.Node) -> tree.Node:

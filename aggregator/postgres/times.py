@@ -4,8 +4,10 @@ DuckDB's calendar for time zones is slow. So in UTC, these rules compute with pl
 """
 
 import re
+from dataclasses import replace
 from typing import Final
 
+from aggregator.postgres import numbers
 from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
 from aggregator.statement import instants
 from aggregator.values import time_zones, types
@@ -72,9 +74,10 @@ def _extract(call: Call, field: Value, value: Value) -> Value:
     if call.name == "date_part":
         return call.sql(f"a0 / 1e{scale}" if scale else "a0::DOUBLE", units)
     if not scale:
-        return call.cast(units, "DECIMAL(18,0)")
+        return numbers.of_integer(call, call.cast(units, "BIGINT"))
     unit = f"0.{1:0{scale}}"
-    return call.sql(f"(a0::DECIMAL(18,0) * {unit})::DECIMAL(18,{scale})", units)
+    exact = call.sql(f"(a0::DECIMAL(18,0) * {unit})::DECIMAL(18,{scale})", units)
+    return replace(exact, ratio=(units, 10**scale))
 
 
 @RULES.of("date_trunc(TEXT, DATETIME)", "date_trunc(TEXT, DATETIME, TEXT)")

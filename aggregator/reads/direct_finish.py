@@ -39,7 +39,7 @@ class DirectFinish:
     """The projection, order, offset and limit that turn gathered rows into the result.
 
     ``columns``: pairs of input column and result name. ``constants``: columns that have the same
-    value in every row.
+    value in every row. ``nulls_first``: the sort keys whose NULLs come first.
     """
 
     columns: tuple[tuple[str, str], ...]
@@ -47,6 +47,7 @@ class DirectFinish:
     offset: int
     limit: int | None
     constants: Mapping[str, Constant]
+    nulls_first: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +94,11 @@ def top(
         return None
     first = end.orders[0]
     term = explicit(first["expression"], list(end.items))
-    if term is None or first["null_order"] not in _NULLS_LAST:
+    if term is None:
+        return None
+    plain = _group_column(term, end.groups)
+    is_never_null = aggregates.get(plain or "") in {"count", "count_star"}
+    if first["null_order"] not in _NULLS_LAST and not is_never_null:
         return None
     names = set()
     for part in tree.walk(term):
@@ -103,7 +108,6 @@ def top(
             names.add(_group_column(part, end.groups))
     if not names or not all(aggregates.get(name or "") in STATE_IS_RESULT for name in names):
         return None
-    plain = _group_column(term, end.groups)
     return leaf_pb2.TopGroups(
         sql="" if plain else parser.expression_text(pushdown.over_rows(term)),
         columns=sorted(name for name in names if name),
@@ -145,15 +149,17 @@ def direct_finish(
         if column is None or results.get(column) not in STATE_IS_RESULT | {""}:
             return None
         columns.append((column, name))
-    orders = []
+    orders, nulls_first = [], []
     for entry in end.orders:
         column = column_of(explicit(entry["expression"], list(end.items)))
         if column is None or results.get(column) not in STATE_IS_RESULT | {""}:
             return None
         if entry["null_order"] not in _NULLS_LAST:
-            return None
+            nulls_first.append(column)
         orders.append((column, entry["type"] == "DESCENDING"))
-    return DirectFinish(tuple(columns), tuple(orders), end.offset, end.limit, constants)
+    return DirectFinish(
+        tuple(columns), tuple(orders), end.offset, end.limit, constants, tuple(nulls_first)
+    )
 
 
 def selected(
@@ -176,12 +182,14 @@ def selected(
             continue
         for order in entry["orders"]:
             term = order["expression"]
-            if order["null_order"] not in _NULLS_LAST:
-                return None
-            descending = order["type"] == "DESCENDING"
+            nulls_last, descending = (
+                order["null_order"] in _NULLS_LAST,
+                order["type"] == "DESCENDING",
+            )
             if term.get("type") == "COLUMN_REF":
-                selection.orders.add(column=term["column_names"][-1], descending=descending)
-            elif value := described_value(term, parser):
+                name = {"column" if nulls_last else "nulls_first_column": term["column_names"][-1]}
+                selection.orders.add(**name, descending=descending)
+            elif nulls_last and (value := described_value(term, parser)):
                 selection.orders.add(value=value, descending=descending)
             else:
                 return None
@@ -200,7 +208,7 @@ def finished(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.T
     if plan.orders:
         for name, _ in plan.orders:
             column = groups.column(name)
-            if pa.types.is_nested(column.type):
+            if pa.types.is_nested(column.type) or (column.null_count and name in plan.nulls_first):
                 return None
             if pa.types.is_floating(column.type) and pc.any(pc.is_nan(column)).as_py():
                 return None

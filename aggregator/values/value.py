@@ -16,7 +16,8 @@ class Value:
     an object or struct without reading the whole; None if it has no such member. ``literal``: the
     text, if the expression is a string literal. ``as_interval``: the difference of two values that
     may be numbers or times is a number, unless its context needs this expression instead.
-    ``source``: the stored value that this one was converted from without loss.
+    ``source``: a cheaper value that this one was converted from without loss. ``ratio``: an
+    integer and a positive divisor whose quotient this number is.
 
     The others are for values in stored lists. ``typed``: the value in the SQL type ``type.scalar``.
     ``elements``: returns the member columns of a list's elements; None if there are none.
@@ -32,6 +33,7 @@ class Value:
     typed: tree.Node | None = None
     elements: "Callable[[], Elements | None] | None" = None
     present: tree.Node | None = None
+    ratio: "tuple[Value, int] | None" = None
     source: "Value | None" = None
 
     @property

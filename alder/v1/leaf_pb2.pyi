@@ -291,14 +291,16 @@ class TopGroups(_message.Message):
     def __init__(self, sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., descending: _Optional[bool] = ..., rows: _Optional[int] = ..., result: _Optional[str] = ..., with_null_keys: _Optional[bool] = ...) -> None: ...
 
 class RowOrder(_message.Message):
-    __slots__ = ("column", "descending", "value")
+    __slots__ = ("column", "descending", "value", "nulls_first_column")
     COLUMN_FIELD_NUMBER: _ClassVar[int]
     DESCENDING_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
+    NULLS_FIRST_COLUMN_FIELD_NUMBER: _ClassVar[int]
     column: str
     descending: bool
     value: RowValue
-    def __init__(self, column: _Optional[str] = ..., descending: _Optional[bool] = ..., value: _Optional[_Union[RowValue, _Mapping]] = ...) -> None: ...
+    nulls_first_column: str
+    def __init__(self, column: _Optional[str] = ..., descending: _Optional[bool] = ..., value: _Optional[_Union[RowValue, _Mapping]] = ..., nulls_first_column: _Optional[str] = ...) -> None: ...
 
 class Selection(_message.Message):
     __slots__ = ("columns", "orders", "limit")

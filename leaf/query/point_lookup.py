@@ -80,7 +80,9 @@ class PointLookup:
             self._columns[DOCUMENTS] = BoundColumn(
                 leaf_pb2.ColumnBinding(path=DOCUMENTS), (), False
             )
-        self._orders = [columns.reader(one.column) for one in selection.orders]
+        self._orders = [
+            columns.reader(one.column or one.nulls_first_column) for one in selection.orders
+        ]
         if not all(one.kind in TAGS for one in self._orders):
             raise Unsupported
 
@@ -227,7 +229,9 @@ class PointLookup:
             )
             for values in self._orders
         ]
-        for column in columns:
+        for column, one in zip(columns, selection.orders, strict=True):
+            if column.null_count and one.nulls_first_column:
+                raise Unsupported
             if column.type == pa.float64() and pc.any(pc.is_nan(column)).as_py():
                 raise Unsupported
         keys = [str(number) for number in range(len(columns))]

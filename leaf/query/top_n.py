@@ -125,14 +125,16 @@ def keep_first_rows(
     ]
     tasks.sort(key=lambda one: one[0], reverse=first.descending)
     found: list[_Found] = []
+    nulls = search.nulls(shards) if selection.orders[0].nulls_first_column else []
+    only_nulls = sum(len(one.nulls) for one in nulls if one.exact) >= first.limit
     for best, shard, task in tasks:
         reader.cancellation.check()
-        if not first.may_need(best):
+        if only_nulls or not first.may_need(best):
             break
         found += search.of_task(shard, task)
     for _, _, task in tasks:
         task.selected = SelectedRows(task.selected.part, _NO_ROWS)
-    _select(found, first)
+    _select(found, nulls, first)
     for shard in shards:
         shard.access_paths[f"order({column.partition(':')[2] or column or 'expression'})"] = None
 
@@ -155,19 +157,43 @@ class _Search:
     def of_task(self, shard: ShardAtCut, task: ScanTask) -> Iterator[_Found]:
         """Yields the rows of a task that may be needed. Raises Unsupported."""
         candidates, exact = shard.filter.matching(task.selected)
-        exact = exact and shard.terms_decide
-        needs, reader = self.row_filter.needs, self.row_filter.reader
-        stored = [self.column] if self.column else reader.projection(self.key.bindings).needs.stored
-        plan = Projection("", replace(needs, stored=(*stored, *needs.stored)), (), "")
         for selected in self._best_zones_first(candidates):
-            parts = [ScanPart(shard, selected, exact)]
-            scan = Scan(parts, plan, None, self.tools, reader.cancellation)
+            scan = self._scan(shard, selected, exact)
             with closing(scan.each(partial(self._of_batch, task))) as results:
                 for _, rows in results:
                     if rows is not None:
                         if rows.exact:
                             self.first.add(rows.values)
                         yield rows
+
+    def nulls(self, shards: Sequence[ShardAtCut]) -> list[_Found]:
+        """The rows without a sort key: all of them, or enough if no other column orders them."""
+        found, needed = [], self.first.limit
+        for shard, task in ((one, task) for one in shards for task in one.tasks):
+            if (bounds := _bounds(task, self.column)) and not bounds.nulls:
+                continue
+            scan = self._scan(shard, *shard.filter.matching(task.selected))
+            with closing(scan.each(partial(self._nulls_of_batch, task))) as results:
+                for rows in (one for _, one in results if one is not None):
+                    found.append(rows)
+                    needed -= len(rows.nulls) if rows.exact and self.first.alone else 0
+                    if needed <= 0:
+                        return found
+        return found
+
+    def _nulls_of_batch(self, task: ScanTask, part: ScanPart, batch: Batch) -> _Found | None:
+        left, exact = self.row_filter.matching(batch, [], part.exact)
+        if left is None or not (keys := self._keys(left)).null_count:
+            return None
+        end = self.first.limit if exact and self.first.alone else None
+        return _Found(task, _NO_ROWS, _NO_ROWS, left.numbers()[~validity(keys)][:end], exact)
+
+    def _scan(self, shard: ShardAtCut, selected: SelectedRows, exact: bool) -> Scan:
+        needs, reader = self.row_filter.needs, self.row_filter.reader
+        stored = [self.column] if self.column else reader.projection(self.key.bindings).needs.stored
+        plan = Projection("", replace(needs, stored=(*stored, *needs.stored)), (), "")
+        parts = [ScanPart(shard, selected, exact and shard.terms_decide)]
+        return Scan(parts, plan, None, self.tools, reader.cancellation)
 
     def _best_zones_first(self, selected: SelectedRows) -> Iterator[SelectedRows]:
         """The rows in growing groups of zones, as long as any of them may be needed."""
@@ -265,17 +291,19 @@ def _more_may_match(shards: Sequence[ShardAtCut], limit: int) -> bool:
     return False
 
 
-def _select(found: Sequence[_Found], first: _First) -> None:
+def _select(found: Sequence[_Found], nulls: Sequence[_Found], first: _First) -> None:
     """Selects the rows before the last one that is needed, and those with its value.
 
     If no other column breaks ties, only as many of the latter are selected as are needed. If too
-    few rows have a value, all rows that were found are selected.
+    few rows have a value, all rows that were found are selected. So are all of ``nulls``.
     """
     last = first.last
     # As a scalar, numpy would drop the trailing NULs of a string.
     bound = np.asarray([] if last is None else [last], first.values.dtype)
     equal_needed = 0 if last is None else int(np.count_nonzero(first.values == bound))
     chosen: dict[int, tuple[ScanTask, list[Rows]]] = {}
+    for rows in nulls:
+        chosen.setdefault(id(rows.task), (rows.task, []))[1].append(rows.nulls)
     for rows in found:
         own = chosen.setdefault(id(rows.task), (rows.task, []))[1]
         if last is None:
@@ -289,13 +317,13 @@ def _select(found: Sequence[_Found], first: _First) -> None:
         before[equal] = True
         own.append(rows.rows[before])
     for task, own in chosen.values():
-        task.selected = SelectedRows(task.selected.part, np.sort(np.concatenate(own)))
+        task.selected = SelectedRows(task.selected.part, np.unique(np.concatenate(own)))
 
 
 def _sort_key(fragment: leaf_pb2.Fragment) -> RowValue:
     """The value by which rows are ordered first. Raises Unsupported if a search does not pay."""
     order = fragment.selection.orders[0]
-    names = order.value.columns or [order.column]
+    names = order.value.columns or [order.column or order.nulls_first_column]
     bindings = tuple(one for one in fragment.columns if one.name in names)
     if (
         len(bindings) < len(names)

@@ -1,5 +1,6 @@
 """The operators that a leaf chooses, and the fixed cost of a selective query."""
 
+import itertools
 import re
 import sys
 import threading
@@ -75,6 +76,10 @@ def test_a_selective_join_makes_few_calls_and_decodes_few_pages(loaded, truth):
         ("SELECT kind, sum(small) FROM events GROUP BY 1", ["kernels"]),
         ("SELECT max(odd) FROM events", ["kernels skipped", "handover"]),
         ("SELECT id, price FROM events ORDER BY note LIMIT 3", ["top-N", "direct lookup"]),
+        (
+            "SELECT note FROM events ORDER BY id DESC NULLS FIRST LIMIT 3",
+            ["top-N", "direct lookup"],
+        ),
         ("SELECT id FROM events ORDER BY page DESC, id LIMIT 3", ["top-N", "direct lookup"]),
         (
             "SELECT note FROM events ORDER BY small * gaps, id LIMIT 3",
@@ -94,6 +99,16 @@ def test_explain_names_the_operators_that_run(loaded, truth, sql, operators):
         assert listed("EXPLAIN ANALYZE") == operators
     assert planned[: len(operators)] == [one.removesuffix(" skipped") for one in operators]
     assert "top-N" not in operators or work.scans[0].rows_scanned < 100
+
+
+def test_top_n_with_nulls_first(loaded, truth):
+    with lowered_limits(), serving(loaded) as server:
+        for key, condition, rest, limit in itertools.product(
+            ("gaps", "note", "page"), ("true", "id % 997 = 1", "small = 3"), ("", ", id"), (2, 900)
+        ):
+            sql = f"SELECT {key}{rest} FROM events WHERE {condition} ORDER BY 1 DESC NULLS FIRST"
+            sql += f"{rest} LIMIT {limit}"
+            assert server.execute(sql).fetchall() == truth.sql(sql).fetchall(), sql
 
 
 def test_counts_and_extremes_of_whole_segments_read_no_page(loaded, truth):

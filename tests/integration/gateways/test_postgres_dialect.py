@@ -141,6 +141,9 @@ WITH RECURSIVE r(n) AS (SELECT 100 UNION ALL SELECT n / 3 FROM r WHERE n > 0) SE
 WITH a AS (SELECT id / 5 AS k, ts FROM t) SELECT sum(k), max(b.ts) FROM a JOIN a b USING (k)
 SELECT DISTINCT ON (b) b, ts AS at FROM t ORDER BY b DESC, at DESC
 SELECT b, sum(n) / 2, grouping(b) FROM t GROUP BY ROLLUP (b) ORDER BY 3, 1
+SELECT extract(dow FROM d), grouping(extract(dow FROM d)) FROM t GROUP BY ROLLUP (1) ORDER BY 1, 2
+SELECT extract(dow FROM d) * 2 + 0.5, count(*) FROM t GROUP BY extract(dow FROM d) ORDER BY 1
+SELECT floor(extract(epoch FROM ts - interval '55 years') / 7) * 7 FROM t GROUP BY 1 ORDER BY 1
 SELECT now() - current_timestamp, date_trunc('year', now()), current_date - now()::date
 SELECT count(*) FROM t WHERE ts > now() - interval '100 years' AND d < current_date + 9999
 SELECT id FROM t WHERE id IN (SELECT id / 2 FROM docs) AND (id, b) <> (3, true) ORDER BY 1

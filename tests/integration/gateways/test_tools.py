@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -19,6 +20,7 @@ import pytest
 import sqlalchemy as sa
 from listening_server import listening
 from sqlalchemy import orm
+from waiting import eventually
 
 from alder.errors import AlderError, Reason
 from alder_server.gateways.postgres.catalog.service import SystemCatalog
@@ -173,6 +175,35 @@ def test_sqlalchemy_inspects(engine):
         inspector.get_columns("missing")
 
 
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+def test_sqlalchemy_in_the_dialect_of_postgres(server, driver):
+    engine = sa.create_engine(url(server, f"postgresql+{driver}") + "_pg", poolclass=sa.NullPool)
+    orders = sa.Table("orders", sa.MetaData(), autoload_with=engine).c
+    assert orders.keys() == list(ORDERS)
+    query = sa.select(orders.id // 2, orders.id / 2, orders.buyer["name"].as_string())
+    with engine.connect() as connection:
+        found = connection.execute(query.where(orders.buyer.contains({"name": "ann"})))
+        assert found.all() == [(0, 0.5, "ann")]
+
+
+def test_a_user_can_stop_only_their_own_statements(server, ask):
+    with server.connect() as admin:
+        secret = admin.access.create_token("eve").secret
+    with (
+        ThreadPoolExecutor(1) as thread,
+        psycopg.connect(url(server)) as busy,
+        psycopg.connect(url(server, user="eve"), password=secret) as eve,
+    ):
+        [pid] = busy.execute("SELECT pg_backend_pid()").fetchone()
+        running = thread.submit(busy.execute, "SELECT sum(range) FROM range(1000000000000)")
+        eventually(lambda: ask("SELECT pid FROM pg_stat_activity") == [(pid,)], "the query")
+        stop = f"SELECT pg_cancel_backend({pid}), count(*) FROM pg_stat_activity"
+        assert eve.execute(stop).fetchall() == [(False, 0)]
+        assert ask(f"SELECT pg_cancel_backend({pid}) FROM pg_stat_activity WHERE pid = 0") == []
+        assert ask(stop) == [(True, 1)]
+        assert isinstance(running.exception(), psycopg.errors.QueryCanceled)
+
+
 def test_sqlalchemy_maps_classes(engine):
     class Order(orm.declarative_base()):
         __tablename__ = "orders"
@@ -222,18 +253,20 @@ def test_asyncpg_looks_up_array_types_and_resets_pooled_connections(server):
     asyncio.run(work())
 
 
-def test_jdbc(server):
+@pytest.mark.parametrize("database", ["alder", "alder_pg"])
+def test_jdbc(server, database):
     try:
         home = jvm.prepared(f"jdbc-{JDBC_VERSION}", [f"org.postgresql:postgresql:{JDBC_VERSION}"])
     except jvm.ToolsMissing as error:
         pytest.skip(f"JDBC TESTS SKIPPED: {error}. Install Java 17 and Maven.")
     program = str(Path(__file__).with_name("JdbcClient.java"))
-    address = f"jdbc:postgresql://127.0.0.1:{server.pg_port}/alder"
+    address = f"jdbc:postgresql://127.0.0.1:{server.pg_port}/{database}"
+    types = TYPES if database == "alder" else [*TYPES[:-3], "jsonb"]
     assert dict(one.split("=") for one in output(*jvm.command(home, [], program, address))) == {
-        "catalogs": "[alder]",
+        "catalogs": f"[{database}]",
         "schemas": "[information_schema, pg_catalog, public]",
         "tables": "[Odd TABLE, empty TABLE, orders TABLE, cheap VIEW]",
-        "columns": f"[{', '.join(map(' '.join, zip(COLUMNS, TYPES, strict=True)))}]",
+        "columns": f"[{', '.join(map(' '.join, zip(COLUMNS, types, strict=False)))}]",
         "price": "[9 2]",
         **dict.fromkeys(["keys", "references", "indexes", "functions"], "[]"),
         **dict.fromkeys(["types", "keywords"], "true"),

@@ -100,7 +100,7 @@ class Scans:
 
     def _top(self):
         key = self._pick([*_LITERALS, "small + gaps", "-odd", "day + small::INT", "upper(page)"])
-        order = self._pick(["", " DESC", " DESC", " NULLS FIRST"])
+        order = self._pick(["", " DESC", " DESC", " NULLS FIRST", " DESC NULLS FIRST"])
         columns = ", ".join(self._random.sample([*_LITERALS, "flag", "tags"], 3))
         limit = f"{self._pick([1, 10, 300])}{self._pick(['', '', ' OFFSET 25'])}"
         rest = f"FROM events WHERE {self._where()} ORDER BY {key}{order}"

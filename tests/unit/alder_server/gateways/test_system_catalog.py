@@ -3,6 +3,7 @@
 import asyncio
 import random
 from contextlib import closing, suppress
+from dataclasses import replace
 
 import pytest
 import uvloop
@@ -97,9 +98,10 @@ def test_a_refused_statement_leaves_no_state_for_the_next_caller(engine, sql, re
 
 def test_every_view_has_rows_and_every_other_table_none(engine):
     relations = [*RELATIONS, Relation(20_001, "v", "SELECT 1")]
+    session = replace(SESSION, activity=[(7, "ann", 0, "SELECT 1")])
     for name in INPUTS:
         sql = f"SELECT * FROM {name.replace('info.', 'information_schema.')}"
-        has_rows = engine.run(sql, [], SESSION, relations).num_rows > 0
+        has_rows = engine.run(sql, [], session, relations).num_rows > 0
         assert has_rows == (f"VIEW {name} " in DEFINITIONS), name
 
 
