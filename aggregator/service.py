@@ -66,6 +66,7 @@ class Aggregator:
         *,
         catalog: CatalogClient,
         cluster: ClusterClient | None = None,
+        guarded_log: LogClient | None = None,
         spill: Path | None = None,
         siblings: Sequence[QueryService] = (),
         wall_clock_us: Callable[[], int] = lambda: time.time_ns() // 1000,
@@ -74,7 +75,8 @@ class Aggregator:
         """``spill``: a directory for data that does not fit into memory; emptied at startup.
 
         ``siblings``: the aggregators in the other query processes of the same server. ``cluster``:
-        the service that places replicas; without it, SET REPLICAS is refused.
+        the service that places replicas; without it, SET REPLICAS is refused. ``guarded_log``:
+        the log behind the checks of the caller's privileges and quota, for statements that write.
         """
         self._follower = follower
         self._directory = directory
@@ -91,7 +93,15 @@ class Aggregator:
         self._quotas = QueryQuotas()
         self._accelerator = Accelerator(self._queries, directory, follower)
         self._server = Server(
-            self._queries, follower, log, self._running, catalog, self._accelerator, cluster
+            self._queries,
+            follower,
+            log,
+            self._running,
+            catalog,
+            self._accelerator,
+            cluster,
+            guarded_log or log,
+            self._settings.export_to,
         )
         self.prover = VerifyRouter(self._queries, directory)
         self._late_binder = LateBinder(self._server)

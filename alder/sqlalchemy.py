@@ -8,6 +8,7 @@ import json
 import re
 from contextlib import suppress
 from datetime import timedelta
+from itertools import islice
 from typing import Any, Final
 
 from sqlalchemy import __version__, cast, exc, types
@@ -23,6 +24,7 @@ from sqlalchemy.engine.default import DefaultDialect
 
 import alder
 from alder.errors import Reason
+from alder.sql.tokens import tokens
 
 _IS_VERSION_1: Final = __version__.startswith("1.")
 _SCHEMA: Final = "main"
@@ -50,6 +52,7 @@ _TYPES: Final[dict[str, types.TypeEngine[Any]]] = {
     "TIMESTAMP": types.TIMESTAMP(),
     "TIMESTAMP WITH TIME ZONE": types.TIMESTAMP(timezone=True),
 }
+_WRITES: Final = re.compile(r"(POSTGRES )?(INSERT|ALTER TABLE|(CREATE|DROP) (TABLE|COLLECTION))")
 
 
 class _Preparer(PGIdentifierPreparer):
@@ -167,6 +170,21 @@ class AlderDialect(DefaultDialect):
         if url.host:
             options["target"] = str(URL.create("alder", host=url.host, port=url.port))
         return [], options
+
+    def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
+        """Refuses to write, because SQLAlchemy would assume that it can roll the change back."""
+        if _WRITES.match(" ".join(one.word for one in islice(tokens(statement), 3))):
+            raise alder.NotSupportedError(
+                Reason.UNSUPPORTED, "this dialect is read-only; write through the PostgreSQL port"
+            )
+        cursor.execute(statement, parameters)
+
+    def do_executemany(
+        self, cursor: Any, statement: str, parameters: Any, context: Any = None
+    ) -> None:
+        """Like :meth:`do_execute`, for several sets of values."""
+        for values in parameters:
+            self.do_execute(cursor, statement, values)
 
     def do_rollback(self, dbapi_connection: Any) -> None:
         """Does nothing, because Alder has no transactions. SQLAlchemy calls this routinely."""

@@ -182,7 +182,7 @@ class Controller:
         Raises AlderError(UNKNOWN_COLLECTION, CONFLICT, UNAVAILABLE).
         """
         self._catalog.check_open()
-        revision = await self._catalog.uninterrupted(self._drop(request.name, timeout_s))
+        revision = await self._catalog.uninterrupted(self._drop(request, timeout_s))
         return catalog_pb2.DropCollectionResponse(revision=revision)
 
     async def define(
@@ -407,10 +407,14 @@ class Controller:
             )
         return state.snapshot.collections[request.name], state.snapshot.revision
 
-    async def _drop(self, name: str, timeout_s: float | None) -> int:
+    async def _drop(
+        self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None
+    ) -> int:
+        name = request.name
         async with self._defining:
             rebuild.check_serves(self._collection(self._catalog.state, name))
-            definitions.check_unread(self.snapshot, name)
+            if not request.keep_readers:
+                definitions.check_unread(self.snapshot, name)
             await self._log.delete_topic(log_pb2.DeleteTopicRequest(topic=name), timeout_s)
             state = await self._catalog.change(
                 lambda state: (

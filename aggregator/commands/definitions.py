@@ -1,4 +1,4 @@
-"""Code shared by views and saved queries: parsing CREATE, updating the catalog, and DROP.
+"""Code shared by views and saved queries: parsing CREATE, and updating the catalog.
 
 A command that changes the catalog returns only after this aggregator has received the new catalog
 revision, so the client sees the change in its next statement.
@@ -6,10 +6,10 @@ revision, so the client sees the change in its next statement.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import ClassVar, Final
+from typing import Final
 
-from aggregator.commands.model import Answer, Columns, Command, Server
-from aggregator.commands.parsing import reader_after
+from aggregator.commands.model import Answer, Server
+from aggregator.commands.parsing import plain_name, reader_after
 from aggregator.execution.model import Run
 from alder.catalog.definitions import Version
 from alder.common_errors import unsupported
@@ -19,7 +19,7 @@ from alder.sql.tokens import Token, statements
 from alder.v1 import catalog_pb2
 
 DEFINED: Final = [("name", "VARCHAR"), ("version", "INTEGER")]
-_KINDS: Final[Mapping[str, catalog_pb2.DefinitionKind]] = {
+KINDS: Final[Mapping[str, catalog_pb2.DefinitionKind]] = {
     "VIEW": catalog_pb2.DEFINITION_KIND_VIEW,
     "QUERY": catalog_pb2.DEFINITION_KIND_QUERY,
 }
@@ -50,7 +50,7 @@ class Creation:
         or_replace = reader.accept_all("OR", "REPLACE")
         reader.expect(what)
         if_not_exists = not or_replace and reader.accept_all("IF", "NOT", "EXISTS")
-        return cls(_KINDS[what], reader.name(), or_replace, if_not_exists), reader
+        return cls(KINDS[what], plain_name(reader), or_replace, if_not_exists), reader
 
     async def define(self, run: Run, server: Server, version: Version) -> Answer:
         """Stores a new version of the view or saved query in the catalog. Raises AlderError.
@@ -67,41 +67,6 @@ class Creation:
         response = await server.catalog.define(request, timeout_s=server.queries.left_s(run))
         await wait_for_revision(server, run, response.revision)
         return Answer.of_rows(DEFINED, [(self.name, response.version)])
-
-
-@dataclass(frozen=True, slots=True)
-class Drop:
-    """``DROP VIEW|QUERY [IF EXISTS] NAME``: drops all versions of a view or saved query.
-
-    The command fails if another view depends on this view.
-    """
-
-    always_runs: ClassVar[bool] = True
-    result: ClassVar[Columns] = [("name", "VARCHAR")]
-    what: str
-    name: str
-    if_exists: bool
-
-    async def run(self, run: Run, server: Server) -> Answer:
-        """Returns one row with the dropped name."""
-        request = catalog_pb2.UndefineRequest(
-            name=self.name, kind=_KINDS[self.what], if_exists=self.if_exists
-        )
-        response = await server.catalog.undefine(request, timeout_s=server.queries.left_s(run))
-        await wait_for_revision(server, run, response.revision)
-        return Answer.of_rows(self.result, [(self.name,)])
-
-
-def parse(sql: str, first: Sequence[Token]) -> Command | None:
-    """Parses DROP VIEW and DROP QUERY; returns None for other statements."""
-    match [token.word for token in first]:
-        case ["DROP", "VIEW" | "QUERY" as what, *_]:
-            reader = reader_after(sql, f"DROP {what}", f"DROP {what} [IF EXISTS] NAME")
-            if_exists = reader.accept_all("IF", "EXISTS")
-            name = reader.name()
-            reader.end()
-            return Drop(what, name, if_exists)
-    return None
 
 
 def select_text(reader: TokenReader) -> str:

@@ -40,6 +40,8 @@ class Server:
     catalog: CatalogClient
     accelerator: Accelerator
     cluster: ClusterClient | None
+    guarded_log: LogClient
+    export_to: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,15 +53,21 @@ def only_id(sql: str, keyword: str) -> str:
     return text
 
 
-def table(reader: TokenReader) -> str:
-    """Consumes a table name, or a version such as ``v@2``. Returns it without its schema."""
+def plain_name(reader: TokenReader) -> str:
+    """Consumes the name of a table. Returns it without its schema."""
     parts = [reader.name()]
     while reader.accept("."):
         parts.append(reader.name())
     if not is_default_schema(parts[:-1]):
         raise reader.unexpected("a name in the schema main")
+    return parts[-1]
+
+
+def table(reader: TokenReader) -> str:
+    """Like :func:`plain_name`, but also consumes a version such as ``v@2``."""
+    name = plain_name(reader)
     if not reader.accept("@"):
-        return parts[-1]
+        return name
     if reader.next is None or not _VERSION.fullmatch(reader.next.text):
         raise reader.unexpected("a version number")
-    return TableName(parts[-1], int(reader.take().text)).encode()
+    return TableName(name, int(reader.take().text)).encode()

@@ -7,7 +7,6 @@ from typing import Final
 
 from aggregator.commands import (
     check_index,
-    definitions,
     describe,
     diff,
     explain,
@@ -18,18 +17,24 @@ from aggregator.commands import (
 )
 from aggregator.commands.model import Command, Parse
 from aggregator.commands.parsing import TOKENS_MAX
+from aggregator.commands.writes import create, drop, export, insert, rename
 from alder.common_errors import unsupported
 from alder.sql.postgres_dialect import PREFIX, without_prefix
-from alder.sql.tokens import tokens
+from alder.sql.tokens import CHANGING_VERBS, tokens
 
+_QUERY_WORDS: Final = frozenset({"AS", "SELECT", "VALUES"})
 _PARSERS: Final[Sequence[Parse]] = (
     explain.parse,
+    insert.parse,
+    create.parse,
+    rename.parse,
+    drop.parse,
+    export.parse,
     describe.parse,
     running.parse,
     check_index.parse,
     views.parse,
     saved_queries.parse,
-    definitions.parse,
     diff.parse,
     replicas.parse,
 )
@@ -39,14 +44,34 @@ def command_of(sql: str) -> Command | None:
     """Parses a command; None if the text is not one. Raises AlderError(SYNTAX) if malformed."""
     if (postgres := without_prefix(sql)) is None:
         return _command(sql)
-    match command := _command(postgres):
+    match command := _command(_folded(postgres)):
         case diff.Diff():
             raise unsupported("DIFF is not part of PostgreSQL's dialect; use the database alder")
         case explain.Explain() if _command(command.sql) is not None:
             return command
-        case explain.Explain() | views.CreateView() | saved_queries.CreateQuery():
+        case (
+            explain.Explain()
+            | views.CreateView()
+            | saved_queries.CreateQuery()
+            | insert.Insert()
+            | create.CreateCollection()
+            | export.Export()
+        ) if command.sql:
             return replace(command, sql=PREFIX + (without_prefix(command.sql) or command.sql))
     return command
+
+
+def _folded(sql: str) -> str:
+    """Lowercases the unquoted names in a statement that changes something, up to its query."""
+    parts: list[str] = []
+    end = 0
+    for token in tokens(sql):
+        if token.word in _QUERY_WORDS or not (parts or token.word in CHANGING_VERBS):
+            break
+        is_name = token.word and token.text.isascii()
+        parts += [sql[end : token.begin], token.text.lower() if is_name else token.text]
+        end = token.end
+    return "".join(parts) + sql[end:]
 
 
 def _command(sql: str) -> Command | None:

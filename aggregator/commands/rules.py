@@ -1,7 +1,6 @@
 """The privileges that each command needs. A SELECT inside a command is checked like any query."""
 
 from aggregator.commands.check_index import CheckIndex
-from aggregator.commands.definitions import Drop
 from aggregator.commands.describe import Describe, ShowTables
 from aggregator.commands.diff import Diff
 from aggregator.commands.explain import Explain
@@ -10,6 +9,11 @@ from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQueries
 from aggregator.commands.saved_queries import CreateQuery, Execute, ShowSavedQueries
 from aggregator.commands.views import AlterView, CreateView, ShowCreateView, ShowViews
+from aggregator.commands.writes.create import CreateCollection, CreateIndex
+from aggregator.commands.writes.drop import Drop
+from aggregator.commands.writes.export import Export
+from aggregator.commands.writes.insert import Insert
+from aggregator.commands.writes.rename import Rename
 from aggregator.statement import privileges
 from aggregator.statement.table_name import TableName
 from alder.auth.model import ALL, Identity, Right
@@ -41,13 +45,20 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return [(Right.QUERY, name)]
         case CreateView(creation=creation) | CreateQuery(creation=creation):
             return [(Right.DEFINE, creation.name)]
-        case AlterView(name=name) | Drop(name=name):
+        case AlterView(name=name) | Drop(name=name) | CreateIndex(name=name):
             return [(Right.DEFINE, name)]
+        case Insert(name=name):
+            return [(Right.APPEND, name)]
+        case CreateCollection(request=request, fills=fills):
+            return [(Right.DEFINE, request.name), *[(Right.APPEND, request.name)] * fills]
+        case Rename(name, new_name):
+            # The caller may have more privileges on the new name, and so could read the rows.
+            return [(Right.DEFINE, name), (Right.QUERY, name), (Right.DEFINE, new_name)]
         case SetReplicas(name=name):
             return [(Right.OPERATE, name)]
         case CheckIndex(name=name):
             return [(Right.OPERATE, name), (Right.QUERY, name)]  # Findings show values.
-        case ShowQuarantined() | Release():
+        case ShowQuarantined() | Release() | Export():
             return [(Right.OPERATE, ALL)]
     raise forbidden(
         f"the command {type(command).__name__} is refused because Alder defines no required "

@@ -40,6 +40,7 @@ _KEYWORDS: Final = {"OPERATOR_COALESCE": "coalesce", "ARRAY_CONSTRUCTOR": "array
 _KEYWORDS["GROUPING_FUNCTION"] = "grouping"
 _COMPARISONS: Final = frozenset({"COMPARE_BETWEEN", "COMPARE_IN", "COMPARE_NOT_IN"})
 _NO_FUNCTIONS: Final = frozenset({"::", "=", "=any"})
+_FLOAT4_BITS: Final = 24
 _HINT: Final = re.compile(r"#>|'\s*\{|json|substring|to_timestamp|every|_timestamp")
 _CALL: Final = re.compile(r"\b(\w+)\s*\(")
 
@@ -153,6 +154,9 @@ def _number(constant: tree.Node) -> str:
 def _type(node: tree.Node) -> tree.Node:
     node = tree.mapped(node, _type)
     name = {"jsonb": "json", "name": "text"}.get(node.get("type_name", "").lower())
+    if node.get("type_name", "").lower() == "float8" and node["children"]:
+        bits = tree.row_count(node["children"][0], _FLOAT4_BITS + 1)
+        name, node = "float8" if bits is None else "float4", {**node, "children": []}
     return {**node, "type_name": name, "qualified_name": {"path": [name]}} if name else node
 
 

@@ -59,6 +59,15 @@ class LogTrimming(enum.IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
+class DeclaredColumn:
+    """A column of CREATE TABLE. An empty ``sql_type`` stands for any type."""
+
+    name: str
+    sql_type: str = ""
+    required: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class CollectionSettings:
     """How a collection stores its documents. Only a rebuild can change these settings.
 
@@ -71,6 +80,7 @@ class CollectionSettings:
       :mod:`alder.sql.transformation`.
     - ``ordinal_bits``: the number of bits reserved for numbering the documents made from one
       record; 0 if a record yields at most one document. The server sets it.
+    - ``columns``: the columns of CREATE TABLE, which apply to INSERT and COPY.
 
     ``retain_us`` and ``history_us`` are in microseconds, counted back from the newest time in the
     log. The following settings need a collection with a key:
@@ -93,6 +103,7 @@ class CollectionSettings:
     envelope: str = ""
     transform_sql: str = ""
     ordinal_bits: int = 0
+    columns: tuple[DeclaredColumn, ...] = ()
 
     @property
     def effective_history_us(self) -> int:
@@ -105,6 +116,7 @@ class CollectionSettings:
         return from_message(
             cls,
             message,
+            columns=tuple(from_message(DeclaredColumn, one) for one in message.columns),
             cluster_by_paths=tuple(message.cluster_by_paths),
             indexes=tuple(IndexSetting(entry.path, entry.kind) for entry in message.indexes),
         )
@@ -114,6 +126,7 @@ class CollectionSettings:
         return to_message(
             catalog_pb2.CollectionSettings,
             self,
+            columns=[to_message(catalog_pb2.DeclaredColumn, one) for one in self.columns],
             indexes=[
                 catalog_pb2.IndexSetting(path=entry.path, kind=entry.kind) for entry in self.indexes
             ],

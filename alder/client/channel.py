@@ -20,7 +20,7 @@ from alder.client.errors import Error, OperationalError, invalid_argument
 from alder.client.errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
 from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE, is_address
 from alder.errors import Reason as Reason  # Exported by 0.1.
-from alder.sql.tokens import tokens
+from alder.sql.tokens import CHANGING_VERBS, verb_of
 from alder.v1 import query_pb2
 
 __all__ = ["Channel", "Error", "ResponseStream", "deadline_of", "left_s", "resolve_target"]
@@ -42,7 +42,6 @@ _READING_METHODS: Final = frozenset(
         "Query.status",
     }
 )
-_CHANGING_VERBS: Final = frozenset({"ALTER", "CANCEL", "CREATE", "DROP"})
 RESTART_S: Final = 10.0
 """For how long reads are retried after a server that had responded became unreachable."""
 LOST_RESPONSES_MAX: Final = 3
@@ -196,6 +195,5 @@ class Channel:
 
 def _only_reads(method: str, request: Message) -> bool:
     if isinstance(request, query_pb2.ExecuteRequest):
-        verb = next((token.word for token in tokens(request.sql) if token.text != ";"), "")
-        return verb not in _CHANGING_VERBS
+        return verb_of(request.sql) not in CHANGING_VERBS
     return method in _READING_METHODS

@@ -29,6 +29,7 @@ from alder.client.token import merged as merged_token
 from alder.client.values import Row
 from alder.contract import plan_classes
 from alder.errors import Reason
+from alder.sql.tokens import verb_of
 from alder.v1 import query_pb2
 
 if TYPE_CHECKING:
@@ -151,11 +152,18 @@ class Cursor:
         return params
 
     def executemany(self, sql: str, params: Sequence[parameters.Parameters]) -> None:
-        """Raises NotSupportedError: add documents with the connection's ``append`` instead."""
-        raise NotSupportedError(
-            Reason.UNSUPPORTED,
-            "executemany is not supported; use execute for queries and append for documents",
-        )
+        """Runs an INSERT once for each set of values. The connection's ``append`` is far faster.
+
+        Raises NotSupportedError for any other statement.
+        """
+        if verb_of(sql) != "INSERT":
+            raise NotSupportedError(
+                Reason.UNSUPPORTED,
+                "executemany runs only INSERT; use execute for queries and append for documents",
+            )
+        for values in params:
+            self.execute(sql, values)
+        self._forget()
 
     @property
     def description(self) -> Description | None:

@@ -37,6 +37,8 @@ class Token:
         return self.text.upper() if self.kind is Kind.WORD else ""
 
 
+CHANGING_VERBS: Final = frozenset({"ALTER", "CANCEL", "COPY", "CREATE", "DROP", "INSERT"})
+"""The first words of the statements that have side effects."""
 _BLANK: Final = re.compile(r"(?:\s|--[^\n\r]*)+")
 _COMMENT_EDGE: Final = re.compile(r"/\*|\*/")
 _RULES: Final = (
@@ -79,6 +81,11 @@ def statements(sql: str) -> list[str]:
     if filled:
         found.append(sql[begin:].strip())
     return found
+
+
+def verb_of(sql: str) -> str:
+    """The first word of a statement in upper case, not counting the keyword for its dialect."""
+    return next((one.word for one in tokens(sql) if one.text.upper() not in {";", "POSTGRES"}), "")
 
 
 def name_of(token: Token) -> str | None:

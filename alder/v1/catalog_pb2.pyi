@@ -166,7 +166,7 @@ class IndexSetting(_message.Message):
     def __init__(self, path: _Optional[str] = ..., kind: _Optional[str] = ...) -> None: ...
 
 class CollectionSettings(_message.Message):
-    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits")
+    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns")
     CLUSTER_BY_PATHS_FIELD_NUMBER: _ClassVar[int]
     RETAIN_US_FIELD_NUMBER: _ClassVar[int]
     HISTORY_US_FIELD_NUMBER: _ClassVar[int]
@@ -177,6 +177,7 @@ class CollectionSettings(_message.Message):
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]
     TRANSFORM_SQL_FIELD_NUMBER: _ClassVar[int]
     ORDINAL_BITS_FIELD_NUMBER: _ClassVar[int]
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
     cluster_by_paths: _containers.RepeatedScalarFieldContainer[str]
     retain_us: int
     history_us: int
@@ -187,7 +188,18 @@ class CollectionSettings(_message.Message):
     envelope: str
     transform_sql: str
     ordinal_bits: int
-    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ...) -> None: ...
+    columns: _containers.RepeatedCompositeFieldContainer[DeclaredColumn]
+    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ...) -> None: ...
+
+class DeclaredColumn(_message.Message):
+    __slots__ = ("name", "sql_type", "required")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
+    REQUIRED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    sql_type: str
+    required: bool
+    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ...) -> None: ...
 
 class Collection(_message.Message):
     __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts")
@@ -364,10 +376,12 @@ class CreateCollectionResponse(_message.Message):
     def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class DropCollectionRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "keep_readers")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    KEEP_READERS_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    keep_readers: bool
+    def __init__(self, name: _Optional[str] = ..., keep_readers: _Optional[bool] = ...) -> None: ...
 
 class DropCollectionResponse(_message.Message):
     __slots__ = ("revision",)
@@ -458,14 +472,16 @@ class DefineResponse(_message.Message):
     def __init__(self, version: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class UndefineRequest(_message.Message):
-    __slots__ = ("name", "kind", "if_exists")
+    __slots__ = ("name", "kind", "if_exists", "keep_readers")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     IF_EXISTS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_READERS_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: DefinitionKind
     if_exists: bool
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[DefinitionKind, str]] = ..., if_exists: _Optional[bool] = ...) -> None: ...
+    keep_readers: bool
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[DefinitionKind, str]] = ..., if_exists: _Optional[bool] = ..., keep_readers: _Optional[bool] = ...) -> None: ...
 
 class UndefineResponse(_message.Message):
     __slots__ = ("revision",)

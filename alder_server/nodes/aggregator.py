@@ -66,6 +66,7 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         with_kafka(stack, config.log, log, follower),
         settings,
         catalog=security.service(CATALOG, catalog),
+        guarded_log=security.service(LOG, log),
         cluster=security.service(CLUSTER, cluster),
         spill=Path(config.data) / SPILL if config.data else None,
     )

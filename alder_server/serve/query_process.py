@@ -111,6 +111,7 @@ async def query_process(
         log,
         settings.aggregator,
         catalog=security.service(CATALOG, catalog),
+        guarded_log=security.service(LOG, log),
         cluster=security.service(CLUSTER, cluster),
         spill=spill,
         siblings=[clients.query_client(channel) for channel in others],

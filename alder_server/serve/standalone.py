@@ -149,6 +149,7 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         log,
         server.settings.aggregator,
         catalog=security.service(CATALOG, catalog),
+        guarded_log=security.service(LOG, log),
         cluster=security.service(CLUSTER, parts.cluster),
         spill=server.data / SPILL,
     )

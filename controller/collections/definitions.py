@@ -82,7 +82,8 @@ def undefined(snapshot: Snapshot, request: catalog_pb2.UndefineRequest) -> Seque
             return ()
         what = _KINDS.get(request.kind, "definition")
         raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no {what} {request.name!r}")
-    check_unread(snapshot, request.name)
+    if not request.keep_readers:
+        check_unread(snapshot, request.name)
     return (RemoveDefinition(request.name),)
 
 
@@ -184,6 +185,7 @@ def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSett
     """Raises AlderError for an unknown name, a cycle, or views that are nested too deeply."""
     depths: dict[str, int] = {}
     for name in added.newest.reads:
+        _check_readable(snapshot, name)
         _depth(snapshot, name, (f"{added.name}@{added.newest.number}",), depths)
     views = [known.name for known in snapshot.definitions.values() if known.is_view]
     deepest = max((_depth(snapshot, name, (), depths) for name in views), default=0)
@@ -191,6 +193,18 @@ def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSett
         raise over_limit(
             f"views would be nested more than {settings.view_depth_max} deep; inline some of the "
             "views"
+        )
+
+
+def _check_readable(snapshot: Snapshot, name: str) -> None:
+    base, number = unpinned(name)
+    known = snapshot.definitions.get(base)
+    if known is not None and known.is_view:
+        if known.version(number) is None:
+            raise no_version(known, number)
+    elif number is not None or base not in snapshot.collections:
+        raise AlderError(
+            Reason.UNKNOWN_COLLECTION, f"there is no collection or view {base!r} to read"
         )
 
 
@@ -202,15 +216,9 @@ def _depth(snapshot: Snapshot, name: str, above: tuple[str, ...], depths: dict[s
     """
     base, number = unpinned(name)
     known = snapshot.definitions.get(base)
-    if known is None or not known.is_view:
-        if number is None and base in snapshot.collections:
-            return 0
-        raise AlderError(
-            Reason.UNKNOWN_COLLECTION, f"there is no collection or view {base!r} to read"
-        )
-    version = known.version(number)
+    version = known.version(number) if known is not None and known.is_view else None
     if version is None:
-        raise no_version(known, number)
+        return 0  # A collection, or a name that was renamed while a view read it.
     node = f"{base}@{version.number}"
     if node in above:
         raise invalid(

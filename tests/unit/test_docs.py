@@ -288,8 +288,10 @@ def test_the_first_query_works_when_it_is_pasted(first_query: tuple[str, str]) -
     assert table.stdout == blocks("README.md", "text")[0]
 
 
-# The guide has data of its own: see test_guide.py.
-@pytest.mark.parametrize("page", [one for one in PAGES if not one.startswith("docs/guide/")])
+# The guide has data of its own: see test_guide.py. Exports need a setting: see test_sql_writes.py.
+@pytest.mark.parametrize(
+    "page", [one for one in PAGES if not one.startswith(("docs/guide/", "docs/writes"))]
+)
 def test_sql_examples_run(page: str, connection: Connection) -> None:
     for statement in statements("\n;\n".join(blocks(page, "sql"))):
         if "_input" in statement:

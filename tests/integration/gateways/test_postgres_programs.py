@@ -12,8 +12,11 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import jvm
+import numpy
+import pandas
 import pyarrow as pa
 import pytest
+import sqlalchemy as sa
 from listening_server import listening
 from postgres_client import real_postgres
 
@@ -136,6 +139,45 @@ def test_postgres_fdw(server):
         assert pg.execute("SELECT * FROM events ORDER BY id DESC").fetchone() == (
             *EVENTS[-1].values(),
         )
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+def test_pandas_to_sql(url, driver):
+    rng = numpy.random.default_rng(1)
+    frame = pandas.DataFrame(EVENTS).drop(columns="meta")
+    frame["Any Size"] = rng.random(100) * 10.0 ** rng.integers(-20, 20, 100)
+    frame["even"], frame["day"] = frame.id % 2 == 0, frame.ts.dt.date
+    frame.loc[3, ["Any Size", "path", "ts"]] = None
+    engine = sa.create_engine(url.replace(":", f"+{driver}:", 1), poolclass=sa.NullPool)
+    frame[:5].to_sql("frame", engine, index=False, if_exists="replace")
+    frame[:40].set_index("id").to_sql("frame", engine, if_exists="replace")
+    frame[40:].to_sql("frame", engine, index=False, if_exists="append", method="multi")
+    found = pandas.read_sql("SELECT * FROM frame ORDER BY id", engine)
+    pandas.testing.assert_frame_equal(found, frame, check_exact=True)
+
+
+@pytest.mark.long
+def test_dbt_builds_and_replaces_views_and_tables(server, tmp_path):
+    target = {"type": "postgres", "host": "127.0.0.1", "port": server.pg_port, "user": "admin"}
+    target |= {"password": "", "dbname": "alder_pg", "schema": "public"}
+    files = {
+        "dbt_project.yml": json.dumps({"name": "shop", "profile": "shop"}),
+        "profiles.yml": json.dumps({"shop": {"target": "dev", "outputs": {"dev": target}}}),
+        "models/buckets.sql": "select ms / {{ var('width') }} as bucket, ts from public.events",
+        "models/totals.sql": "{{ config(materialized='table') }} "
+        "select bucket, count(*), max(ts) from {{ ref('buckets') }} group by 1",
+        "models/report.sql": "select count(*), sum(count) from {{ ref('totals') }}",
+    }
+    (tmp_path / "models").mkdir()
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    dbt = [python_with("dbt-core<1.10 dbt-postgres==1.9.*"), "-m", "dbt.cli.main", "run"]
+    dbt += ["--project-dir", tmp_path, "--profiles-dir", tmp_path]
+    for width in (100, 500):
+        output(*dbt, "--vars", f"width: {width}", DO_NOT_TRACK="1")
+        with server.connect() as connection:
+            assert connection.execute("FROM report").fetchall() == [(1000 // width, 100)]
+            assert "dbt" not in str(connection.execute("SHOW TABLES").fetchall())
 
 
 @pytest.mark.long

@@ -154,6 +154,7 @@ CREATE TABLE pg_publication_namespace (oid uint32, pnpubid uint32, pnnspid uint3
 CREATE TABLE pg_publication_rel (
   oid uint32, prpubid uint32, prrelid uint32, prqual text, prattrs int2[]);
 CREATE TABLE pg_range (rngtypid uint32, rngsubtype uint32, rngmultitypid uint32);
+CREATE TABLE pg_rewrite (oid uint32, rulename text, ev_class uint32);
 CREATE TABLE pg_sequence (
   seqrelid uint32, seqtypid uint32, seqstart int8, seqincrement int8, seqmax int8, seqmin int8,
   seqcache int8, seqcycle bool);

@@ -4,6 +4,7 @@ COPY data has no types. If a field already exists in the collection, its values 
 type. The type of a new field is inferred from its first values.
 """
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
@@ -26,6 +27,11 @@ _KEYS_BYTES_MAX: Final = 4 << 20
 _JSON: Final = pa.json_()
 _NUMBER: Final = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$"
 _TRUTH: Final = r"^(?i:t|f|true|false)$"
+_DECLARED: Final = {
+    "BOOLEAN": pa.bool_(), "SMALLINT": pa.int16(), "INTEGER": pa.int32(), "BIGINT": pa.int64(),
+    "FLOAT": pa.float32(), "DOUBLE": pa.float64(), "VARCHAR": pa.string(), "BLOB": pa.binary(),
+    "DATE": pa.date32(), "TIME": pa.time64("us"), "TIMESTAMP": pa.timestamp("us"),
+}  # fmt: skip
 _MIXED: Final = {
     "DOUBLE": pa.float64(),
     "DOUBLE[]": pa.list_(pa.float64()),
@@ -86,6 +92,8 @@ class Reader:
         kind = self._types.get(name)
         if kind is None:
             kind = self._types[name] = _inferred(column)
+        if kind == _JSON and self.binary:
+            column = pc.replace_substring_regex(column, r"^\x01", "")  # The version of jsonb.
         # A field that has had only integers so far may receive other numbers.
         if kind == _JSON or (kind == pa.int64() and not self.binary and _inferred(column) == _JSON):
             return _as_json(self._converted(name, column, pa.string()))
@@ -133,8 +141,17 @@ def _top_level(columns: Iterable[query_pb2.Column]) -> dict[str, pa.DataType | N
         elif column.types:
             types[key] = field_types.arrow_type(tags[0] if tags else "list<string>")
         else:
-            types[key] = None
+            types[key] = _declared(column.sql_type)
     return types
+
+
+def _declared(sql_type: str) -> pa.DataType | None:
+    """The type of a column of CREATE TABLE; None if its values decide."""
+    if sql_type.endswith("[]"):
+        return pa.list_(_declared(sql_type[:-2]) or pa.string())
+    if found := re.fullmatch(r"DECIMAL\((3[0-8]|[12]\d|[1-9]),(\d\d?)\)", sql_type):
+        return pa.decimal128(int(found[1]), int(found[2]))
+    return _DECLARED.get(sql_type.partition(" ")[0])
 
 
 def _inferred(column: pa.Array) -> pa.DataType:

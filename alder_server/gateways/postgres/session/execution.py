@@ -11,6 +11,7 @@ from pygwire import messages
 
 from alder.client.documents import Target
 from alder.contract.arrow_ipc import SMALL_BYTES, exceeds
+from alder.errors import AlderError
 from alder.sql.postgres_dialect import DATABASE
 from alder_server.gateways.postgres.copying.incoming import Reader
 from alder_server.gateways.postgres.copying.outgoing import Writer
@@ -35,6 +36,7 @@ from alder_server.gateways.postgres.session.statements import (
     Show,
     Statement,
 )
+from alder_server.gateways.postgres.session.transaction import Transaction, may_have_written
 from alder_server.gateways.postgres.values.rows import data_rows
 from alder_server.gateways.postgres.wire import Wire, decoded
 
@@ -64,8 +66,8 @@ class Executor:
         self._wire = wire
         self._queries = queries
         self._settings = queries.settings
-        self._rows_stored = 0
-        self._has_changed = False
+        self._transaction = Transaction()
+        self._read_only = False
         self._owes_notice = not self._settings.is_postgres
 
     async def start(self, portal: Portal) -> pa.Schema | None:
@@ -74,12 +76,18 @@ class Executor:
         Returns the result's columns, or None for a statement that returns no rows.
         """
         statement = portal.prepared.statement
+        if self.is_write(statement):
+            return None
         if portal.result is None and isinstance(statement, Query):
             portal.result = await self._queries.run(statement, portal.values)
-            self._has_changed |= self.in_transaction and statement.is_change
+            self._transaction.has_defined |= self.in_transaction and bool(statement.change)
         elif portal.result is None and isinstance(statement, Show):
             portal.result = Result(self._shown(statement.name))
         return self.columns(statement) if portal.result is None else portal.result.schema
+
+    def is_write(self, statement: Statement | None) -> bool:
+        """True for a statement that runs on the aggregator, but returns only a command tag."""
+        return isinstance(statement, Query) and statement.is_write(self._settings.is_postgres)
 
     def columns(self, statement: Statement | None) -> pa.Schema | None:
         """Returns the result columns of SHOW or FETCH, and None for other statements."""
@@ -129,13 +137,15 @@ class Executor:
 
         Statements outside BEGIN run in an implicit transaction, which also ends with this method.
         """
-        self.in_transaction, self._rows_stored, self._has_changed = False, 0, False
+        self.in_transaction, self._transaction = False, Transaction(self._read_only)
         self._settings.end_transaction()
         await self.close_portals(name for name, one in self.portals.items.items() if not one.hold)
 
     async def _command(self, portal: Portal) -> str:
         """Executes a statement that is not a query, and returns its command tag."""
         match statement := portal.prepared.statement:
+            case Query():
+                return await self._write(statement, portal)
             case Control():
                 return await self._control(statement)
             case Set(name, value, local, tag):
@@ -156,18 +166,38 @@ class Executor:
                 return f"COPY {await self._copy_in(statement)}"
         return ""
 
+    async def _write(self, query: Query, portal: Portal) -> str:
+        self._transaction.check_writable()
+        self._transaction.changes += 1  # A statement that is cancelled may have had an effect.
+        try:
+            rows = await self._queries.write(query, portal.values, self.in_transaction)
+        except AlderError as error:
+            self._transaction.changes -= not may_have_written(error)
+            raise
+        if query.change == "INSERT":
+            self._transaction.changes -= not rows
+            return f"INSERT 0 {rows}"
+        return f"SELECT {rows}" if rows and query.change == "CREATE TABLE" else query.change
+
     async def _control(self, statement: Control) -> str:
-        if statement.tag == "ROLLBACK" and self._rows_stored:
-            self._wire.send(
-                warning(f"ROLLBACK does not undo COPY: its {self._rows_stored} rows stay stored")
-            )
-        if statement.tag == "ROLLBACK" and self._has_changed:
-            self._wire.send(warning("ROLLBACK does not undo CREATE, ALTER or DROP"))
+        transaction = self._transaction
+        if statement.read_only is not None:
+            transaction.read_only = statement.read_only
         match statement:
             case Control("BEGIN"):
                 self.in_transaction = True
-            case Control("COMMIT" | "ROLLBACK", None):
+            case Control("COMMIT"):
+                if transaction.changes:  # A pool may use another connection for the next query.
+                    await self._queries.await_own_writes()
                 await self.end_transaction()
+            case Control("SAVEPOINT", str(name)):
+                transaction.save(name)
+            case Control("ROLLBACK", savepoint):
+                if savepoint is None:
+                    await self.end_transaction()
+                self._queries.warnings += transaction.rollback_warnings(savepoint)
+            case Control("SET", "session", bool(read_only)):
+                self._read_only = read_only
             case Control("CLOSE CURSOR", str(name)):
                 self.portals.get(name)
                 await self.close_portals([name])
@@ -184,6 +214,7 @@ class Executor:
                 await self._control(Control("DEALLOCATE"))
                 await self.close_portals()
                 self._settings.change("all", None)
+                self._read_only = False
         return statement.tag
 
     def _shown(self, name: str) -> pa.Table:
@@ -245,6 +276,8 @@ class Executor:
         return count
 
     async def _copy_in(self, statement: CopyIn) -> int:
+        if self._settings.is_postgres:
+            self._transaction.check_writable()
         columns = await self._queries.columns_to_append(statement.collection)
         options = replace(statement.options, quotes_anywhere=self._settings.is_postgres)
         reader = Reader(options, statement.columns, columns)
@@ -263,7 +296,10 @@ class Executor:
                 self._wire.send(warning(f"COPY failed, but its first {stored} rows stay stored"))
             raise
         finally:
-            self._rows_stored += stored
+            if self._settings.is_postgres:
+                self._transaction.changes += bool(stored)
+            else:
+                self._transaction.rows_copied += stored
         return stored
 
     async def _copy_block(self) -> tuple[bytes, bool]:

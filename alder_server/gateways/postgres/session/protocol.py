@@ -196,7 +196,8 @@ class Session:
             # If Execute follows, as it usually does, run the query now and use its result's
             # columns.
             runs = portal.result is not None or self._wire.next_kind == b"E"
-            if isinstance(prepared.statement, Query) and not runs:
+            is_write = self._executor.is_write(prepared.statement)
+            if isinstance(prepared.statement, Query) and not (runs or is_write):
                 _, columns = await self._queries.describe(prepared.statement, portal.values)
             else:
                 columns = await self._executor.start(portal)
@@ -213,7 +214,7 @@ class Session:
         prepared.oids = [
             oid or found.get(str(number)) or Oid.TEXT for number, oid in enumerate(declared, 1)
         ]
-        return columns if query is statement else None
+        return columns if query is statement and not self._executor.is_write(query) else None
 
     async def _execute(self, payload: bytes) -> None:
         message = decoded(messages.Execute, payload)

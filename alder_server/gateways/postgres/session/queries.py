@@ -8,6 +8,7 @@ from typing import Final
 import pyarrow as pa
 
 from alder.auth.model import UNRESTRICTED, Right
+from alder.catalog import paths
 from alder.catalog.field_types import quote
 from alder.catalog.positions import PositionVector
 from alder.client import documents
@@ -23,6 +24,7 @@ from alder_server.gateways.pieces import Pieces
 from alder_server.gateways.postgres.catalog.model import pid_of
 from alder_server.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
 from alder_server.gateways.postgres.dialects import postgres_schema
+from alder_server.gateways.postgres.errors import PgError
 from alder_server.gateways.postgres.session.results import Result
 from alder_server.gateways.postgres.session.settings import Settings
 from alder_server.gateways.postgres.session.statements import Query
@@ -61,15 +63,16 @@ class Queries:
         """For read-your-writes: the positions of appends that no query result has included yet."""
         self._topic_ids: dict[str, str] = {}
 
-    async def run(self, query: Query, values: Sequence[Value]) -> Result:
+    async def run(self, query: Query, values: Sequence[Value], no_wait: bool = False) -> Result:
         """Starts a query, and returns its result once the first rows have arrived."""
         if query.of_catalog:
-            await self._await_own_fields()
+            await self.await_own_writes()
             return Result(
                 await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
             )
         request = query_pb2.ExecuteRequest(sql=self._sql(query), query_id=next(self._query_ids))
         request.MergeFrom(self.settings.request)
+        request.return_when_stored = no_wait
         if values:
             request.parameters.extend(to_proto(values))
         if self._unread:
@@ -82,12 +85,33 @@ class Queries:
         finally:
             RECHECKS.reset(outer)
 
+    async def write(self, query: Query, values: Sequence[Value], in_transaction: bool) -> int:
+        """Runs a statement that changes something, and returns the number of rows that it wrote.
+
+        In a transaction, it does not wait for its rows to be indexed, because many may follow.
+        """
+        result = await self.run(query, values, in_transaction and query.change == "INSERT")
+        try:
+            batch = await result.take(None)
+        finally:
+            await result.close()
+        written = {} if batch is None else batch.to_pylist()[0]
+        if position := written.get("position"):
+            # The statement has succeeded, so nothing here may make the client repeat it.
+            with suppress(AlderError, PgError):
+                [(name, token)] = Token.from_text(position).positions.items()
+                if name not in self._unread:
+                    self._topic_ids[name] = await self._topic_id(name)
+                self._unread[name] = self._unread.get(name, token).merged(token)
+                self.settings.change("alder.position", position)
+        return int(written.get("rows", 0))
+
     async def describe(self, query: Query, values: Parameters) -> tuple[dict[str, int], pa.Schema]:
         """Returns a query's parameter types and result schema, without running the query.
 
         The parameter types are a dict that maps each parameter's number to its type OID.
         """
-        await self._await_own_fields()
+        await self.await_own_writes()
         if query.of_catalog:
             oids, schema = await self._catalog.describe(query.sql)
             return {str(number): oid for number, oid in enumerate(oids, 1)}, schema
@@ -115,11 +139,20 @@ class Queries:
         if not self.identity.may(Right.APPEND, collection):
             # Let the log refuse an empty append, so that the refusal is in the audit log.
             await self._backend.log.append(as_stream(log_pb2.AppendRequest(topic=collection)))
-        await self._await_own_fields()
+        await self.await_own_writes()
         request = query_pb2.DescribeCollectionRequest(name=collection)
         described = await self._backend.query.describe_collection(request)
         self._topic_ids[collection] = await self._topic_id(collection)
-        return described.columns
+        declared = {
+            paths.escape(one.name): one.sql_type for one in described.collection.settings.columns
+        }
+        return [
+            *(
+                query_pb2.Column(path=path, sql_type=sql_type)
+                for path, sql_type in declared.items()
+            ),
+            *(one for one in described.columns if one.path not in declared),
+        ]
 
     async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
         """Appends a batch of documents to a collection's log.
@@ -151,7 +184,7 @@ class Queries:
         request = log_pb2.OffsetsRequest(topic=collection)
         return (await self._backend.log.offsets(request, _LOG_S_MAX)).topic_id
 
-    async def _await_own_fields(self) -> None:
+    async def await_own_writes(self) -> None:
         """Waits, with a timeout, until this session's appends and any new fields are visible.
 
         A request for metadata can't carry a position token. Before such a request, this method

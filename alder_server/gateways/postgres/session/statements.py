@@ -4,12 +4,14 @@ Any other statement becomes a :class:`Query`, whose SQL text is passed on unpars
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from alder.catalog.field_types import quote
+from alder.sql.postgres_dialect import PREFIX
 from alder.sql.token_reader import TokenReader
-from alder.sql.tokens import Kind, statements
+from alder.sql.tokens import CHANGING_VERBS, Kind, statements, tokens, verb_of
 from alder_server.gateways.postgres.catalog.recognition import is_catalog_query
 from alder_server.gateways.postgres.copying.options import Options, parse_options
 from alder_server.gateways.postgres.copying.splitting import COLUMNS_MAX
@@ -29,11 +31,15 @@ class Query:
     sql: str
     of_catalog: bool
     difference: str = ""
+    change: str = ""
+    """The command tag if the statement changes something, such as ``CREATE VIEW``."""
 
-    @property
-    def is_change(self) -> bool:
-        """True if the statement changes a collection, a view or a saved query."""
-        return bool(reader_of(self.sql).accept("CREATE", "ALTER", "DROP"))
+    def is_write(self, is_postgres: bool) -> bool:
+        """True for a change that returns no rows, and after which a ROLLBACK fails.
+
+        In Alder's dialect, changes of views and replicas behave as in earlier releases.
+        """
+        return bool(self.change) and (is_postgres or self.change in _WRITES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +53,7 @@ class Control:
 
     tag: str
     name: str | None = None
+    read_only: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +118,7 @@ _PHRASES: Final = {
     "transaction isolation level": "transaction_isolation",
     "session authorization": "session_authorization",
 }
+_WRITES: Final = frozenset({"INSERT", "CREATE TABLE", "DROP TABLE", "ALTER TABLE"})
 _LISTS: Final = ("tables", "collections", "views", "queries")
 """Alder's own SHOW commands. After SHOW, any other single word is the name of a setting."""
 _MODES: Final = (
@@ -128,7 +136,10 @@ def parse(sql: str) -> tuple[Statement, ...]:
     for text in statements(sql) if ";" in sql else [sql]:
         reader = reader_of(text)
         if reader.next is not None:
-            parser = _PARSERS.get(reader.take().word)
+            word = reader.take().word
+            if word == PREFIX.strip():
+                word = reader.accept("CREATE", "ALTER", "DROP", "INSERT")
+            parser = _PARSERS.get(word)
             statement = None if parser is None else parser(reader)
             found.append(statement or _query(text))
     return tuple(found)
@@ -138,11 +149,27 @@ def _query(sql: str) -> Query:
     return Query(sql, True) if is_catalog_query(sql) else Query(sql, False, difference_in(sql))
 
 
-def _with_modes(tag: str, reader: TokenReader) -> Control:
-    while reader.accept(*_MODES):
-        pass
+def _inner_query(sql: str) -> Query:
+    if verb_of(sql) in CHANGING_VERBS:
+        raise PgError(State.NOT_SUPPORTED, "COPY and DECLARE take only statements that read")
+    return _query(sql)
+
+
+def _change(verb: str, reader: TokenReader) -> Query:
+    reader.accept_all("OR", "REPLACE")
+    what = reader.accept("TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX")
+    is_rename = verb == "ALTER" and any(one.word == "RENAME" for one in tokens(reader.sql))
+    if is_rename or (what == "COLLECTION" and verb != "ALTER"):
+        what = "TABLE"
+    return replace(_query(reader.sql), change=f"{verb} {what}".strip())
+
+
+def _with_modes(tag: str, reader: TokenReader, name: str | None = None) -> Control:
+    read_only = None
+    while word := reader.accept(*_MODES):
+        read_only = {"ONLY": True, "WRITE": False}.get(word, read_only)
     reader.end()
-    return Control(tag)
+    return Control(tag, name, read_only)
 
 
 def _named(tag: str, reader: TokenReader, filler: str = "") -> Control:
@@ -178,8 +205,8 @@ def _discard(reader: TokenReader) -> Control:
 
 def _set(reader: TokenReader) -> Set | Control:
     local = reader.accept("SESSION", "LOCAL") == "LOCAL"
-    if reader.accept("TRANSACTION", "CHARACTERISTICS"):
-        return _with_modes("SET", reader)
+    if scope := reader.accept("TRANSACTION", "CHARACTERISTICS"):
+        return _with_modes("SET", reader, "session" if scope == "CHARACTERISTICS" else None)
     if reader.accept("ROLE", "AUTHORIZATION"):
         if reader.accept("DEFAULT", "NONE"):
             return _with_modes("SET", reader)
@@ -223,7 +250,7 @@ def _declare(reader: TokenReader) -> Declare:
     if hold := reader.accept("WITH", "WITHOUT"):
         reader.expect("HOLD")
     reader.expect("FOR")
-    return Declare(name, _query(reader.rest()), hold == "WITH")
+    return Declare(name, _inner_query(reader.rest()), hold == "WITH")
 
 
 def _fetch(tag: str, reader: TokenReader) -> Fetch:
@@ -242,7 +269,7 @@ def _fetch(tag: str, reader: TokenReader) -> Fetch:
     return Fetch(tag, name, count)
 
 
-def _copy(reader: TokenReader) -> CopyIn | CopyOut:
+def _copy(reader: TokenReader) -> CopyIn | CopyOut | None:
     if reader.next is not None and reader.next.text == "(":
         sql = reader.enclosed()
         reader.expect("TO")
@@ -251,7 +278,9 @@ def _copy(reader: TokenReader) -> CopyIn | CopyOut:
         if reader.expect("TO", "FROM") == "FROM":
             return CopyIn(name, columns, _copy_options(reader, "STDIN"))
         sql = f"SELECT {', '.join(map(quote, columns)) or '*'} FROM {quote(name)}"
-    return CopyOut(_query(sql), _copy_options(reader, "STDOUT"))
+    if reader.next is not None and reader.next.text.endswith(".parquet'"):
+        return None  # The aggregator writes exports.
+    return CopyOut(_inner_query(sql), _copy_options(reader, "STDOUT"))
 
 
 def _table(reader: TokenReader) -> tuple[str, tuple[str, ...]]:
@@ -268,7 +297,7 @@ def _copy_options(reader: TokenReader, stream: str) -> Options:
     if not reader.accept(stream):
         raise PgError(
             State.NOT_SUPPORTED,
-            f"COPY can't use files or programs on the server; write {stream}, or use \\copy in "
+            f"on the server, COPY can only write Parquet files; write {stream}, or use \\copy in "
             "psql",
         )
     return parse_options(reader)
@@ -294,4 +323,5 @@ _PARSERS: Final[Mapping[str, Callable[[TokenReader], Statement | None]]] = {
     "FETCH": lambda reader: _fetch("FETCH", reader),
     "MOVE": lambda reader: _fetch("MOVE", reader),
     "COPY": _copy,
+    **{verb: partial(_change, verb) for verb in ("CREATE", "ALTER", "DROP", "INSERT")},
 }

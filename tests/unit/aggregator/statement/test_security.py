@@ -69,14 +69,13 @@ select n from ev limit getvariable('x')
 """.strip().splitlines()
 
 NOT_SELECT = {
-    "insert into ev values (1)": "INSERT",
     "update ev set n = 1": "UPDATE",
     "delete from ev": "DELETE",
     "merge into ev using ev b on true when matched then delete": "MERGE",
-    "drop table ev": "DROP",
-    "create table x (a int)": "CREATE",
+    "drop schema main": "DROP",
+    "create temp table x (a int)": "CREATE",
     "create macro m() as 1": "CREATE",
-    "alter table ev rename to x": "ALTER",
+    "alter table ev add column x int": "ALTER",
     "set memory_limit = '1TB'": "SET",
     "reset memory_limit": "SET",
     "pragma version": "PRAGMA",

@@ -22,7 +22,9 @@ from alder_server.gateways.postgres.types import ELEMENTS, Oid
 from alder_server.gateways.postgres.values.reading import read
 
 STATEMENTS = {
-    "start transaction isolation level serializable , read only": s.Control("BEGIN"),
+    "start transaction isolation level serializable , read only": s.Control(
+        "BEGIN", read_only=True
+    ),
     'ROLLBACK TO SAVEPOINT "A"': s.Control("ROLLBACK", "A"),
     "RELEASE 'id'": s.Query("RELEASE 'id'", False),
     "SHOW TABLES": s.Query("SHOW TABLES", False),

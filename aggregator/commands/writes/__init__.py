@@ -1,0 +1,1 @@
+"""Statements that create, fill, rename and drop collections, and that export results."""

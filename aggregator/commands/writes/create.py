@@ -1,0 +1,213 @@
+"""``CREATE COLLECTION``, also written ``CREATE TABLE``."""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, replace
+from typing import ClassVar, Final
+
+from aggregator.commands.definitions import wait_for_revision
+from aggregator.commands.model import Answer, Columns, Server
+from aggregator.commands.parsing import blanked, plain_name, reader_after
+from aggregator.commands.writes import columns
+from aggregator.commands.writes.appending import WRITTEN, append_rows, converted
+from aggregator.commands.writes.insert import source_rows
+from aggregator.execution.model import Run
+from alder.catalog import paths
+from alder.catalog.model import Collection
+from alder.catalog.periods import parse_period
+from alder.common_errors import invalid, over_limit, unsupported
+from alder.errors import AlderError, Reason
+from alder.sql.token_reader import TokenReader
+from alder.sql.tokens import Token
+from alder.v1.catalog_pb2 import CreateCollectionRequest, DropCollectionRequest
+
+COLUMNS_MAX: Final = 1_600
+_FORM: Final = (
+    "CREATE TABLE [IF NOT EXISTS] NAME [(COLUMN TYPE [NOT NULL] [PRIMARY KEY], ...)] "
+    "[WITH (OPTION = VALUE, ...)] [AS SELECT ...]"
+)
+_OPTIONS: Final = {
+    "KEY": "key_path", "TIME": "time_path", "SHARD_BY": "shard_by_path", "SHARDS": "shards",
+    "REPLICAS": "replicas", "PARTITIONS": "log_partitions", "SOURCE": "source_urls",
+    "VERSION": "version_path", "DELETED": "deleted_path", "MERGE": "merge", "ENVELOPE": "envelope",
+    "RETAIN": "retain_us", "HISTORY": "history_us", "TRANSFORM": "transform_sql",
+    "CLUSTER_BY": "cluster_by_paths",
+}  # fmt: skip
+"""The field of the request or of its settings for each option."""
+_REFUSED: Final = (
+    "DEFAULT", "UNIQUE", "CHECK", "REFERENCES", "FOREIGN", "GENERATED", "COLLATE", "LIKE", "SERIAL",
+    "BIGSERIAL", "SMALLSERIAL",
+)  # fmt: skip
+_AFTER_TYPE: Final = frozenset({",", ")", "NOT", "NULL", "PRIMARY", *_REFUSED})
+_DROP_S_MAX: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class CreateCollection:
+    """Creates a collection. ``sql``, if any, is a query with the types of its columns.
+
+    With ``fills``, that query also has their names, and the collection's first rows.
+    """
+
+    always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = WRITTEN
+    request: CreateCollectionRequest
+    if_not_exists: bool
+    sql: str
+    fills: bool
+
+    async def run(self, run: Run, server: Server) -> Answer:
+        """Returns one row with the number of rows and their position; none if the name exists."""
+        if not (self.if_not_exists and self.request.name in server.follower.snapshot.collections):
+            try:
+                return await (self._filled if self.fills else self._empty)(run, server)
+            except AlderError as error:
+                if error.reason is not Reason.ALREADY_EXISTS or not self.if_not_exists:
+                    raise
+        return Answer.of_rows(WRITTEN, [])
+
+    async def _empty(self, run: Run, server: Server) -> Answer:
+        fields = await server.queries.columns(replace(run, sql=self.sql)) if self.sql else []
+        for column, field in zip(self.request.settings.columns, fields, strict=True):
+            column.sql_type = columns.plain_type(columns.sql_type(field))
+        async with new_collection(run, server, self.request):
+            return Answer.of_rows(WRITTEN, [(0, None)])
+
+    async def _filled(self, run: Run, server: Server) -> Answer:
+        source = await source_rows(run, server, self.sql)
+        rows = source.rows
+        for field in rows.schema if rows.column_names != ["_doc"] else ():
+            sql_type = columns.plain_type(columns.sql_type(field))
+            self.request.settings.columns.add(name=field.name, sql_type=sql_type)
+        rows = await converted(run, server, rows, rows.column_names, {})
+        async with new_collection(run, server, self.request) as collection:
+            answer = await append_rows(run, server, collection, rows)
+        return replace(answer, warnings=[*source.warnings, *answer.warnings])
+
+
+@asynccontextmanager
+async def new_collection(
+    run: Run, server: Server, request: CreateCollectionRequest
+) -> AsyncIterator[Collection]:
+    """Creates a collection, and drops it again if filling it fails."""
+    if len(request.settings.columns) > COLUMNS_MAX:
+        raise over_limit(f"a table may declare at most {COLUMNS_MAX} columns")
+    columns.check_distinct([one.name for one in request.settings.columns])
+    created = await server.catalog.create_collection(request, timeout_s=server.queries.left_s(run))
+    try:
+        if created.collection.settings.columns != request.settings.columns:
+            raise unsupported("the controller can't store columns yet; finish the upgrade")
+        await wait_for_revision(server, run, created.revision)
+        yield Collection.from_proto(created.collection)
+    except (AlderError, asyncio.CancelledError):
+        with suppress(AlderError):
+            drop = DropCollectionRequest(name=request.name)
+            dropped = await server.catalog.drop_collection(drop, timeout_s=_DROP_S_MAX)
+            await wait_for_revision(server, run, dropped.revision)
+        raise
+
+
+@dataclass(frozen=True, slots=True)
+class CreateIndex:
+    """``CREATE INDEX``, which tools such as pandas send. Every field has an index already."""
+
+    always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [("name", "VARCHAR")]
+    name: str
+
+    async def run(self, run: Run, server: Server) -> Answer:
+        """Returns one row with the collection's name, and a warning."""
+        answer = Answer.of_rows(self.result, [((await server.queries.collection(self.name)).name,)])
+        return replace(answer, warnings=["CREATE INDEX has no effect: Alder indexes every field"])
+
+
+def _create_index(sql: str) -> CreateIndex:
+    reader = reader_after(sql, "CREATE INDEX", "CREATE INDEX [NAME] ON TABLE (COLUMNS)")
+    reader.accept_all("IF", "NOT", "EXISTS")
+    if not reader.accept("ON"):
+        reader.name()
+        reader.expect("ON")
+    name = plain_name(reader)
+    reader.names()
+    reader.end()
+    return CreateIndex(name)
+
+
+def parse(sql: str, first: Sequence[Token]) -> CreateCollection | CreateIndex | None:
+    """Parses CREATE COLLECTION, TABLE and INDEX; returns None for other statements."""
+    words = [token.word for token in first[:2]]
+    if words == ["CREATE", "INDEX"]:
+        return _create_index(sql)
+    if words not in (["CREATE", "TABLE"], ["CREATE", "COLLECTION"]):
+        return None
+    reader = reader_after(sql, " ".join(words), _FORM)
+    if_not_exists = reader.accept_all("IF", "NOT", "EXISTS")
+    request = CreateCollectionRequest(name=plain_name(reader))
+    types: list[str] = []
+    more = reader.accept("(")
+    while more not in {"", ")"}:
+        types += _column_or_key(reader, request)
+        more = reader.expect(",", ")")
+    more = reader.accept("WITH") and reader.expect("(")
+    while more not in {"", ")"}:
+        _option(reader, request)
+        more = reader.expect(",", ")")
+    if not types and reader.accept("AS"):
+        return CreateCollection(request, if_not_exists, blanked(sql, reader.take().begin), True)
+    reader.end()
+    items = ", ".join(f"CAST(NULL AS {one})" for one in types)
+    return CreateCollection(request, if_not_exists, items and f"SELECT {items}", False)
+
+
+def _column_or_key(reader: TokenReader, request: CreateCollectionRequest) -> list[str]:
+    """Adds a column or a key to the request. Returns the column's type as it is written."""
+    if reader.accept("CONSTRAINT"):
+        reader.name()
+    _refuse_constraint(reader)
+    if reader.accept_all("PRIMARY", "KEY"):
+        _set_key(request, reader.names())
+        return []
+    column, words = request.settings.columns.add(name=reader.name()), []
+    while reader.next is not None and reader.next.text.upper() not in _AFTER_TYPE:
+        words.append(f"({reader.enclosed()})" if reader.next.text == "(" else reader.take().text)
+    while word := reader.accept("NOT", "NULL", "PRIMARY"):
+        column.required |= word != "NULL"
+        if word != "NULL" and reader.expect("NULL" if word == "NOT" else "KEY") == "KEY":
+            _set_key(request, [column.name])
+    _refuse_constraint(reader)
+    if not words:
+        raise reader.unexpected("a type")
+    return [" ".join(words)]
+
+
+def _refuse_constraint(reader: TokenReader) -> None:
+    if word := reader.accept(*_REFUSED):
+        raise unsupported(f"CREATE TABLE does not support {word}; remove it")
+
+
+def _set_key(request: CreateCollectionRequest, names: Sequence[str]) -> None:
+    if request.key_path or len(names) != 1:
+        raise unsupported("a key must be one column; combine several into one")
+    request.key_path = paths.join([names[0]])
+
+
+def _option(reader: TokenReader, request: CreateCollectionRequest) -> None:
+    option = reader.expect(*_OPTIONS)
+    reader.expect("=")
+    name = _OPTIONS[option]
+    owner = request if hasattr(request, name) else request.settings
+    try:
+        match getattr(owner, name):
+            case bool():
+                setattr(owner, name, reader.expect("TRUE", "FALSE") == "TRUE")
+            case int() if name.endswith("_us"):
+                setattr(owner, name, parse_period(reader.text()))
+            case int():
+                setattr(owner, name, int(reader.take().text))
+            case str():
+                setattr(owner, name, reader.text())
+            case repeated:
+                repeated.append(reader.text())
+    except ValueError as error:
+        raise invalid(f"the option {option.lower()} is invalid: {error}") from None
