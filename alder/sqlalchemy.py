@@ -52,7 +52,9 @@ _TYPES: Final[dict[str, types.TypeEngine[Any]]] = {
     "TIMESTAMP": types.TIMESTAMP(),
     "TIMESTAMP WITH TIME ZONE": types.TIMESTAMP(timezone=True),
 }
-_WRITES: Final = re.compile(r"(POSTGRES )?(INSERT|ALTER TABLE|(CREATE|DROP) (TABLE|COLLECTION))")
+_WRITES: Final = re.compile(
+    r"(POSTGRES )?(INSERT|UPDATE|DELETE|ALTER TABLE|(CREATE|DROP) (TABLE|COLLECTION))"
+)
 
 
 class _Preparer(PGIdentifierPreparer):

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from alder.catalog.model import Node, Snapshot
+from alder.catalog.model import PROTOCOL_DELETIONS, Node, Snapshot
 from alder.common_errors import conflict, invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
@@ -24,6 +24,12 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
         raise unsupported(
             f"{node.node_id} runs a release that does not support replicas; upgrade it, because "
             "this cluster uses replicas"
+        )
+    is_old = node.live and node.protocol < PROTOCOL_DELETIONS
+    if is_old and any(one.has_deletions for one in snapshot.collections.values()):
+        raise unsupported(
+            f"{node.node_id} runs a release without DELETE; upgrade it, because this cluster has "
+            "deleted rows"
         )
     known = snapshot.nodes.get(node.node_id)
     if known is None:

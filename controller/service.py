@@ -26,7 +26,15 @@ from alder.v1 import catalog_pb2, log_pb2
 from controller.access.service import Access
 from controller.catalog import Catalog, Decision, Store
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
-from controller.collections import definitions, log_trimming, rebuild, requests, sources, verdicts
+from controller.collections import (
+    definitions,
+    deletions,
+    log_trimming,
+    rebuild,
+    requests,
+    sources,
+    verdicts,
+)
 from controller.collections.creation import created
 from controller.collections.partitions import registered
 from controller.collections.rebuild_start import checked_copy
@@ -277,6 +285,18 @@ class Controller:
             rebuild.check_serves(collection)
             await self._guard.new_generation(collection)
         return catalog_pb2.NewGenerationResponse(revision=self.snapshot.revision)
+
+    async def allow_deletions(
+        self, request: catalog_pb2.AllowDeletionsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.AllowDeletionsResponse:
+        """Notes that a log may have deletion records; see :func:`deletions.allowed`."""
+        self._catalog.check_open()
+        state = await self._redefine(
+            lambda state: deletions.allowed(
+                state.snapshot, self._collection(state, request.collection)
+            )
+        )
+        return catalog_pb2.AllowDeletionsResponse(revision=state.snapshot.revision)
 
     async def set_log_trimming(
         self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None

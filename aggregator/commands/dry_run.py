@@ -17,7 +17,9 @@ from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
 from aggregator.commands.saved_queries import Execute
 from aggregator.commands.writes.create import CreateCollection
+from aggregator.commands.writes.delete import Delete
 from aggregator.commands.writes.insert import Insert
+from aggregator.commands.writes.update import Update
 from aggregator.execution.model import Run
 from aggregator.execution.queries import Queries
 from aggregator.statement import parameters, tree
@@ -80,9 +82,14 @@ async def described(
             types, fields = await _Select(replace(run, sql=sql), queries).described()
         case Explain(sql) if command_of(sql) is None:
             types, _ = await _Select(replace(run, sql=sql), queries).described()
-        case Insert(sql=sql) | CreateCollection(sql=sql, fills=True) if "$" in sql or "?" in sql:
+        case (
+            Insert(sql=sql)
+            | Update(sql=sql)
+            | Delete(sql=sql)
+            | CreateCollection(sql=sql, fills=True)
+        ) if "$" in sql or "?" in sql:
             types, _ = await _Select(replace(run, sql=sql), queries).described()
-            if isinstance(command, Insert):
+            if isinstance(command, Insert | Update):
                 types = {**types, **await command.parameter_types(run, server)}
         case Execute():
             await command.prepare(run, server)

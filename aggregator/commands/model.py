@@ -41,7 +41,7 @@ class Server:
     accelerator: Accelerator
     cluster: ClusterClient | None
     guarded_log: LogClient
-    export_to: str
+    export_to: str | None
 
 
 @dataclass(frozen=True, slots=True)

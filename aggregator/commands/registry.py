@@ -17,7 +17,7 @@ from aggregator.commands import (
 )
 from aggregator.commands.model import Command, Parse
 from aggregator.commands.parsing import TOKENS_MAX
-from aggregator.commands.writes import create, drop, export, insert, rename
+from aggregator.commands.writes import create, delete, drop, export, insert, rename, update
 from alder.common_errors import unsupported
 from alder.sql.postgres_dialect import PREFIX, without_prefix
 from alder.sql.tokens import CHANGING_VERBS, tokens
@@ -26,6 +26,8 @@ _QUERY_WORDS: Final = frozenset({"AS", "SELECT", "VALUES"})
 _PARSERS: Final[Sequence[Parse]] = (
     explain.parse,
     insert.parse,
+    update.parse,
+    delete.parse,
     create.parse,
     rename.parse,
     drop.parse,
@@ -54,6 +56,8 @@ def command_of(sql: str) -> Command | None:
             | views.CreateView()
             | saved_queries.CreateQuery()
             | insert.Insert()
+            | update.Update()
+            | delete.Delete()
             | create.CreateCollection()
             | export.Export()
         ) if command.sql:

@@ -10,10 +10,12 @@ from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQu
 from aggregator.commands.saved_queries import CreateQuery, Execute, ShowSavedQueries
 from aggregator.commands.views import AlterView, CreateView, ShowCreateView, ShowViews
 from aggregator.commands.writes.create import CreateCollection, CreateIndex
+from aggregator.commands.writes.delete import Delete
 from aggregator.commands.writes.drop import Drop
 from aggregator.commands.writes.export import Export
 from aggregator.commands.writes.insert import Insert
 from aggregator.commands.writes.rename import Rename
+from aggregator.commands.writes.update import Update
 from aggregator.statement import privileges
 from aggregator.statement.table_name import TableName
 from alder.auth.model import ALL, Identity, Right
@@ -47,6 +49,8 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return [(Right.DEFINE, creation.name)]
         case AlterView(name=name) | Drop(name=name) | CreateIndex(name=name):
             return [(Right.DEFINE, name)]
+        case Update(name=name) | Delete(name=name):
+            return [(Right.DELETE, name), (Right.APPEND, name), (Right.QUERY, name)]
         case Insert(name=name):
             return [(Right.APPEND, name)]
         case CreateCollection(request=request, fills=fills):

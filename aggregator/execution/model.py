@@ -51,7 +51,7 @@ class AggregatorSettings:
     catalog_wait_s: float = 0.3
     query_threads: int = 4
     known_values_bytes: int = 128 << 20
-    export_to: str = ""
+    export_to: str | None = None
 
 
 @dataclass(slots=True)

@@ -13,6 +13,7 @@ from alder.auth.model import (
     ADMIN,
     CERTIFICATE,
     EVERY_GRANT,
+    FIRST_RIGHTS,
     JWT,
     NODE,
     UNRESTRICTED,
@@ -130,7 +131,7 @@ class AccessList:
         return ScramVerifier(salt, tokens.SCRAM_ITERATIONS, tuple(self._keys.get(user, ())))
 
     def _grants_of(self, role: str) -> Iterable[Grant]:
-        return EVERY_GRANT if role == ADMIN else grants_from(self.message.roles[role].grants)
+        return EVERY_GRANT if role == ADMIN else grants_of(self.message.roles[role])
 
     def _quotas_of(self, roles: Sequence[str]) -> Quotas:
         if ADMIN in roles:
@@ -170,6 +171,20 @@ def expired() -> AlderError:
 def grants_from(messages: Iterable[access_pb2.Grant]) -> tuple[Grant, ...]:
     """Converts protobuf messages to grants."""
     return tuple(Grant(Right(one.right), one.pattern) for one in messages)
+
+
+def grants_of(holder: access_pb2.Role | access_pb2.WhoAmIResponse) -> tuple[Grant, ...]:
+    """All grants of a role or caller."""
+    return grants_from([*holder.grants, *holder.later_grants])
+
+
+def set_grants(
+    holder: access_pb2.Role | access_pb2.WhoAmIResponse, grants: Iterable[Grant]
+) -> None:
+    """Replaces the grants of a role or caller."""
+    del holder.grants[:], holder.later_grants[:]
+    for one in grant_messages(grants):
+        (holder.grants if one.right in FIRST_RIGHTS else holder.later_grants).append(one)
 
 
 def grant_messages(grants: Iterable[Grant]) -> list[access_pb2.Grant]:

@@ -25,6 +25,7 @@ class Right(enum.StrEnum):
     APPEND = "append"
     DEFINE = "define"
     OPERATE = "operate"
+    DELETE = "delete"
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -35,6 +36,8 @@ class Grant:
     pattern: str = ALL
 
 
+FIRST_RIGHTS: Final = Right.QUERY, Right.APPEND, Right.DEFINE, Right.OPERATE
+"""The privileges that releases up to 0.2.0 know. On all names, they make an administrator."""
 EVERY_GRANT: Final = frozenset(map(Grant, Right))
 
 
@@ -59,8 +62,8 @@ class Identity:
 
     @property
     def is_admin(self) -> bool:
-        """True if the caller has every privilege on all names."""
-        return all(map(self.may, Right))
+        """True if the caller may manage access, and so can get every privilege."""
+        return all(map(self.may, FIRST_RIGHTS))
 
     def sees(self, name: str) -> bool:
         """True if the caller may learn whether an object with this name exists."""

@@ -28,8 +28,10 @@ LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
 RULES_NEWEST: Final = 5
 """The rules version that new collections get; see :attr:`Collection.rules`."""
-PROTOCOL: Final = 1
+PROTOCOL: Final = 2
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
+PROTOCOL_DELETIONS: Final = 2
+"""The first version of that protocol with deletion records."""
 HISTORY_SHARE: Final = 8
 """If ``history`` is not set, it is 1/N of the retention period."""
 _DEBEZIUM_DELETED: Final = "__deleted"
@@ -149,6 +151,7 @@ class Collection:
     - ``log_trimming``: which old records the embedded log removes.
     - ``removed_sources``: the names of former sources, which are never used again.
     - ``verdicts``: the decisions on records that are expensive to transform.
+    - ``has_deletions``: the log may have :mod:`alder.contract.row_deletions`.
     """
 
     name: str
@@ -169,6 +172,7 @@ class Collection:
     log_trimming: LogTrimming = LogTrimming.UNDECIDED
     removed_sources: tuple[str, ...] = ()
     verdicts: tuple[Verdict, ...] = ()
+    has_deletions: bool = False
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":

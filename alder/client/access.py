@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from alder.auth.access_list import grants_from
+from alder.auth.access_list import grants_of
 from alder.auth.model import ALL, Grant, Identity
 from alder.auth.quotas import Quotas
 from alder.auth.tokens import id_of
@@ -95,7 +95,7 @@ class Access:
     def roles(self) -> dict[str, tuple[Grant, ...]]:
         """Returns the privileges granted to each role, by role name."""
         roles = self._describe().roles
-        return {name: grants_from(roles[name].grants) for name in sorted(roles)}
+        return {name: grants_of(roles[name]) for name in sorted(roles)}
 
     def set_quotas(
         self,
@@ -155,7 +155,7 @@ class Access:
         The user's name is empty if authentication is off.
         """
         me = self._call("who_am_i", access_pb2.WhoAmIRequest())
-        grants = frozenset(grants_from(me.grants))
+        grants = frozenset(grants_of(me))
         return Identity(me.user, grants, tuple(me.roles), quotas=Quotas.from_proto(me.quotas))
 
     def _describe(self) -> Any:

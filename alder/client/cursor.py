@@ -29,7 +29,7 @@ from alder.client.token import merged as merged_token
 from alder.client.values import Row
 from alder.contract import plan_classes
 from alder.errors import Reason
-from alder.sql.tokens import verb_of
+from alder.sql.tokens import ROW_VERBS, verb_of
 from alder.v1 import query_pb2
 
 if TYPE_CHECKING:
@@ -152,14 +152,14 @@ class Cursor:
         return params
 
     def executemany(self, sql: str, params: Sequence[parameters.Parameters]) -> None:
-        """Runs an INSERT once for each set of values. The connection's ``append`` is far faster.
+        """Runs a write once for each set of values. The connection's ``append`` is far faster.
 
         Raises NotSupportedError for any other statement.
         """
-        if verb_of(sql) != "INSERT":
+        if verb_of(sql) not in ROW_VERBS:
             raise NotSupportedError(
                 Reason.UNSUPPORTED,
-                "executemany runs only INSERT; use execute for queries and append for documents",
+                "executemany runs only writes; use execute for queries and append for documents",
             )
         for values in params:
             self.execute(sql, values)

@@ -91,7 +91,7 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
     rows = tables.batches_of(documents)
     if rows is not None:
         for texts, types in tables.documents_of(rows):
-            yield from _batches_of_rows(texts, types)
+            yield from batches_of_rows(texts, types)
         return
     single = isinstance(documents, Mapping | str | bytes | TruncatedDocument)
     if single or is_record(documents) or not isinstance(documents, Iterable):
@@ -138,7 +138,7 @@ def message(target: Target, batch: Batch) -> log_pb2.AppendRequest:
     return log_pb2.AppendRequest(topic=target.collection, partition=partition, records=data)
 
 
-def _batches_of_rows(texts: pa.Array, types: str | None) -> Iterator[Batch]:
+def batches_of_rows(texts: pa.Array, types: str | None) -> Iterator[Batch]:
     """Splits an array of JSON rows into batches, with the same limits as :func:`batches`."""
     lengths = pc.binary_length(texts).to_numpy(zero_copy_only=False)
     ends = np.cumsum(lengths + len(types or ""), dtype=np.int64)

@@ -118,6 +118,10 @@ class CatalogClient(Protocol):
         self, request: catalog_pb2.RebuildRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RebuildResponse: ...
 
+    async def allow_deletions(
+        self, request: catalog_pb2.AllowDeletionsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.AllowDeletionsResponse: ...
+
     async def set_log_trimming(
         self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None
     ) -> catalog_pb2.SetLogTrimmingResponse: ...

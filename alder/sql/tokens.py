@@ -37,7 +37,8 @@ class Token:
         return self.text.upper() if self.kind is Kind.WORD else ""
 
 
-CHANGING_VERBS: Final = frozenset({"ALTER", "CANCEL", "COPY", "CREATE", "DROP", "INSERT"})
+ROW_VERBS: Final = frozenset({"INSERT", "UPDATE", "DELETE"})
+CHANGING_VERBS: Final = ROW_VERBS | {"ALTER", "CANCEL", "COPY", "CREATE", "DROP"}
 """The first words of the statements that have side effects."""
 _BLANK: Final = re.compile(r"(?:\s|--[^\n\r]*)+")
 _COMMENT_EDGE: Final = re.compile(r"/\*|\*/")

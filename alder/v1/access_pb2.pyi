@@ -27,12 +27,14 @@ class Quotas(_message.Message):
     def __init__(self, concurrent_queries: _Optional[int] = ..., query_time_s: _Optional[float] = ..., query_memory_bytes: _Optional[int] = ..., append_bytes_per_s: _Optional[int] = ...) -> None: ...
 
 class Role(_message.Message):
-    __slots__ = ("grants", "quotas")
+    __slots__ = ("grants", "quotas", "later_grants")
     GRANTS_FIELD_NUMBER: _ClassVar[int]
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    LATER_GRANTS_FIELD_NUMBER: _ClassVar[int]
     grants: _containers.RepeatedCompositeFieldContainer[Grant]
     quotas: Quotas
-    def __init__(self, grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
+    later_grants: _containers.RepeatedCompositeFieldContainer[Grant]
+    def __init__(self, grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., later_grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ...) -> None: ...
 
 class User(_message.Message):
     __slots__ = ("roles",)
@@ -176,13 +178,15 @@ class WhoAmIRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("user", "roles", "grants", "quotas")
+    __slots__ = ("user", "roles", "grants", "quotas", "later_grants")
     USER_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     GRANTS_FIELD_NUMBER: _ClassVar[int]
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    LATER_GRANTS_FIELD_NUMBER: _ClassVar[int]
     user: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     grants: _containers.RepeatedCompositeFieldContainer[Grant]
     quotas: Quotas
-    def __init__(self, user: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
+    later_grants: _containers.RepeatedCompositeFieldContainer[Grant]
+    def __init__(self, user: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., later_grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ...) -> None: ...

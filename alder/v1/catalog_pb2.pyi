@@ -202,7 +202,7 @@ class DeclaredColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -221,6 +221,7 @@ class Collection(_message.Message):
     LOG_TRIMMING_FIELD_NUMBER: _ClassVar[int]
     REMOVED_SOURCES_FIELD_NUMBER: _ClassVar[int]
     VERDICTS_FIELD_NUMBER: _ClassVar[int]
+    HAS_DELETIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -239,7 +240,8 @@ class Collection(_message.Message):
     log_trimming: LogTrimming
     removed_sources: _containers.RepeatedScalarFieldContainer[str]
     verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
+    has_deletions: bool
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("source", "partition", "offset", "checksum", "rejected")
@@ -442,6 +444,18 @@ class SetLogTrimmingRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., trimming: _Optional[_Union[LogTrimming, str]] = ...) -> None: ...
 
 class SetLogTrimmingResponse(_message.Message):
+    __slots__ = ("revision",)
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    def __init__(self, revision: _Optional[int] = ...) -> None: ...
+
+class AllowDeletionsRequest(_message.Message):
+    __slots__ = ("collection",)
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    collection: str
+    def __init__(self, collection: _Optional[str] = ...) -> None: ...
+
+class AllowDeletionsResponse(_message.Message):
     __slots__ = ("revision",)
     REVISION_FIELD_NUMBER: _ClassVar[int]
     revision: int

@@ -77,8 +77,11 @@ class Call:
         if rule.is_change and not rule.field and request.ByteSize() <= _REQUEST_BYTES_MAX:
             self._detail = text_format.MessageToString(request, as_one_line=True, as_utf8=True)
         name = getattr(request, rule.field)[:TEXT_CHARACTERS_MAX] if rule.field else ALL
+        # Later messages of a stream need not repeat the name, and it has no effect there.
+        for earlier in self.names if rule.field and not self.identity.node else ():
+            rule.check(self.identity, earlier, request)
         if not name and self.names:
-            return  # Later messages of a stream need not repeat the name.
+            return
         # Aggregators read the part after "@" as a version or an AS OF.
         name = name.partition("@")[0]
         if rule.field:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from alder.auth.model import ADMIN, Identity, Right
 from alder.catalog.definitions import unpinned
 from alder.common_errors import forbidden
+from alder.contract.row_deletions import MARKER
 from alder.v1 import catalog_pb2, cluster_pb2, log_pb2
 from alder_server.guard import visible
 
@@ -43,6 +44,13 @@ def _needs(*rights: Right) -> Check:
             caller.require(right, name)
 
     return check
+
+
+def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None:
+    caller.require(APPEND, name)
+    # The log accepts only uncompressed records, so a deletion record can't hide its marker.
+    if MARKER in request.records:
+        caller.require(Right.DELETE, name)
 
 
 def _offsets(caller: Identity, name: str, request: log_pb2.OffsetsRequest) -> None:
@@ -134,7 +142,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Query.ListQuarantine": Rule(_RECORDS, "collection"),
     "Query.RedriveQuarantine": Rule(_RECORDS, "collection", is_change=True),
     "Query.DropQuarantined": Rule(_needs(OPERATE), "collection", is_change=True),
-    "Log.Append": Rule(_needs(APPEND), "topic"),
+    "Log.Append": Rule(_append, "topic"),
     "Log.Producer": Rule(_needs(APPEND), "topic"),
     "Log.Offsets": Rule(_offsets, "topic"),
     "Log.Read": Rule(_RECORDS, "topic"),
@@ -148,6 +156,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.Accelerate": Rule(_needs(DEFINE), "name", is_change=True),
     "Catalog.Rebuild": Rule(_rebuild, "name", is_change=True, trim=visible.collection),
     "Catalog.NewGeneration": Rule(_needs(OPERATE), "collection", is_change=True),
+    "Catalog.AllowDeletions": Rule(_needs(Right.DELETE), "collection", is_change=True),
     "Catalog.SetLogTrimming": Rule(_needs(OPERATE), "collection", is_change=True),
     "Catalog.ChangeSources": Rule(
         _change_sources, "collection", is_change=True, trim=visible.collection

@@ -130,7 +130,7 @@ class ShardComparison:
         period. In that case, the newest row determines which rows have expired, and the sample may
         not include that row.
         """
-        sampled = bool(self.coverage.sampled) and not self.collection.keyed
+        sampled = bool(self.coverage.sampled) and not self.coverage.whole
         return self.coverage.deaths and not (sampled and self.collection.settings.retain_us)
 
     async def _digests(

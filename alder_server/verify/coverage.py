@@ -2,7 +2,8 @@
 
 In a collection without a key, rows don't depend on each other, so a sample is a set of offset
 ranges. In a collection with a key, a row may replace any earlier row. For such a collection, a
-sample is a set of shards, and each of these shards is rebuilt from the whole log.
+sample is a set of shards, and each of these shards is rebuilt from the whole log. The same
+applies after a DELETE.
 
 If the log no longer has its oldest records, the rows from those records can't be checked. In a
 collection with a key, it is then also unknown which row should be the latest for each key.
@@ -58,7 +59,7 @@ def coverage_of(
     shards = tuple(wanted.shards or sorted(shard.shard for shard in collection.shards))
     whole = not refusals and not expired.offsets
     coverage = Coverage(at, shards, tuple(left), whole, True, tuple(refusals))
-    if refusals and collection.keyed:
+    if refusals and (collection.keyed or collection.has_deletions):
         coverage = _without_beginning(coverage, collection)
     fraction = wanted.fraction
     if fraction is None:
@@ -108,7 +109,7 @@ def _without_beginning(coverage: Coverage, collection: Collection) -> Coverage:
 
 
 def _sampled(coverage: Coverage, collection: Collection, fraction: float, rng: Random) -> Coverage:
-    if collection.keyed:
+    if collection.keyed or collection.has_deletions:
         count = max(1, round(fraction * len(coverage.shards)))
         if count == len(coverage.shards):
             return coverage

@@ -10,7 +10,13 @@ from collections.abc import Iterable, Sized
 from typing import Final
 
 from alder.auth import tokens
-from alder.auth.access_list import NAME_CHARACTERS_MAX, grant_messages, grants_from, is_name
+from alder.auth.access_list import (
+    NAME_CHARACTERS_MAX,
+    grants_from,
+    grants_of,
+    is_name,
+    set_grants,
+)
 from alder.auth.model import ADMIN, Grant, Right
 from alder.auth.quotas import check_quota
 from alder.catalog.periods import PERIOD_US_MAX
@@ -74,7 +80,7 @@ def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> No
             user.roles[:] = [role for role in user.roles if role != name]
         return
     _check_count([*request.granted, *request.revoked], EACH_MAX, "grants in one call")
-    grants = {*grants_from(access.roles[name].grants), *_checked_grants(request.granted)}
+    grants = {*grants_of(access.roles[name]), *_checked_grants(request.granted)}
     for one in _checked_grants(request.revoked):
         if one not in grants:
             raise invalid(
@@ -83,8 +89,7 @@ def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> No
             )
         grants.remove(one)
     changed = access.roles[name]
-    del changed.grants[:]
-    changed.grants.extend(grant_messages(grants))
+    set_grants(changed, grants)
     for quota, value in request.quotas.ListFields():
         check_quota(quota.name, value)
         setattr(changed.quotas, quota.name, value)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from copy import deepcopy
 
 from alder.auth import tokens
-from alder.auth.access_list import AccessList, grant_messages
+from alder.auth.access_list import AccessList, set_grants
 from alder.auth.model import ADMIN, EVERY_GRANT
 from alder.catalog.model import Snapshot
 from alder.rpc.caller import IDENTITY
@@ -74,7 +74,7 @@ class Access:
         shown.ClearField("salt_seed")
         for token in shown.tokens.values():
             token.ClearField("hashes")
-        shown.roles[ADMIN].grants.extend(grant_messages(EVERY_GRANT))
+        set_grants(shown.roles[ADMIN], EVERY_GRANT)
         return shown
 
     async def who_am_i(
@@ -82,10 +82,11 @@ class Access:
     ) -> access_pb2.WhoAmIResponse:
         """Returns the authenticated caller's name, roles, grants and quotas."""
         caller = IDENTITY.get()
-        grants = grant_messages(EVERY_GRANT if caller.node else caller.grants)
-        return access_pb2.WhoAmIResponse(
-            user=caller.user, roles=caller.roles, grants=grants, quotas=caller.quotas.to_proto()
+        response = access_pb2.WhoAmIResponse(
+            user=caller.user, roles=caller.roles, quotas=caller.quotas.to_proto()
         )
+        set_grants(response, EVERY_GRANT if caller.node else caller.grants)
+        return response
 
     async def _change(self, edit: Callable[[access_pb2.AccessList], None]) -> Snapshot:
         def decide(state: CatalogState) -> Sequence[Change]:

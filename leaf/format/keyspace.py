@@ -64,6 +64,8 @@ The key is kept until it is known how far the replica had read before the loss.
 """
 STREAM_PREFIX: Final = b"stream:"
 TOMBSTONE_PREFIX: Final = b"tomb:"
+DELETION_PREFIX: Final = b"deletion:"
+"""Deletion records whose rows the shard has not reached yet, as they are in the log."""
 SETTLED_PREFIX: Final = b"settled:"
 """The key prefix of quarantined records that a user has dropped or redriven.
 
@@ -156,6 +158,17 @@ def number_of(key: bytes) -> int:
 def stream_key(stream: int) -> bytes:
     """The store key under which a shard keeps its progress in one source partition."""
     return STREAM_PREFIX + _U32.pack(stream)
+
+
+def deletion_key(partition: int, offset: int) -> bytes:
+    """The key of a pending deletion, from the location of its record in the log."""
+    return DELETION_PREFIX + _U64.pack(partition) + _U64.pack(offset)
+
+
+def deletion_location(key: bytes) -> tuple[int, int]:
+    """The inverse of :func:`deletion_key`."""
+    (partition,), (offset,) = _U64.iter_unpack(key.removeprefix(DELETION_PREFIX))
+    return partition, offset
 
 
 def tombstone_key(number: int) -> bytes:

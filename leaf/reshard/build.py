@@ -26,6 +26,7 @@ from alder.runtime.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord
 from leaf.reshard.clock import step_starts
+from leaf.reshard.deletions import copy_pending, copy_tombstones
 from leaf.reshard.keys import KeyCopier
 from leaf.reshard.parent import Child, Parent, too_far_apart
 from leaf.reshard.quarantine import copy_quarantine, copy_redriven
@@ -119,6 +120,9 @@ def _copy(parents: Sequence[Parent], keyed: bool, finder: SlotFinder, writer: Ch
         rows = copy_rows(parent, finder, writer)
         if keyed:
             KeyCopier(parent, writer).copy(rows)
+        else:
+            copy_tombstones(parent, writer, rows)
+        copy_pending(parent, writer)
 
 
 def _meta(

@@ -137,7 +137,11 @@ def with_fields_of(schema: Schema, push: PushHeader, rows: PushedRows, overflow:
 
 
 def parse_rows(
-    data: bytes | memoryview, push: PushHeader, keyed: bool, rows_max: int, ordinal_bits: int = 0
+    data: bytes | memoryview | pa.Table | None,
+    push: PushHeader,
+    keyed: bool,
+    rows_max: int,
+    ordinal_bits: int = 0,
 ) -> PushedRows | None:
     """Parses and validates the rows of a push; None if the push has no rows.
 
@@ -149,7 +153,7 @@ def parse_rows(
     """
     if not data:
         return None
-    table = from_bytes(data)
+    table = data if isinstance(data, pa.Table) else from_bytes(data)
     if table.num_rows == 0:
         return None
     if table.num_rows > rows_max:

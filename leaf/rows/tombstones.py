@@ -19,6 +19,8 @@ from leaf.rows.row_ids import RowIds, streams_of
 Mask = NDArray[np.bool_]
 BY_TRUNCATION: Final = -(1 << 63)
 """Replaces the log time in the tombstones of a truncation (:mod:`leaf.rows.truncations`)."""
+BY_DELETION: Final = BY_TRUNCATION + 1
+"""The same for a deletion record (:mod:`alder.contract.row_deletions`)."""
 
 
 class TombstoneBlock:
@@ -57,8 +59,8 @@ class TombstoneBlock:
 
     @property
     def by_key(self) -> Mask:
-        """A mask of the tombstones that link two versions of a key, unlike those of truncations."""
-        mask: Mask = self.times != BY_TRUNCATION
+        """A mask of the tombstones that link two versions of a key."""
+        mask: Mask = self.times > BY_DELETION
         return mask
 
     @cached_property

@@ -20,7 +20,7 @@ from alder.contract.change_events import TRUNCATE
 from leaf.rows.key_map import NUMBER, ROW_ID, TIME_US, UNNUMBERED, Versions
 from leaf.rows.pushed_rows import PushedRows, times_of
 from leaf.rows.row_ids import PLACE_BITS, RowIds, streams_of
-from leaf.rows.tombstones import BY_TRUNCATION, Mask, TombstoneBlock, is_member
+from leaf.rows.tombstones import BY_DELETION, BY_TRUNCATION, Mask, TombstoneBlock, is_member
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +63,7 @@ def truncated(
     dead_since = np.full(len(row_ids), np.iinfo(np.int64).max)
     for block in tombstones:
         mine = (streams_of(block.deleted_by) == stream) & is_member(block.deleted, row_ids)
+        mine &= block.times != BY_DELETION  # These may be added before or after this truncation.
         places = np.searchsorted(row_ids, block.deleted[mine])
         np.minimum.at(dead_since, places, block.deleted_by[mine])
     # Such a row has inherited its key's number, which may be from before the truncation.

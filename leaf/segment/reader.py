@@ -10,6 +10,7 @@ from typing import Final
 
 import numpy as np
 import pyarrow as pa
+import xxhash
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
@@ -26,6 +27,7 @@ from leaf.indexes.row_sets import RowSet, no_rows, of_numbers
 from leaf.indexes.terms import term_offsets
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import first_row_ids
+from leaf.rows.tombstones import is_member
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
 from leaf.segment.columns import ColumnPages
 from leaf.segment.documents import DOCUMENTS, DocumentReader
@@ -75,6 +77,7 @@ class Segment:
         )
         self._documents = DocumentReader(blocks, self._pages, self._meta)
         self._indexes: dict[str, Sequence[ColumnIndex]] = {}
+        self._last_mask = 0, np.empty(0, np.uint8)
         self._bounds: dict[str, Zone] = {}
         self._spellings: dict[str, Spellings] = {}
         self._members: dict[str, SegmentMembers] = {}
@@ -179,6 +182,23 @@ class Segment:
     def zones(self, column: str) -> Sequence[Zone]:
         """The zone map entries of a column: one for each array chunk of the whole column."""
         return self._meta.columns[column].zones
+
+    def in_range(self, row_ids: Rows) -> Rows:
+        """Those of these sorted ids that lie in the segment's range of their partition."""
+        begins = row_ids.searchsorted(self.first_row_ids)
+        ends = row_ids.searchsorted(self.last_row_ids, "right")
+        return np.concatenate([row_ids[begin:end] for begin, end in zip(begins, ends, strict=True)])
+
+    def without(self, row_ids: Rows) -> NDArray[np.bool_]:
+        """A mask of the rows whose id is not among these sorted ids.
+
+        The last mask is kept as bits, because queries far outnumber deletions.
+        """
+        key, (known, bits) = xxhash.xxh3_128_intdigest(row_ids.data), self._last_mask
+        if key != known:
+            bits = np.packbits(~is_member(self.row_ids(), row_ids))
+            self._last_mask = key, bits
+        return np.unpackbits(bits, count=self.rows).view(np.bool_)
 
     def bounds(self, column: str) -> Zone:
         """The row count, null count, minimum and maximum of a whole column."""

@@ -9,7 +9,7 @@ and never see a partly applied push. A failed commit leaves the view unchanged.
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +35,7 @@ from leaf.shard.digest_history import DigestHistory
 from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.recovery import open_replica
 from leaf.shard.redrive import check_redrive
+from leaf.shard.row_deletions import Deletions, split_deletions, stored_pending, with_deletions
 from leaf.shard.scrub import Scrub
 from leaf.shard.seal import SealPlan, published, remove_tail
 from leaf.shard.settling import Settling
@@ -176,12 +177,13 @@ class Shard:
             early = decide(self._acceptance, push)
         if not early.accepted:
             return early
-        parsed = self._parsed(rows, push)
+        table, deletions = split_deletions(rows, push)
+        parsed = self._parsed(table, push)
         quarantined = parse_quarantine(quarantine, push)
         with self._replica.lock:
             decision = decide(self._acceptance, push)
             if decision.accepted:
-                self._apply_accepted(push, parsed, quarantined, overflow)
+                self._apply_accepted(push, parsed, deletions, quarantined, overflow)
         return decision
 
     def sync(self) -> None:
@@ -372,7 +374,12 @@ class Shard:
             self._replica.store.close()
 
     def _apply_accepted(
-        self, push: PushHeader, parsed: PushedRows | None, quarantined: pa.Table, overflow: bool
+        self,
+        push: PushHeader,
+        parsed: PushedRows | None,
+        deletions: Deletions,
+        quarantined: pa.Table,
+        overflow: bool,
     ) -> None:
         stream, record = self._writer.stream_after(push, self._collection.ordinal_bits)
         state = applied(self._acceptance, push)
@@ -383,7 +390,7 @@ class Shard:
             positions=state.positions,
             leader_epochs=state.leader_epochs,
         )
-        if parsed is None and not quarantined.num_rows and not push.first_seen:
+        if parsed is None and not (quarantined.num_rows or push.first_seen or deletions):
             self._writer.note_moved(stream)
         else:
             lookup = self._lookup if self.keyed else None
@@ -394,15 +401,25 @@ class Shard:
             if self._collection.envelope:
                 records, store = self._writer.records, self._replica.store
                 write_set = with_truncations(write_set, rows, truncations, records, view, store)
+            pending = self._pending
+            if pending or deletions:
+                write_set, pending = with_deletions(write_set, pending, deletions, view)
             write_set = self._tail.mapped(write_set)
             self._writer.write(write_set)
+            self._pending = pending
             record, view = write_set.record, self._with_rows(write_set)
         self._writer.set_record(stream, record)
         self.digests.note_push(push, view.counters.digest)
         self._acceptance, self._replica.view = state, view
 
-    def _parsed(self, rows: bytes | memoryview, push: PushHeader) -> PushedRows | None:
+    def _parsed(
+        self, rows: bytes | memoryview | pa.Table | None, push: PushHeader
+    ) -> PushedRows | None:
         return parse_rows(rows, push, self.keyed, PUSH_ROWS_MAX, self._collection.ordinal_bits)
+
+    @cached_property
+    def _pending(self) -> Deletions:
+        return stored_pending(self._replica.store)
 
     @property
     def _settling(self) -> Settling:

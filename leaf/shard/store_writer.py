@@ -84,6 +84,7 @@ class StoreWriter:
         write = write_set.write(before)
         # Where rows can be deleted, a deletion must not reach the store before the deleted row.
         rows_stay = not self._keyed and not write_set.view.log_time.step_us
+        rows_stay = rows_stay and not (write_set.tombstones or write_set.pending)
         if rows_stay and not self._replica.failing and self.deferred.defers(write):
             self.deferred.add(write)
             return

@@ -57,14 +57,8 @@ def with_truncations(
         old = old[np.isin(streams_of(old[:, ROW_ID]), streams) & are_stored(before, old[:, ROW_ID])]
         every = _distinct([old, new])
         blocks.append(truncated(every, stream, pushed, [*stored, *blocks], unnumbered))
-    block, view = TombstoneBlock.merged(blocks), write_set.view
-    counters = replace(view.counters, tombstone_next=before.counters.tombstone_next + bool(block))
-    return replace(
-        write_set,
-        record=replace(write_set.record, truncations=(*write_set.record.truncations, *pushed)),
-        view=replace(view, tombstones=before.tombstones.added(block), counters=counters),
-        tombstones=block,
-    )
+    record = replace(write_set.record, truncations=(*write_set.record.truncations, *pushed))
+    return replace(write_set.with_tombstones(blocks[1:], before), record=record)
 
 
 def may_be_truncated(records: Sequence[StreamRecord], stream: int, rows: PushedRows) -> Mask:

@@ -74,6 +74,7 @@ class WriteSet:
     its live tail. The mapping ``keys`` contains the new key map entries, which identify the latest
     row for each key. The mapping ``living`` contains the documents that result from applying the
     pushed patches. ``file`` is the file from which the rows of a large block are mapped.
+    ``pending`` has the pending deletions to store, or None for those to remove.
     """
 
     stream: int
@@ -85,6 +86,16 @@ class WriteSet:
     keys: Mapping[bytes, bytes] = field(default_factory=dict)
     living: Mapping[bytes, bytes] = field(default_factory=dict)
     file: MappedRows | None = None
+    pending: Mapping[bytes, bytes | None] = field(default_factory=dict)
+
+    def with_tombstones(self, blocks: Sequence[TombstoneBlock], before: ShardView) -> "WriteSet":
+        """Adds more tombstones. ``before`` is the shard's snapshot before the push."""
+        if not any(blocks):
+            return self
+        block = TombstoneBlock.merged([*filter(None, [self.tombstones, *blocks])])
+        counters = replace(self.view.counters, tombstone_next=before.counters.tombstone_next + 1)
+        view = replace(self.view, tombstones=before.tombstones.added(block), counters=counters)
+        return replace(self, view=view, tombstones=block)
 
     def write(self, before: ShardView) -> PushWrite:
         """Returns the changes that do not concern primary keys.
@@ -103,6 +114,11 @@ class WriteSet:
         self.write(before).put(batch)
         batch.put_all(keyspace.KEYS, self.keys)
         batch.put_all(keyspace.LIVING, self.living)
+        for key, value in self.pending.items():
+            if value is None:
+                batch.delete(keyspace.META, key)
+            else:
+                batch.put(keyspace.META, key, value)
         number = before.counters.tombstone_next
         if self.view.counters.tombstone_next != number and self.tombstones is not None:
             batch.put(

@@ -6,7 +6,7 @@ lacks. So the tables of all shards can be concatenated without copying.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -151,6 +151,10 @@ def select_alive(part: MemtableChunk | Segment, at: Horizon) -> SelectedRows:
     """
     if _all_alive([part], at):
         return SelectedRows(part, None)
+    if isinstance(part, Segment) and _all_alive([part], replace(at, dead=at.dead[:0])):
+        dead = part.in_range(at.dead)
+        is_whole = not len(dead) or (kept := part.without(dead)).all()
+        return SelectedRows(part, None if is_whole else np.flatnonzero(kept))
     if at.oldest_us is not None and part.time_high_us < at.oldest_us:
         return SelectedRows(part, np.empty(0, dtype=np.int64))
     mask = alive(part.row_ids(), at)

@@ -2,11 +2,12 @@
 
 from collections.abc import Iterable
 
-from alder.catalog.model import Collection
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.paths import RECORD_FIELDS
 from alder.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
+from tailer.rows.row_deletions import DeletingBuilder
 from tailer.rows.rules import rules_of
 from tailer.rows.transformed import TransformingBuilder
 from tailer.settings import TailerSettings
@@ -44,7 +45,7 @@ def builder_of(
     decoder = JsonDecoder(settings.decode, known, distinct_paths=distinct_paths)
     rows = RowBuilder(spec, settings, decoder)
     if not kept.transform_sql:
-        return rows
+        return _of_source(source, rows)
     transformation = Transformation(
         kept.transform_sql,
         kept.ordinal_bits,
@@ -54,4 +55,12 @@ def builder_of(
     )
     numbered = kept.ordinal_bits > 0
     checker = JsonDecoder(settings.decode, distinct_paths=distinct_paths)
-    return TransformingBuilder(source, partition, transformation, settings, checker, rows, numbered)
+    return _of_source(
+        source,
+        TransformingBuilder(source, partition, transformation, settings, checker, rows, numbered),
+    )
+
+
+def _of_source(source: str, builder: Builder) -> Builder:
+    """Only the log can delete rows, because no privileges apply to files and topics."""
+    return DeletingBuilder(builder) if source == LOG_SOURCE else builder

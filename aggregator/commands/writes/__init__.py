@@ -1,1 +1,1 @@
-"""Statements that create, fill, rename and drop collections, and that export results."""
+"""Statements that create, fill, change, rename and drop collections, and that export results."""

@@ -2,10 +2,12 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from functools import cache
+from typing import Final, NamedTuple
 
+import duckdb
 import pyarrow as pa
 
 from aggregator.commands.model import Answer, Columns, Server
@@ -17,14 +19,26 @@ from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector, vectors_text
 from alder.client import documents
-from alder.client.conversion import json_type
+from alder.client.conversion import json_type, tables
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
-from alder.v1 import log_pb2, query_pb2
+from alder.runtime import duckdb_engine
+from alder.v1 import catalog_pb2, log_pb2, query_pb2
 
 WRITTEN: Final[Columns] = [("rows", "BIGINT"), ("position", "VARCHAR")]
 _WAIT_SHARE: Final = 0.8
 """How much of its remaining time a statement waits for its rows to become visible."""
+
+
+class Part(NamedTuple):
+    """One message for the log, and how many rows it writes or deletes.
+
+    Without a partition, it follows the previous part, so that the rows stay in order.
+    """
+
+    partition: int | None
+    records: bytes
+    rows: int
 
 
 async def converted(
@@ -51,34 +65,76 @@ def with_json_types(rows: pa.Table) -> pa.Table:
 
 
 async def append_rows(run: Run, server: Server, collection: Collection, rows: pa.Table) -> Answer:
-    """Appends a document for each row, to one partition so that they stay in order."""
+    """Appends a document for each row."""
     if rows.column_names == ["_doc"]:
         texts = (text for chunk in rows[0].drop_null().chunks for text in chunk.to_pylist())
         batches = documents.batches(texts)
     else:
-        _check_required(collection, rows)
-        batches = documents.batches(rows)
-    target, position, stored = documents.Target(collection.name, None), PositionVector(), 0
+        check_required(collection, rows)
+        batches = (one for pair in as_documents(rows) for one in documents.batches_of_rows(*pair))
+    target = documents.Target(collection.name, None)
+    parts = (
+        Part(None, documents.message(target, whole(one)).records, len(one.values))
+        for one in batches
+    )
+    return await append_parts(run, server, collection, parts, rows.num_rows)
+
+
+def as_documents(rows: pa.Table) -> Iterator[tuple[pa.Array, str | None]]:
+    """Yields the JSON of the rows in batches, each with the types that it does not show."""
     try:
-        while batch := await asyncio.to_thread(next, batches, None):
-            if any(batch.original_sizes):
-                raise over_limit(f"a row has more than {documents.DOCUMENT_BYTES_MAX >> 20} MiB")
-            token = (await append(run, server, documents.message(target, batch))).token
-            target = replace(target, partition=token.positions[0].partition)
-            position, stored = PositionVector.from_proto(token), stored + len(batch.values)
+        yield from tables.documents_of(tables.batches_of(rows) or (), _database())
+    except AlderError:
+        _database.cache_clear()  # After an internal error, DuckDB refuses all further queries.
+        raise
+
+
+@cache
+def _database() -> duckdb.DuckDBPyConnection:
+    return duckdb_engine.connect()
+
+
+def whole(batch: documents.Batch) -> documents.Batch:
+    """Raises AlderError(LIMIT) for a batch with a document that was cut off."""
+    if any(batch.original_sizes):
+        raise over_limit(f"a row has more than {documents.DOCUMENT_BYTES_MAX >> 20} MiB")
+    return batch
+
+
+async def allow_deletions(run: Run, server: Server, collection: Collection) -> None:
+    """Prepares a collection for its first deletion record."""
+    if not collection.has_deletions:
+        request = catalog_pb2.AllowDeletionsRequest(collection=collection.name)
+        await server.catalog.allow_deletions(request, timeout_s=server.queries.left_s(run))
+
+
+async def append_parts(
+    run: Run, server: Server, collection: Collection, parts: Iterator[Part], total: int
+) -> Answer:
+    """Makes the parts on a thread and appends them. ``total`` is the number of all their rows."""
+    partition, position, stored = -1, PositionVector(), 0
+    try:
+        while part := await asyncio.to_thread(next, parts, None):
+            partition = partition if part.partition is None else part.partition
+            request = log_pb2.AppendRequest(
+                topic=collection.name, partition=partition, records=part.records
+            )
+            token = (await append(run, server, request)).token
+            partition, stored = token.positions[0].partition, stored + part.rows
+            position = position.merged(PositionVector.from_proto(token))
     except AlderError as error:
         if not stored and error.reason not in {Reason.UNAVAILABLE, Reason.DEADLINE}:
             raise
         raise AlderError(
             error.reason,
-            f"{error.message}; at least {stored} of {rows.num_rows} rows were stored, so check "
+            f"{error.message}; at least {stored} of {total} rows were written, so check "
             "before you repeat the statement",
             rows_stored=str(stored),
         ) from error
     return await written(run, server, collection.name, stored, position)
 
 
-def _check_required(collection: Collection, rows: pa.Table) -> None:
+def check_required(collection: Collection, rows: pa.Table, are_whole: bool = True) -> None:
     """Refuses rows that would only go to quarantine, or that break a NOT NULL."""
     settings = collection.settings
     required = [one.name for one in settings.columns if one.required]
@@ -86,7 +142,7 @@ def _check_required(collection: Collection, rows: pa.Table) -> None:
         paths = collection.key_path, settings.version_path
         required += [one for one in paths if one.isidentifier() and one[0] != "_"]
     for name in required if rows.num_rows else ():
-        if name not in rows.column_names or rows[name].null_count:
+        if rows[name].null_count if name in rows.column_names else are_whole:
             raise invalid(f"every row of {collection.name} needs a value for {name}")
 
 

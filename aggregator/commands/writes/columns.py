@@ -63,6 +63,19 @@ def rows_of(query: tree.Node) -> list[list[tree.Node]]:
     return rows
 
 
+def parameter_types(
+    rows: Sequence[Sequence[tree.Node]], listed: Sequence[str], known: Mapping[str, str]
+) -> dict[str, str]:
+    """The type of the field for each of these values that is a parameter."""
+    names = target_names(listed, known, len(rows[0])) if rows else []
+    return {
+        node["identifier"]: known[name].replace(ANY_NUMBER, "DECIMAL")
+        for row in rows
+        for node, name in zip(row, names, strict=True)
+        if node["class"] == "PARAMETER" and name in known
+    }
+
+
 def with_floats(query: tree.Node, types: Sequence[str]) -> tree.Node:
     """Reads the fractions of a VALUES list as floats, unless their field has another type.
 

@@ -37,7 +37,7 @@ class Insert:
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and the position after them."""
         collection = await server.queries.collection(self.name)
-        known = await _field_types(run, server, collection)
+        known = await field_types(run, server, collection)
         try:
             query = (await server.queries.statement(self.sql)).statement.node
         except AlderError as error:
@@ -56,15 +56,9 @@ class Insert:
 
     async def parameter_types(self, run: Run, server: Server) -> dict[str, str]:
         """The type of the field for each parameter that is a whole value of a VALUES list."""
-        known = await _field_types(run, server, await server.queries.collection(self.name))
+        known = await field_types(run, server, await server.queries.collection(self.name))
         values = columns.rows_of((await server.queries.statement(self.sql)).statement.node)
-        names = columns.target_names(self.listed, known, len(values[0])) if values else []
-        return {
-            node["identifier"]: known[name].replace(columns.ANY_NUMBER, "DECIMAL")
-            for row in values
-            for node, name in zip(row, names, strict=True)
-            if node["class"] == "PARAMETER" and name in known
-        }
+        return columns.parameter_types(values, self.listed, known)
 
 
 async def source_rows(run: Run, server: Server, sql: str) -> Answer:
@@ -75,7 +69,7 @@ async def source_rows(run: Run, server: Server, sql: str) -> Answer:
     return Answer.of_query(await server.queries.answer(run))
 
 
-async def _field_types(run: Run, server: Server, collection: Collection) -> dict[str, str]:
+async def field_types(run: Run, server: Server, collection: Collection) -> dict[str, str]:
     """The declared columns, then the other top-level fields, with the types that they keep."""
     settings = collection.settings
     known = {one.name: columns.plain_type(one.sql_type) for one in settings.columns}

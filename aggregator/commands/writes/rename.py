@@ -11,7 +11,7 @@ from typing import ClassVar, Final
 from aggregator.commands.definitions import Creation
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import plain_name, reader_after
-from aggregator.commands.writes.appending import WRITTEN, append, written
+from aggregator.commands.writes.appending import WRITTEN, allow_deletions, append, written
 from aggregator.commands.writes.create import new_collection
 from aggregator.commands.writes.drop import Drop
 from aggregator.execution.model import Run
@@ -83,7 +83,9 @@ class Rename:
             log_partitions=len(ends),
             settings=old.settings.to_proto(),
         )
-        async with new_collection(run, server, request):
+        async with new_collection(run, server, request) as new:
+            if old.has_deletions:
+                await allow_deletions(run, server, new)
             position = PositionVector()
             for partition, end in ends.items():
                 position = position.merged(await self._copy_partition(run, server, partition, end))

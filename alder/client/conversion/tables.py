@@ -84,12 +84,14 @@ def _is(value: object, module: str, name: str) -> bool:
     return kind is not None and isinstance(value, kind)
 
 
-def documents_of(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[pa.Array, str | None]]:
+def documents_of(
+    batches: Iterable[pa.RecordBatch], database: Any = None
+) -> Iterator[tuple[pa.Array, str | None]]:
     """Converts batches of rows to JSON documents.
 
     Yields pairs. The first item is an Arrow binary array with one document per row. The second item
     declares the column types that JSON can't express, such as dates. Raises DataError for a value
-    that JSON can't hold.
+    that JSON can't hold. ``database`` is a DuckDB connection, which saves opening one.
     """
     # Most programs that import this module never need DuckDB, which takes long to import.
     import duckdb
@@ -97,7 +99,7 @@ def documents_of(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[pa.Array, 
     from alder.runtime import duckdb_engine
 
     try:
-        with duckdb_engine.client_connection() as engine:
+        with database.cursor() if database else duckdb_engine.client_connection() as engine:
             for batch in batches:
                 columns = [
                     _writable(name, column)

@@ -1,4 +1,4 @@
-"""CREATE TABLE, INSERT, RENAME, DROP and exports, on every port of a server that needs a login."""
+"""Statements that write and export, on every port of a server that needs a login."""
 
 import asyncio
 import io
@@ -12,6 +12,8 @@ from decimal import Decimal
 from pathlib import Path
 
 import asyncpg
+import grpc
+import numpy
 import pytest
 import sqlalchemy as sa
 from bucket import Bucket
@@ -20,11 +22,15 @@ from obstore.store import S3Store
 from postgres_client import connected, fails_with, real_postgres
 from psycopg.types.json import Jsonb
 from pyarrow import parquet
+from waiting import eventually
 
 import alder
-from aggregator.commands.writes import rename
+from aggregator.commands.writes import delete, rename
 from alder.catalog.model import CollectionSettings, DeclaredColumn
 from alder.client.channel import _only_reads
+from alder.contract import log_records
+from alder.contract.row_deletions import RowDeletion
+from alder.v1.log_pb2 import AppendRequest
 from alder.v1.query_pb2 import ExecuteRequest
 from alder_server.serve.standalone import StandaloneSettings
 
@@ -93,6 +99,8 @@ def test_writes_give_the_rows_and_tags_of_postgres(pg):
         (f"INSERT INTO t VALUES ({', '.join(['%s'] * 11)})", [*ROW[:-2], Jsonb(ROW[-2]), ROW[-1]]),
         ("INSERT INTO t (id, ts, j, p) (SELECT id + 10, d, j, p / 3 FROM t WHERE id > 3)", None),
         ("INSERT INTO t SELECT * FROM t WHERE false", None),
+        ("UPDATE t SET f = id / 2, raw = raw, tags = '{x}' WHERE j -> 'k' = '1' OR id < %s", [2]),
+        ("DELETE FROM public.T x WHERE x.id / 2 = 1", None),
         ("CREATE TABLE u AS (SELECT *, id / 2 AS half FROM t)", None),
         ("CREATE TABLE IF NOT EXISTS u (other int)", None),
         ("ALTER TABLE u RENAME TO Renamed", None),
@@ -214,7 +222,7 @@ def test_a_large_insert_that_fails_says_what_it_stored(pg):
     rows = (
         "SELECT CASE WHEN g < 90000 THEN g ELSE 'inf'::float END FROM generate_series(1, 90000) g"
     )
-    with fails_with("42804", r"at least [1-9]\d+ of 90000 rows were stored"):
+    with fails_with("42804", r"at least [1-9]\d+ of 90000 rows were written"):
         pg.execute(f"INSERT INTO t {rows}")
     with fails_with("0A000"):
         pg.execute("ROLLBACK")
@@ -370,3 +378,110 @@ def test_export_to_a_bucket(tmp_path, s3_server, monkeypatch):
             connection.execute(sql)
     data = S3Store(bucket.name).get("out/a.parquet").bytes()
     assert parquet.read_table(io.BytesIO(data))[0].to_pylist() == list(range(300_000))
+
+
+@pytest.mark.quick
+def test_deleted_rows_stay_in_the_history(ask):
+    [(_, before)] = ask("CREATE TABLE t WITH (partitions = 1) AS SELECT range AS n FROM range(3)")
+    [(rows, after)] = ask("DELETE FROM t WHERE n = ?", [1])
+    assert (rows, ask(f"SELECT count(*) FROM t AS OF POSITION '{before}'")) == (1, [(3,)])
+    changes = ask(f"DIFF (FROM t) BETWEEN POSITION '{before}' AND '{after}'")
+    assert changes == [(1, "removed", ["log/0/3"])]
+    ask("ALTER TABLE t RENAME TO u")
+    assert ask("FROM u ORDER BY n") == [(0,), (2,)]
+
+
+@pytest.mark.quick
+def test_update_keeps_the_rest_of_a_document(ask):
+    text = '{"n":%d,"exact":0.10000000000000000000001,"o":{"big":123456789012345678901234}}'
+    ask("CREATE COLLECTION t")
+    ask("INSERT INTO t (_doc) VALUES (?)", [text % 1])
+    ask("UPDATE t SET n = n + ? WHERE n = ?", [4, 1])
+    assert ask("SELECT _doc::VARCHAR FROM t") == [(text % 5,)]
+    ask("CREATE TABLE m WITH (key = 'id', merge = true) AS SELECT 1 id, 2 n, {'a': 1} o")
+    ask("UPDATE m SET o = {'b': 2}")
+    assert ask("SELECT n, o.a, o.b FROM m") == [(2, None, 2)]
+    ask("DELETE FROM m")
+    ask("INSERT INTO m (id) VALUES (1)")
+    assert ask("SELECT id, n FROM m") == [(1, None)]
+
+
+def test_changes_of_more_rows_than_fit_one_message(ask):
+    ask("CREATE TABLE t AS SELECT range AS n FROM range(120000)")
+    assert ask("UPDATE t SET n = -n WHERE n % 4 = 1")[0][0] == 30_000
+    assert ask("DELETE FROM t WHERE n >= 0")[0][0] == 90_000
+    assert ask("SELECT count(*), sum(n) FROM t") == [(30_000, -sum(range(1, 120_000, 4)))]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("options", "sql", "rows"),
+    [
+        ("", "DELETE FROM t", [(1, 2, "other")]),
+        ("", "UPDATE t SET s = 'new'", [(1, 1, "new")]),
+        (", version = 'v'", "UPDATE t SET s = 'new'", [(1, 2, "other")]),
+        (", merge = true", "UPDATE t SET s = 'new'", [(1, 2, "new")]),
+        (", merge = true", "DELETE FROM t", []),
+    ],
+)
+def test_a_key_that_changes_in_between(ask, monkeypatch, options, sql, rows):
+    async def source_rows(*arguments, real=delete.source_rows):
+        found = await real(*arguments)
+        await asyncio.to_thread(ask, "INSERT INTO t VALUES (1, 2, 'other')")
+        return found
+
+    ask(f"CREATE TABLE t WITH (key = 'id'{options}) AS SELECT 1 AS id, 1 AS v, 'old' AS s")
+    monkeypatch.setattr(delete, "source_rows", source_rows)
+    ask(sql)
+    assert ask("FROM t") == rows
+
+
+@pytest.mark.quick
+def test_refused_changes(ask, root):
+    ask("CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL, raw bytea)")
+    ask("INSERT INTO t VALUES (1, 1, 'a')")
+    ask("CREATE TABLE x WITH (transform = 'SELECT _doc FROM _input') AS SELECT 1 AS n")
+    ask("CREATE TABLE many WITH (transform = 'SELECT unnest([1, 2]) AS n FROM _input')")
+    (root / "late.jsonl").write_text('{"t": "2200-01-01"}\n')
+    ask(f"CREATE TABLE f WITH (source = 'file://{root}/late.jsonl', time = 't', retain = '1 day')")
+    eventually(lambda: ask("FROM f"), "the file")
+    for sql, message in {
+        "UPDATE t SET id = 2": "can't change id",
+        "UPDATE t SET n = NULL": "a value for n",
+        "UPDATE t SET n = 2": 'SET "raw" = "raw"',
+        "UPDATE t SET n = 2 FROM x": "can't be parsed",
+        "UPDATE x SET n = 2": "transformation",
+        "DELETE FROM many": "several from one record",
+        "DELETE FROM f": "log keep",
+        "DELETE FROM t WHERE": "expected an expression",
+        "DELETE FROM t WHRE id = 2": "expected the end",
+        "DELETE FROM t WHERE false) UNION (SELECT 'log', 0, 0": "expected the end",
+        "DELETE FROM t WHERE nothing = 1": "no column",
+        "SET as_of = 'log/0:1'; DELETE FROM t": "RESET as_of",
+    }.items():
+        with pytest.raises(alder.Error, match=message):
+            ask(sql)
+    ask("RESET ALL; UPDATE t SET n = n + 1, raw = raw")
+    ask("DELETE FROM x")
+    assert (ask("FROM t"), ask("FROM x")) == ([(1, 2, b"a")], [])
+
+
+@pytest.mark.quick
+def test_deleting_is_a_privilege_of_its_own(server, ask):
+    ask("CREATE TABLE t WITH (partitions = 1) AS SELECT 1 AS n")
+    forged = log_records.encode([RowDeletion(("log", 0), numpy.array([0])).encode()])
+    with server.connect() as admin:
+        admin.access.grant("editor", ["append", "query", "define", "operate"], on="t")
+        admin.access.grant("editor", ["append", "delete"], on="other")
+        token = admin.access.create_token("bob", roles=["editor"]).secret
+        with grpc.insecure_channel(server.target) as channel:
+            append = channel.stream_unary("/alder.v1.Log/Append", AppendRequest.SerializeToString)
+            for topic in ("t", "", "other"):
+                stream = [AppendRequest(topic="t"), AppendRequest(topic=topic, records=forged)]
+                with pytest.raises(grpc.RpcError, match="privilege delete"):
+                    append(iter(stream), metadata=[("authorization", f"Bearer {token}")])
+        with server.connect(token=token) as bob:
+            with pytest.raises(alder.Error, match="privilege delete"):
+                bob.execute("DELETE FROM t")
+            admin.access.grant("editor", "delete", on="t")
+            assert bob.execute("DELETE FROM t").fetchone()[0] == 1

@@ -31,6 +31,7 @@ _RPCS = {
         "CreateCollection DropCollection Define Undefine Accelerate": DEFINE,
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
+        "AllowDeletions": ADMINS,
         "RegisterPartitions StoreVerdict Heartbeat": NODES,
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},

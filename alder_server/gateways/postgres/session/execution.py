@@ -13,6 +13,7 @@ from alder.client.documents import Target
 from alder.contract.arrow_ipc import SMALL_BYTES, exceeds
 from alder.errors import AlderError
 from alder.sql.postgres_dialect import DATABASE
+from alder.sql.tokens import ROW_VERBS
 from alder_server.gateways.postgres.copying.incoming import Reader
 from alder_server.gateways.postgres.copying.outgoing import Writer
 from alder_server.gateways.postgres.errors import Fatal, PgError, State, notice, warning
@@ -174,9 +175,9 @@ class Executor:
         except AlderError as error:
             self._transaction.changes -= not may_have_written(error)
             raise
-        if query.change == "INSERT":
+        if query.change in ROW_VERBS:
             self._transaction.changes -= not rows
-            return f"INSERT 0 {rows}"
+            return f"INSERT 0 {rows}" if query.change == "INSERT" else f"{query.change} {rows}"
         return f"SELECT {rows}" if rows and query.change == "CREATE TABLE" else query.change
 
     async def _control(self, statement: Control) -> str:

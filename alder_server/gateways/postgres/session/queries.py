@@ -18,6 +18,7 @@ from alder.contract.arrow_ipc import from_bytes
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import RECHECKS, Recheck
 from alder.sql.postgres_dialect import PREFIX
+from alder.sql.tokens import ROW_VERBS
 from alder.v1 import log_pb2, query_pb2
 from alder_server.gateways.backend import Backend, as_stream
 from alder_server.gateways.pieces import Pieces
@@ -90,7 +91,7 @@ class Queries:
 
         In a transaction, it does not wait for its rows to be indexed, because many may follow.
         """
-        result = await self.run(query, values, in_transaction and query.change == "INSERT")
+        result = await self.run(query, values, in_transaction and query.change in ROW_VERBS)
         try:
             batch = await result.take(None)
         finally:

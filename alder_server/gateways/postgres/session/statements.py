@@ -11,7 +11,7 @@ from typing import Final
 from alder.catalog.field_types import quote
 from alder.sql.postgres_dialect import PREFIX
 from alder.sql.token_reader import TokenReader
-from alder.sql.tokens import CHANGING_VERBS, Kind, statements, tokens, verb_of
+from alder.sql.tokens import CHANGING_VERBS, ROW_VERBS, Kind, statements, tokens, verb_of
 from alder_server.gateways.postgres.catalog.recognition import is_catalog_query
 from alder_server.gateways.postgres.copying.options import Options, parse_options
 from alder_server.gateways.postgres.copying.splitting import COLUMNS_MAX
@@ -118,7 +118,8 @@ _PHRASES: Final = {
     "transaction isolation level": "transaction_isolation",
     "session authorization": "session_authorization",
 }
-_WRITES: Final = frozenset({"INSERT", "CREATE TABLE", "DROP TABLE", "ALTER TABLE"})
+_WRITES: Final = ROW_VERBS | {"CREATE TABLE", "DROP TABLE", "ALTER TABLE"}
+_CHANGES: Final = "CREATE", "ALTER", "DROP", *ROW_VERBS
 _LISTS: Final = ("tables", "collections", "views", "queries")
 """Alder's own SHOW commands. After SHOW, any other single word is the name of a setting."""
 _MODES: Final = (
@@ -138,7 +139,7 @@ def parse(sql: str) -> tuple[Statement, ...]:
         if reader.next is not None:
             word = reader.take().word
             if word == PREFIX.strip():
-                word = reader.accept("CREATE", "ALTER", "DROP", "INSERT")
+                word = reader.accept(*_CHANGES)
             parser = _PARSERS.get(word)
             statement = None if parser is None else parser(reader)
             found.append(statement or _query(text))
@@ -157,7 +158,9 @@ def _inner_query(sql: str) -> Query:
 
 def _change(verb: str, reader: TokenReader) -> Query:
     reader.accept_all("OR", "REPLACE")
-    what = reader.accept("TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX")
+    what = (
+        "" if verb in ROW_VERBS else reader.accept("TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX")
+    )
     is_rename = verb == "ALTER" and any(one.word == "RENAME" for one in tokens(reader.sql))
     if is_rename or (what == "COLLECTION" and verb != "ALTER"):
         what = "TABLE"
@@ -323,5 +326,5 @@ _PARSERS: Final[Mapping[str, Callable[[TokenReader], Statement | None]]] = {
     "FETCH": lambda reader: _fetch("FETCH", reader),
     "MOVE": lambda reader: _fetch("MOVE", reader),
     "COPY": _copy,
-    **{verb: partial(_change, verb) for verb in ("CREATE", "ALTER", "DROP", "INSERT")},
+    **{verb: partial(_change, verb) for verb in _CHANGES},
 }

@@ -32,6 +32,8 @@ NEEDS = {
     "ALTER COLLECTION ev SET REPLICAS 1": "operate:ev",
     "INSERT INTO ev (n) FROM v LIMIT 0": "append:ev query:v query:ev",
     "CREATE TABLE IF NOT EXISTS ev AS SELECT 1": "define:ev append:ev",
+    "UPDATE ev SET n = 2 WHERE n = 0": "delete:ev append:ev query:ev",
+    "DELETE FROM ev WHERE n = 0": "delete:ev append:ev query:ev",
     "CREATE INDEX ON ev (n)": "define:ev",
     "ALTER TABLE ev RENAME TO c": "define:ev query:ev define:c",
     "COPY ev TO 'ev.parquet'": "operate:*",

@@ -69,8 +69,7 @@ select n from ev limit getvariable('x')
 """.strip().splitlines()
 
 NOT_SELECT = {
-    "update ev set n = 1": "UPDATE",
-    "delete from ev": "DELETE",
+    "truncate ev": "DELETE",
     "merge into ev using ev b on true when matched then delete": "MERGE",
     "drop schema main": "DROP",
     "create temp table x (a int)": "CREATE",

@@ -15,6 +15,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
 from controller import nodes
 from controller.changes import PutCollection, RemoveCollection
+from controller.collections import deletions
 from controller.jobs.scheduling import ENDED_JOBS_MAX, steered
 from controller.jobs.shard_map import without
 
@@ -215,6 +216,19 @@ def test_replicas_and_nodes_without_replica_support_exclude_each_other(
     plain.commit(*nodes.announced(plain.state.snapshot, old, 10))
     with pytest.raises(AlderError, match="upgrade all nodes first"):
         begin_move(plain)
+
+
+def test_deletions_and_nodes_without_them_exclude_each_other() -> None:
+    old = Node("tailer", catalog_pb2.NODE_ROLE_TAILER, "here", protocol=1)
+    first, second = ModelCluster("a0"), ModelCluster("a0")
+    for one in (first, second):
+        one.create(1)
+    first.commit(*deletions.allowed(first.state.snapshot, first.t))
+    with pytest.raises(AlderError, match="upgrade it"):
+        nodes.announced(first.state.snapshot, old, 10)
+    second.commit(*nodes.announced(second.state.snapshot, old, 10))
+    with pytest.raises(AlderError, match="upgrade all nodes first"):
+        deletions.allowed(second.state.snapshot, second.t)
 
 
 def random_plan(cluster: ModelCluster, rng: random.Random) -> Job:

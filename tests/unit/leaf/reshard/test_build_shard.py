@@ -8,6 +8,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pytest
 from leaf_model import content, rows_bytes
@@ -17,6 +18,7 @@ from shard_model import put
 from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.catalog.slots import slot_of_key
+from alder.contract.row_deletions import MARKER, RowDeletion
 from alder.errors import AlderError, Reason
 from leaf.rows.push_acceptance import PushHeader
 from leaf.segment import member_choice
@@ -71,6 +73,10 @@ def some_record(chance: Random, collection: Collection, now_s: int) -> Record:
     key = chance.choice(KEYS)
     if chance.random() < 0.1:
         return now_s, "", "{broken"
+    if chance.random() < 0.04:
+        # The rows may be in another partition, which a shard reads earlier or later.
+        offsets = np.unique(chance.choices(range(25 * (now_s - 99)), k=4)) * STRIDE
+        return now_s, "", RowDeletion(("log", chance.randrange(PARTITIONS)), offsets).encode()
     if collection.keyed and chance.random() < 0.15:
         return now_s, key, ""
     document = {
@@ -189,6 +195,24 @@ def test_typed_values_keep_their_types_and_slots_across_zones(tmp_path: Path) ->
         parent = world.from_start(ALL)
         parent.compact()
         assert_alike(world.child(LOW, parent), world.from_start(LOW), Random(0))
+
+
+def test_a_deletion_before_its_row_survives_a_split(tmp_path: Path) -> None:
+    with World(tmp_path, KINDS["events"]) as world:
+        world.append(0, [put_at(1, key) for key in "abc"])
+        values = (
+            RowDeletion(("log", 0), np.array([0, 2 * STRIDE])).encode(),
+            MARKER + b'["log",0,[1,0]]',
+        )
+        world.append(1, [(2, "", value) for value in values])
+        world.feed(parent := world.empty(ALL), [1])
+        halves = [world.child(slots, parent) for slots in (LOW, HIGH)]
+        for one in (parent, *halves):
+            world.feed(one)
+        assert len(content(parent.shard.view)) == parent.shard.view.counters.quarantined == 1
+        assert [row for one in halves for row in content(one.shard.view)] == content(
+            parent.shard.view
+        )
 
 
 def test_a_merged_shard_starts_at_the_lower_positions_and_serves_from_the_higher_ones(

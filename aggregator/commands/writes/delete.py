@@ -1,0 +1,160 @@
+"""``DELETE FROM NAME [WHERE ...]``, and how it and UPDATE find their rows."""
+
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import ClassVar, Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from aggregator.commands.model import Answer, Columns, Server
+from aggregator.commands.parsing import plain_name, reader_after
+from aggregator.commands.writes.appending import WRITTEN, Part, allow_deletions, append_parts
+from aggregator.commands.writes.insert import source_rows
+from aggregator.execution.model import Run
+from aggregator.statement import tree
+from alder.catalog.field_types import quote
+from alder.catalog.model import LOG_SOURCE, Collection, LogTrimming
+from alder.catalog.positions import PartitionKey
+from alder.client.documents import MESSAGE_RECORDS_MAX
+from alder.common_errors import over_limit, unsupported
+from alder.contract import log_records
+from alder.contract.arrow_ipc import to_bytes
+from alder.contract.row_deletions import OFFSETS_MAX, RowDeletion
+from alder.sql.token_reader import TokenReader
+from alder.sql.tokens import Token
+
+ROWS_MAX: Final = 10_000_000
+"""Leaves hold 32 bytes in memory for each deleted row."""
+_LOCATION: Final = ("_source", "_partition", "_offset")
+
+
+@dataclass(frozen=True, slots=True)
+class Delete:
+    """Deletes the rows that ``sql`` selects."""
+
+    always_runs: ClassVar[bool] = False
+    result: ClassVar[Columns] = WRITTEN
+    name: str
+    sql: str
+
+    async def run(self, run: Run, server: Server) -> Answer:
+        """Returns one row with the number of rows and the position after their deletion."""
+        collection = await server.queries.collection(self.name)
+        is_patched = collection.settings.merge
+        found = await matching_rows(run, server, collection, self.sql, ["_id"] * is_patched)
+        if found.rows.num_rows and not is_patched:
+            await allow_deletions(run, server, collection)
+        parts = _by_key(found.rows) if is_patched else _by_location(found.rows)
+        answer = await append_parts(run, server, collection, parts, found.rows.num_rows)
+        return replace(answer, warnings=[*found.warnings, *answer.warnings])
+
+
+def _by_location(rows: pa.Table) -> Iterator[Part]:
+    for key, partition, own in by_partition(rows):
+        for begin in range(0, own.num_rows, OFFSETS_MAX):
+            offsets = own["_offset"].slice(begin, OFFSETS_MAX).to_numpy()
+            yield Part(
+                partition, log_records.encode([RowDeletion(key, offsets).encode()]), len(offsets)
+            )
+
+
+def _by_key(rows: pa.Table) -> Iterator[Part]:
+    """Only the deletion of a key also clears the document that its next patch is applied to."""
+    for _, partition, own in by_partition(rows):
+        for batch in own.to_batches(MESSAGE_RECORDS_MAX):
+            keys = batch["_id"].cast(pa.binary())
+            records = pa.table(
+                {log_records.VALUE: pa.repeat(b"", len(keys)), log_records.KEY: keys}
+            )
+            yield Part(partition, to_bytes(records), len(keys))
+
+
+def by_partition(rows: pa.Table) -> Iterator[tuple[PartitionKey, int, pa.Table]]:
+    """Yields each source partition, the log partition for its changes, and its rows in order.
+
+    A change goes to its row's own partition if it can, which is then never trimmed out of order.
+    """
+    rows = rows.sort_by([(name, "ascending") for name in _LOCATION])
+    groups = rows.group_by(_LOCATION[:2]).aggregate([([], "count_all")])
+    begin = 0
+    for source, partition, count in sorted(zip(*groups.to_pydict().values(), strict=True)):
+        yield (source, partition), partition * (source == LOG_SOURCE), rows.slice(begin, count)
+        begin += count
+
+
+async def matching_rows(
+    run: Run, server: Server, collection: Collection, sql: str, more: Sequence[str]
+) -> Answer:
+    """Runs a query from :func:`selection`, with the system columns ``more`` added at its end."""
+    settings = collection.settings
+    if settings.ordinal_bits:
+        raise unsupported(
+            f"the rows of {collection.name} can't be changed, because its transformation makes "
+            "several from one record; filter them in the transformation, and rebuild"
+        )
+    if run.request.as_of:
+        raise unsupported("only current rows can be changed; run RESET as_of")
+    query = (await server.queries.statement(sql)).statement.node
+    items = [*query["select_list"], *map(tree.column, [*more, "_time"])]
+    run.node = {**query, "select_list": items, "modifiers": [tree.limit(ROWS_MAX + 1)]}
+    found = await source_rows(run, server, sql)
+    if found.rows.num_rows > ROWS_MAX:
+        raise over_limit(f"a statement may change at most {ROWS_MAX:,} rows; narrow its condition")
+    external = found.rows["_time"].filter(pc.not_equal(found.rows["_source"], LOG_SOURCE))
+    if len(external) and settings.merge:
+        raise unsupported("all patches of a key must be in one source; change the row there")
+    if (
+        settings.retain_us
+        and collection.log_trimming >= LogTrimming.EXPIRED
+        and has_future(external)
+    ):
+        raise unsupported(
+            "a row from a file or topic has a future event time, so the log would drop its "
+            f"deletion before the row expires; run `alder log keep {collection.name}` first"
+        )
+    return found
+
+
+def has_future(times: pa.ChunkedArray) -> bool:
+    """True if one of these timestamps is later than now."""
+    return bool(np.any(times.cast(pa.int64()).to_numpy() > time.time_ns() // 1_000))
+
+
+def table_of(reader: TokenReader) -> tuple[str, str]:
+    """Consumes a name and its alias. Returns the name, and both as SQL."""
+    name = alias = plain_name(reader)
+    follows = reader.next.text.upper() if reader.next else ";"
+    if reader.accept("AS") or follows not in {";", "WHERE", "SET", "USING", "RETURNING"}:
+        alias = reader.name()
+    return name, f"{quote(name)} AS {quote(alias)}"
+
+
+def expression(reader: TokenReader, *ends: str) -> str:
+    """Consumes an expression, and returns it in parentheses so that it can't add clauses."""
+    taken: list[Token] = []
+    depth = 0
+    while reader.next and (depth or reader.next.text.upper() not in {";", ")", "RETURNING", *ends}):
+        taken.append(reader.take())
+        depth += (taken[-1].text in {"(", "[", "{"}) - (taken[-1].text in {")", "]", "}"})
+    if not taken:
+        raise reader.unexpected("an expression")
+    return f"({reader.sql[taken[0].begin : taken[-1].end]})"
+
+
+def selection(reader: TokenReader, table: str, items: Sequence[str] = ()) -> str:
+    """Consumes the WHERE, if any. Returns the query for ``items`` and the rows' locations."""
+    where = f" WHERE {expression(reader)}" if reader.accept("WHERE") else ""
+    reader.end()
+    return f"SELECT {', '.join([*items, *_LOCATION])} FROM {table}{where}"
+
+
+def parse(sql: str, first: Sequence[Token]) -> Delete | None:
+    """Parses DELETE; returns None for other statements."""
+    if [token.word for token in first[:1]] != ["DELETE"]:
+        return None
+    reader = reader_after(sql, "DELETE FROM", "DELETE FROM NAME [ALIAS] [WHERE ...]")
+    name, table = table_of(reader)
+    return Delete(name, selection(reader, table))
