@@ -7,7 +7,8 @@ A record is removed only if all of these hold:
 - If the leaves store checkpoints, the checkpoints of every shard have it.
 - A shard that loses all its replicas can be built again without it: either from a checkpoint, or
   from the rest of the log because the record's rows have expired. The second way does not exist
-  for a collection with a key, where key versions and merged documents outlive their rows.
+  for a collection with a key, where key versions and merged documents outlive their rows, or for
+  one whose log deletes rows of other sources.
 
 The reasons that this module returns complete the sentence "the log keeps records because ...".
 """
@@ -105,10 +106,18 @@ def young(first_young: int) -> Limit:
     return Limit(first_young, "they are the newest, or within the retention or history")
 
 
-def expired_until(reports: Reports, partition: int) -> int:
+def expired_until(collection: Collection, reports: Reports, partition: int) -> int:
     """The offset before which no shard needs a record in order to be built from nothing."""
+    if _deletes_elsewhere(collection):
+        return 0
     return min(needs.unexpired[LOG_SOURCE, partition] for needs in reports.values())
 
 
 def _relies_on_checkpoints(collection: Collection) -> bool:
-    return collection.keyed or collection.log_trimming is LogTrimming.CHECKPOINTED
+    is_chosen = collection.log_trimming is LogTrimming.CHECKPOINTED
+    return collection.keyed or is_chosen or _deletes_elsewhere(collection)
+
+
+def _deletes_elsewhere(collection: Collection) -> bool:
+    """True if a deletion in the log may be all that hides a row of a file or topic."""
+    return collection.has_deletions and len(collection.sources) > 1

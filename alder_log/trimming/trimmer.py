@@ -113,7 +113,7 @@ class LogTrimmer:
         else:
             found = [limits.limit_of(collection, reports, *one) for one in enumerate(firsts)]
             for one, limit in zip(topic.partitions, found, strict=True):
-                expired = limits.expired_until(reports, one.number)
+                expired = limits.expired_until(collection, reports, one.number)
                 await starts.advance(
                     one, limit.offset, expired, lambda: not self._obstacle(topic, collection)
                 )

@@ -230,7 +230,9 @@ class TrimmingWorld:
             if begin > begins[n]:
                 self.schedule.note(f"partition {n} begins at {begin}")
                 begins[n] = begin
-                expired[n] = max(expired[n], min(begin, limits.expired_until(reports, n)))
+                expired[n] = max(
+                    expired[n], min(begin, limits.expired_until(self._collection, reports, n))
+                )
                 self.log = replace(self.log, begins=tuple(begins), expired=tuple(expired))
 
         for one in self._replicas:

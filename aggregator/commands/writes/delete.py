@@ -1,11 +1,9 @@
 """``DELETE FROM NAME [WHERE ...]``, and how it and UPDATE find their rows."""
 
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -14,9 +12,10 @@ from aggregator.commands.parsing import plain_name, reader_after
 from aggregator.commands.writes.appending import WRITTEN, Part, allow_deletions, append_parts
 from aggregator.commands.writes.insert import source_rows
 from aggregator.execution.model import Run
+from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.statement import tree
 from alder.catalog.field_types import quote
-from alder.catalog.model import LOG_SOURCE, Collection, LogTrimming
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey
 from alder.client.documents import MESSAGE_RECORDS_MAX
 from alder.common_errors import over_limit, unsupported
@@ -98,29 +97,23 @@ async def matching_rows(
     if run.request.as_of:
         raise unsupported("only current rows can be changed; run RESET as_of")
     query = (await server.queries.statement(sql)).statement.node
-    items = [*query["select_list"], *map(tree.column, [*more, "_time"])]
+    if any(map(_multiplies_rows, query["select_list"])):
+        raise unsupported("a new value can't be a function that returns rows; use a subquery")
+    items = [*query["select_list"], *map(tree.column, more)]
     run.node = {**query, "select_list": items, "modifiers": [tree.limit(ROWS_MAX + 1)]}
     found = await source_rows(run, server, sql)
     if found.rows.num_rows > ROWS_MAX:
         raise over_limit(f"a statement may change at most {ROWS_MAX:,} rows; narrow its condition")
-    external = found.rows["_time"].filter(pc.not_equal(found.rows["_source"], LOG_SOURCE))
-    if len(external) and settings.merge:
+    if settings.merge and pc.any(pc.not_equal(found.rows["_source"], LOG_SOURCE)).as_py():
         raise unsupported("all patches of a key must be in one source; change the row there")
-    if (
-        settings.retain_us
-        and collection.log_trimming >= LogTrimming.EXPIRED
-        and has_future(external)
-    ):
-        raise unsupported(
-            "a row from a file or topic has a future event time, so the log would drop its "
-            f"deletion before the row expires; run `alder log keep {collection.name}` first"
-        )
     return found
 
 
-def has_future(times: pa.ChunkedArray) -> bool:
-    """True if one of these timestamps is later than now."""
-    return bool(np.any(times.cast(pa.int64()).to_numpy() > time.time_ns() // 1_000))
+def _multiplies_rows(node: tree.Node) -> bool:
+    if node.get("type") == "SUBQUERY":
+        return False
+    is_set = tree.function_name(node) in CHANGING_ROWS
+    return is_set or any(map(_multiplies_rows, tree.children(node)))
 
 
 def table_of(reader: TokenReader) -> tuple[str, str]:

@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar, Final
@@ -53,7 +54,8 @@ class Update:
         found = await delete.matching_rows(run, server, collection, self.sql, ["_doc", "_log_time"])
         rows = found.rows
         external = rows["_log_time"].filter(pc.not_equal(rows["_source"], LOG_SOURCE))
-        if collection.keyed and delete.has_future(external):
+        newest_us = pc.max(external.cast(pa.int64())).as_py() or 0
+        if collection.keyed and newest_us > time.time_ns() // 1_000:
             raise unsupported("a row has a future log time, so it would win over its update")
         values = rows.select(range(len(names)))
         for name, field in zip(names, values.schema, strict=True):

@@ -3,6 +3,7 @@
 import asyncio
 import io
 import json
+import os
 import re
 import shutil
 import urllib.request
@@ -442,8 +443,9 @@ def test_refused_changes(ask, root):
     ask("INSERT INTO t VALUES (1, 1, 'a')")
     ask("CREATE TABLE x WITH (transform = 'SELECT _doc FROM _input') AS SELECT 1 AS n")
     ask("CREATE TABLE many WITH (transform = 'SELECT unnest([1, 2]) AS n FROM _input')")
-    (root / "late.jsonl").write_text('{"t": "2200-01-01"}\n')
-    ask(f"CREATE TABLE f WITH (source = 'file://{root}/late.jsonl', time = 't', retain = '1 day')")
+    (file := root / "late.jsonl").write_text('{"id": 1}\n')
+    os.utime(file, (4e9, 4e9))
+    ask(f"CREATE TABLE f WITH (source = 'file://{file}', key = 'id')")
     eventually(lambda: ask("FROM f"), "the file")
     for sql, message in {
         "UPDATE t SET id = 2": "can't change id",
@@ -452,7 +454,8 @@ def test_refused_changes(ask, root):
         "UPDATE t SET n = 2 FROM x": "can't be parsed",
         "UPDATE x SET n = 2": "transformation",
         "DELETE FROM many": "several from one record",
-        "DELETE FROM f": "log keep",
+        "UPDATE f SET n = 1": "future log time",
+        "UPDATE t SET n = unnest([1, 2])": "returns rows",
         "DELETE FROM t WHERE": "expected an expression",
         "DELETE FROM t WHRE id = 2": "expected the end",
         "DELETE FROM t WHERE false) UNION (SELECT 'log', 0, 0": "expected the end",
@@ -485,3 +488,22 @@ def test_deleting_is_a_privilege_of_its_own(server, ask):
                 bob.execute("DELETE FROM t")
             admin.access.grant("editor", "delete", on="t")
             assert bob.execute("DELETE FROM t").fetchone()[0] == 1
+
+
+def test_changes_of_an_empty_table(pg):
+    pg.execute("CREATE TABLE t (n int)")
+    for sql in ("DELETE FROM t", "DELETE FROM t WHERE n = 1", "UPDATE t SET n = n / 2 WHERE n > 1"):
+        assert pg.execute(sql).rowcount == 0
+
+
+def test_a_view_from_alder_pg_hides_its_rows(server, pg):
+    pg.execute("CREATE TABLE t AS SELECT g AS n, now() AS ts FROM generate_series(0, 3) g")
+    pg.execute("CREATE VIEW v AS SELECT n::int, ts FROM t WHERE n / 2 = 1 AND ts <= now()")
+    pg.execute("CREATE QUERY q(k) AS SELECT count(*) / $k FROM v")
+    with server.connect() as admin:
+        admin.access.grant("viewer", "query", on="v")
+        token = admin.access.create_token("eve", roles=["viewer"]).secret
+        assert admin.execute("EXECUTE q(3)").fetchall() == [(0,)]
+    with connected(server.pg_port, dbname="alder_pg", user="eve", password=token) as eve:
+        sql = "SELECT n FROM v WHERE 6 / n > 0 AND ln(n) > 0 AND ts > '2000-01-01' ORDER BY 1 DESC"
+        assert eve.execute(sql).fetchall() == [(3,), (2,)]

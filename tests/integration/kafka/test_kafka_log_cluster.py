@@ -93,6 +93,20 @@ def test_a_collection_from_its_creation_to_its_drop(
         eventually(lambda: not has_topic(), "the end of the topic")
 
 
+def test_sql_writes(cluster: Deployment) -> None:
+    with cluster.connect() as connection:
+        for sql in (
+            "CREATE TABLE first AS SELECT range AS n, DATE '2026-01-01' AS day FROM range(4)",
+            "DELETE FROM first WHERE n < 2",
+            "UPDATE first SET n = 7 WHERE n = 3",
+            "ALTER TABLE first RENAME TO second",
+        ):
+            connection.execute(sql)
+        found = rows(connection, "SELECT n, typeof(day) FROM second ORDER BY n")
+        assert found == [(2, "DATE"), (7, "DATE")]
+        connection.execute("DROP TABLE second")
+
+
 def test_appends_are_stored_once_while_leaders_fail(
     cluster: Deployment, addresses: dict[str, str], request: pytest.FixtureRequest
 ) -> None:
