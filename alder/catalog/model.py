@@ -82,7 +82,7 @@ class CollectionSettings:
       :mod:`alder.sql.transformation`.
     - ``ordinal_bits``: the number of bits reserved for numbering the documents made from one
       record; 0 if a record yields at most one document. The server sets it.
-    - ``columns``: the columns of CREATE TABLE, which apply to INSERT and COPY.
+    - ``columns``: the columns of CREATE TABLE, which apply to INSERT, UPDATE and COPY.
 
     ``retain_us`` and ``history_us`` are in microseconds, counted back from the newest time in the
     log. The following settings need a collection with a key:

@@ -4,12 +4,17 @@ import random
 import shutil
 from pathlib import Path
 
+import numpy as np
+import pyarrow as pa
 import pytest
-from leaf_model import content, quarantine_bytes
+from leaf_model import content, quarantine_bytes, rows_bytes
 from shard_model import documents, put, seal_now
 
 import leaf.shard.deferred_writes
 from alder.catalog.positions import PositionVector
+from alder.contract.arrow_ipc import from_bytes, to_bytes
+from alder.contract.row_deletions import DELETION, RowDeletion
+from leaf.rows.push_acceptance import PushHeader
 from leaf.segment.builder import seal
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
@@ -87,6 +92,24 @@ def test_deferred_rows_that_are_not_sealed_are_written_after_a_while(tmp_path: P
     assert content(late.view) == content(shard.view)
     late.close()
     shard.close()
+
+
+@pytest.mark.parametrize("deleted", [1, 7], ids=["deferred row", "later row"])
+def test_a_deletion_during_a_load_survives_a_crash(tmp_path: Path, deleted: int) -> None:
+    shard = shard_at(tmp_path / "live")
+    put(shard, documents(0, 5), 0, 5)
+    deletion = RowDeletion(("log", 0), np.array([deleted])).encode()
+    rows = from_bytes(rows_bytes(documents(0, 2), None))
+    rows = rows.append_column(DELETION, pa.array([None, deletion]))
+    assert shard.apply(
+        PushHeader(1, 1, "log", 1, "t", 0, 2), 1, to_bytes(rows), b"", False
+    ).accepted
+    assert seal_now(shard)
+    kept = after_crash(tmp_path / "live")
+    for one in (shard, kept):
+        put(one, documents(5, 9), 5, 9)
+        assert {row[1] for row in content(one.view)} == set(range(9)) - {deleted}
+        one.close()
 
 
 def test_a_load_that_ended_is_sealed_soon_and_not_written(tmp_path: Path) -> None:
