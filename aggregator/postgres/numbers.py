@@ -93,6 +93,7 @@ def _typed_like(call: Call, literal: Value, other: Value) -> Value:
 
 
 @RULES.of("+ - * / % mod(number, number|unknown|null)", "+ - * / % mod(unknown|null, number)")
+@RULES.of("& | #(int, int)")
 def _arithmetic(call: Call, left: Value, right: Value) -> Value:
     if left.kind is not types.Kind.NUMBER:
         left = _typed_like(call, left, right)
@@ -109,6 +110,8 @@ def _arithmetic(call: Call, left: Value, right: Value) -> Value:
     # DuckDB gives a literal the type of the other side, however narrow that is.
     if all(one.type.sql != result or constant_of(one) for one in (left, right)):
         left, right = call.cast(left, result), call.cast(right, result)
+    if sign == "#":
+        return call.sql("xor(a0, a1)", left, right)
     if sign == "//" and result == "DOUBLE" and re.search("[1-9]", constant_of(right) or ""):
         sign = "/"
     return Value(tree.operator(sign, left.node, right.node), types.named_type(result))

@@ -17,6 +17,7 @@ from alder.common_errors import invalid, unsupported
 RULES: Final = Rules()
 _INSTANT: Final = types.TIMESTAMPTZ.sql
 _FRACTIONS: Final = {r"s|secs?|seconds?": 6, r"ms|msecs?|mseconds?|millisecond?s?": 3}
+_BELOW_A_DAY: Final = re.compile(r"[hsu]|m($|s|in|icro|illi)", re.IGNORECASE)
 _ZONE: Final = re.compile(r"\w+/[\w/+-]+|utc|gmt", re.IGNORECASE)
 _POSIX_ZONE: Final = re.compile(r"(?:utc|gmt)?([+-]?)(\d\d?)(:\d\d)?", re.IGNORECASE)
 _INTERVAL_PARTS: Final = {
@@ -84,11 +85,17 @@ def _extract(call: Call, field: Value, value: Value) -> Value:
 def _truncated(call: Call, field: Value, value: Value, zone: Value | None = None) -> Value:
     if (constant_of(field) or "").lower().startswith(("c", "mille")):
         raise unsupported("date_trunc to a century or millennium is not supported; use extract")
-    if zone is not None:
-        there = _at_zone(call, zone, call.cast(value, _INSTANT))
-        return _at_zone(call, zone, _truncated(call, field, there))
-    if call.type_of(value) == "timestamp":
+    if zone is None and call.type_of(value) == "timestamp":
         return call.sql("date_trunc(a1, a0)", value, field)
+    if zone or call.context.parser.zone:
+        instant = call.cast(value, _INSTANT)
+        there = _at_zone(call, zone, instant) if zone else local(call, instant)
+        if _BELOW_A_DAY.match(call.constant(field, "field")):
+            # The offset is kept. DuckDB would merge the hour that occurs twice in autumn.
+            template = "a0 - (a1 - date_trunc(a2, a1))"
+            return time_zones.from_utc(call.sql(template, _in_utc(call, instant), there, field))
+        if zone:
+            return _at_zone(call, zone, _truncated(call, field, there))
     return _of_instant(call, "date_trunc(a1, a0)", value, field)
 
 

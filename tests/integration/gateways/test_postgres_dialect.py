@@ -122,6 +122,10 @@ SELECT f / 0 FROM t
 SELECT p / 0.0 FROM t
 SELECT '2.5'::int
 SELECT sqrt(-1)
+SELECT abs(5::int2) & 2, 2 | id::int2, id::int2 # 2, id # 1 FROM t ORDER BY t.id
+SELECT date_trunc('hour', to_timestamp(1762050000 + id * 900)) FROM t ORDER BY id
+SELECT date_trunc('min', to_timestamp(1761430000 + id * 900), 'Europe/Berlin') FROM t ORDER BY id
+SELECT date_trunc('hour', d), date_trunc('hour', ts), count(*) FROM t GROUP BY 1, 2 ORDER BY 1, 2
 SELECT 7 / 2, -7 / 2, 7 / 2.0, 1e3 / 7, 2 ^ 10, '\x41'::bytea, 1e15::float::text, 1e6::real::text
 SELECT *, column1 / 2 FROM (VALUES (1, 'a'), (2.5, 'b')) v
 SELECT coalesce(avg(n), sum(n)), coalesce(avg(p), 1::numeric(38, 0)) FROM t
