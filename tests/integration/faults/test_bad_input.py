@@ -213,7 +213,7 @@ SQL_ERRORS = {
     "SELECT getenv('HOME')": "getenv",
     "SET memory_limit = '1TB'": "there is no setting memory_limit",
     "COPY (SELECT 1) TO '/tmp/x'": "COPY",
-    "INSERT INTO sqlbad VALUES (1)": "INSERT",
+    "INSERT INTO sqlbad VALUES (1, 2, 3)": "INSERT",
     "ATTACH '/tmp/x.db'": "ATTACH",
     "SELECT sum([name]) FROM sqlbad": "",
 }

@@ -123,7 +123,7 @@ def test_untyped_parameters_are_coerced_by_their_context(pg):
         ("SELECT 2147483647 + 1", "22003"),
         ("SELECT 'x'::INT", "22P02"),
         ("SELECT missing(1)", "42883"),
-        ("DELETE FROM numbers", "0A000"),
+        ("ATTACH 'other'", "0A000"),
         ("SET missing = 1", "42704"),
         ("SHOW missing", "42704"),
         ("SET consistency = 'some'", "22023"),

@@ -15,7 +15,7 @@ from listening_server import listening
 from manual import ROOT, terminal
 from waiting import eventually
 
-from alder.auth.model import Grant, Right
+from alder.auth.model import FIRST_RIGHTS, Grant, Right
 from alder.auth.settings import AuthSettings
 from alder.cli.main import cli
 from alder.client import Error
@@ -131,8 +131,8 @@ def test_a_mistake_is_explained_and_changes_nothing(server, line, said):
         ("operate query", "events", ["verify events"]),
         ("operate", "*", ["shards", "nodes", "jobs list", "rebalance --dry-run"]),
         ("operate query", "*", ["backup create ROOT/store"]),
-        (" ".join(Right), "*", ["collection create files --source file://ROOT/in.jsonl"]),
-        (" ".join(Right), "*", ["source salaries add file://ROOT/in.jsonl"]),
+        (" ".join(FIRST_RIGHTS), "*", ["collection create files --source file://ROOT/in.jsonl"]),
+        (" ".join(FIRST_RIGHTS), "*", ["source salaries add file://ROOT/in.jsonl"]),
     ],
 )
 def test_commands_work_with_their_privileges_and_the_first_needs_all_of_them(

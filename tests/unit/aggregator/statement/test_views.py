@@ -342,7 +342,7 @@ def test_leaves_receive_the_fragments_of_an_accelerated_view(cluster: Cluster) -
         ("ALTER VIEW ev SET (accelerate = true)", Reason.UNKNOWN_COLLECTION, "works only on views"),
         ("ALTER VIEW rows_only SET (accelerate = 1)", Reason.SYNTAX, "at '1'"),
         ("ALTER VIEW rows_only SET (fast = true)", Reason.SYNTAX, "at 'fast'"),
-        ("ALTER VIEW rows_only RENAME TO x", Reason.SYNTAX, "at 'RENAME'"),
+        ("ALTER VIEW rows_only OWNER TO x", Reason.SYNTAX, "at 'OWNER'"),
         ("ALTER VIEW rows_only", Reason.SYNTAX, "at the end"),
     ],
 )

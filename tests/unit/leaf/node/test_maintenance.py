@@ -335,6 +335,8 @@ def test_damage_is_repaired_whichever_operation_finds_it(
                 await leaf.apply(push({0: keyed_rows(ROWS, ROWS + 1)}, ROWS, ROWS + 1))
 
     async def describe(leaf: Leaf) -> None:
+        # Counting reads a segment's pages only after its deleted rows have changed.
+        await leaf.apply(push(dict.fromkeys(range(2), keyed_rows(ROWS, ROWS + 1)), ROWS, ROWS + 1))
         shard, other = (await leaf.describe(leaf_pb2.DescribeLeafRequest())).shards
         assert "damaged" in shard.damage
         assert (other.damage, other.rows) == ("", 7)
@@ -354,7 +356,8 @@ def test_damage_is_repaired_whichever_operation_finds_it(
             return await position_of(leaf) == 0
 
         await until(emptied)
-        await leaf.apply(push({0: keyed_rows(0, ROWS)}, 0, ROWS))
+        end = ROWS + (by == "describe")
+        await leaf.apply(push({0: keyed_rows(0, end)}, 0, end))
         assert await total(leaf) == await total(leaf, 1)
 
     with_leaf(tmp_path, body, shards=2, key_path="k")

@@ -40,7 +40,7 @@ def test_replicas_match_the_model_whenever_rows_are_removed(
     tmp_path: Path, kept: CollectionSettings, keyed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(expiry, "TOMBSTONES_PER_BLOCK", 7)
-    chance = random.Random(f"{kept}{keyed}")
+    chance = random.Random(f"{SETTINGS.index(kept)}{keyed}")
     model = Model(rows_of(chance, 2, ROWS, keyed), kept, keyed)
     replicas = [Replica(tmp_path / name, model, chance) for name in "ab"]
     refused = answered = 0
