@@ -102,6 +102,7 @@ class Aggregator:
             cluster,
             guarded_log or log,
             self._settings.export_to,
+            directory,
         )
         self.prover = VerifyRouter(self._queries, directory)
         self._late_binder = LateBinder(self._server)

@@ -18,6 +18,9 @@ import zlib
 from dataclasses import dataclass
 from typing import Final
 
+import pyarrow as pa
+
+from alder.contract import arrow_ipc
 from alder.errors import AlderError, Reason
 
 _PARTITION: Final = struct.Struct(">16sI")
@@ -73,6 +76,29 @@ def partition_prefix(topic_id: bytes, partition: int) -> bytes:
 def block_key(topic_id: bytes, partition: int, first_offset: int) -> bytes:
     """Builds the key under which a block is stored: topic id, partition and first offset."""
     return _KEY.pack(topic_id, partition, first_offset)
+
+
+def payload_of(records: pa.Table) -> bytes:
+    """Serializes the records of a block, and nothing else.
+
+    Arrow would pad a slice with up to 63 bytes of the values after it, where ERASE can't find them.
+    """
+    columns = [
+        pa.chunked_array(map(_without_rest, one.chunks), one.type) for one in records.columns
+    ]
+    return arrow_ipc.to_bytes(pa.Table.from_arrays(columns, schema=records.schema), COMPRESSION)
+
+
+def _without_rest(values: pa.Array) -> pa.Array:
+    if values.type != pa.binary() or not len(values):
+        return values
+    valid, offsets, data = values.buffers()
+    (end,) = struct.unpack_from("=i", offsets, 4 * (values.offset + len(values)))
+    if data is None or data.size == end:
+        return values
+    return pa.Array.from_buffers(
+        values.type, len(values), [valid, offsets, data[:end]], offset=values.offset
+    )
 
 
 def encode(key: bytes, block: Block) -> bytes:

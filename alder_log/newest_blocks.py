@@ -48,6 +48,10 @@ class NewestBlocks:
         key = block.topic.key, block.partition, block.first_offset
         self._blocks.put(key, _Kept(block.table, block.first_timestamp_us, size_bytes), size_bytes)
 
+    def clear(self) -> None:
+        """Forgets all blocks."""
+        self._blocks.clear()
+
     def read(self, wanted: ReadRange) -> memoryview | None:
         """Returns cached records in the format of ``LogStorage.read``, or None on a cache miss.
 

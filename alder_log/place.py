@@ -8,10 +8,9 @@ from typing import NamedTuple, Protocol
 
 import pyarrow as pa
 
-from alder.contract import arrow_ipc
 from alder.errors import AlderError
 from alder_log.appending import Payload
-from alder_log.block import COMPRESSION, Block
+from alder_log.block import Block, payload_of
 from alder_log.history import Bounds, History
 from alder_log.records import joined
 from alder_log.topics import TopicSpec
@@ -43,7 +42,7 @@ class PlacedBlock:
 
     def block(self) -> Block:
         """Encodes the records as a block for the store."""
-        payload = arrow_ipc.to_bytes(self.table, COMPRESSION)
+        payload = payload_of(self.table)
         has_types = any(one.has_types for one in self.payloads)
         return Block(self.first_offset, self.records, self.first_timestamp_us, payload, has_types)
 

@@ -25,6 +25,7 @@ from alder_log.appending import ANY_PARTITION, AppendCall, Payload, Submission, 
 from alder_log.budget import ByteBudget
 from alder_log.committer import GroupCommitter
 from alder_log.disk import LogDisk
+from alder_log.erasing import Eraser
 from alder_log.history import Bounds
 from alder_log.newest_blocks import NewestBlocks
 from alder_log.ownerless import check_resumes
@@ -82,6 +83,10 @@ class EmbeddedLog:
             None if self._place.is_shared else Starts(self._disk, self.reads, self._change)
         )
         """Moves the start of partitions; None if the backend removes old records by itself."""
+        self.eraser = (
+            None if self._place.is_shared else Eraser(self.topics, self._disk, newest, self._change)
+        )
+        """None if the backend can't change records."""
         self._exclusive = asyncio.Lock()
         self._pending = ByteBudget(self.settings.pending_bytes_max)
         self._changes: set[asyncio.Task[object]] = set()

@@ -7,7 +7,7 @@ metadata that belongs to them are written in one batch.
 import os
 import shutil
 import struct
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +16,7 @@ from typing import Final
 from alder.contract import arrow_ipc
 from alder.runtime.store.failures import FIRST_FILE, gone
 from alder.runtime.store.options import FamilyOptions
+from alder.runtime.store.purging import purge
 from alder.runtime.store.rocksdb import Batch, Store, prefix_end
 from alder_log import block as blocks
 from alder_log.block import block_key, corrupt, partition_prefix
@@ -203,6 +204,10 @@ class LogStorage:
                 if free_bytes >= min(total_bytes, _REWRITE_BYTES_MAX // 4):
                     self._store.rewrite_blobs(BLOCKS, min(1.0, free_bytes / total_bytes))
 
+    def purge(self) -> Iterator[None]:
+        """Removes overwritten and trimmed blocks from the files, in steps, on any thread."""
+        return purge(self._store, {BLOCKS: FAMILIES[BLOCKS]})
+
     def cut(self, topic: TopicSpec, partition: int, end: int) -> None:
         """Removes all records at or after the offset ``end``."""
         batch = self._store.batch()
@@ -215,7 +220,7 @@ class LogStorage:
             block = blocks.decode(topic.name, *found)
             if block.first_offset < end < block.end_offset:
                 kept = arrow_ipc.from_bytes(block.payload).slice(0, end - block.first_offset)
-                payload = arrow_ipc.to_bytes(kept, blocks.COMPRESSION)
+                payload = blocks.payload_of(kept)
                 block = replace(block, records=kept.num_rows, payload=payload)
                 batch.put(BLOCKS, found[0], blocks.encode(found[0], block))
         self._store.write(batch, sync=True)

@@ -5,6 +5,7 @@ a crash between them leaves a consistent state.
 """
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -22,13 +23,15 @@ from alder.cluster.source_history import SourceHistory
 from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_validator import LogValidator
-from alder.v1 import catalog_pb2, log_pb2
+from alder.rpc.caller import IDENTITY
+from alder.v1 import catalog_pb2, erasure_pb2, log_pb2
 from controller.access.service import Access
 from controller.catalog import Catalog, Decision, Store
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import (
     definitions,
     deletions,
+    erasures,
     log_trimming,
     rebuild,
     requests,
@@ -40,6 +43,7 @@ from controller.collections.partitions import registered
 from controller.collections.rebuild_start import checked_copy
 from controller.collections.transformations import checked_ordinal_bits
 from controller.duplicates import Duplicates
+from controller.jobs.erasures import EraseLog, ErasureJobs
 from controller.jobs.service import Cluster
 from controller.jobs.survey import Survey
 from controller.liveness import Liveness
@@ -102,6 +106,14 @@ class Controller:
         history = SourceHistory(self._log, reach)
         survey = Survey(directory, history, self._revisions_in_use, self._monotonic_s)
         return Cluster(self._catalog, survey, self._settings.placement, self._duplicates.problems)
+
+    def erasure_jobs(self, cluster: Cluster, erase_log: EraseLog | None) -> ErasureJobs:
+        """Creates the runner of erasures. Start and close it like ``cluster``."""
+        return ErasureJobs(self._catalog, cluster.survey, self._log, erase_log)
+
+    async def note_backup(self, store: str) -> None:
+        """Remembers where a backup goes, for the receipts of erasures. Raises AlderError."""
+        await self._catalog.change(lambda now: erasures.with_backup_store(now.snapshot, store))
 
     def aggregators_have(self, revision: int) -> bool:
         """True if all live aggregators use at least this catalog revision (as last reported)."""
@@ -297,6 +309,22 @@ class Controller:
             )
         )
         return catalog_pb2.AllowDeletionsResponse(revision=state.snapshot.revision)
+
+    async def erase(
+        self, request: erasure_pb2.EraseRequest, timeout_s: float | None = None
+    ) -> erasure_pb2.EraseResponse:
+        """Starts the job that erases records; see :func:`erasures.begun`."""
+        self._catalog.check_open()
+        name = request.collection
+        log = await self._log.offsets(log_pb2.OffsetsRequest(topic=name), timeout_s)
+        new = erasures.requested(request, log, IDENTITY.get().user, time.time_ns() // 1_000)
+        state = await self._redefine(
+            lambda now: erasures.begun(
+                now.snapshot, self._collection(now, name), request.collection_id, new
+            )
+        )
+        number = self._collection(state, name).erasures[-1].number
+        return erasure_pb2.EraseResponse(number=number, revision=state.snapshot.revision)
 
     async def set_log_trimming(
         self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None

@@ -21,7 +21,7 @@ from alder.contract.push import PushFields
 from alder.runtime.lanes import Workers
 from alder.runtime.machine import machine_if
 from alder.runtime.metrics import Sample
-from alder.v1 import common_pb2, leaf_pb2, quarantine_pb2
+from alder.v1 import common_pb2, erasure_pb2, leaf_pb2, quarantine_pb2
 from leaf.calls.activity import Activity
 from leaf.calls.checkpoint import CheckpointCalls
 from leaf.calls.fragment import FragmentCalls, fragment_tools
@@ -32,6 +32,7 @@ from leaf.calls.proof import VerifyCalls
 from leaf.calls.push import PushCalls
 from leaf.calls.quarantine import QuarantineCalls
 from leaf.calls.readiness import Readiness
+from leaf.calls.record_search import find_records
 from leaf.calls.replicas import ReplicaCalls
 from leaf.calls.responses import describe_caches, describe_shard, fragment_responses
 from leaf.calls.samples import cache_samples, shard_samples
@@ -43,6 +44,7 @@ from leaf.node.copying.source_scrub import SourceScrub
 from leaf.node.copying.staging import Staging
 from leaf.node.maintenance import Maintenance
 from leaf.node.open_shards import Follower, ShardKey, Shards
+from leaf.node.purger import Purger
 from leaf.node.refill import Refills
 from leaf.node.repair import Repair
 from leaf.node.scrubber import Scrubber
@@ -150,6 +152,9 @@ class Leaf:
         self._maintenance = Maintenance(
             shards, self._workers, threads, settings, self._disk_free_bytes, changed, suspect
         )
+        self._purger = Purger(
+            shards, self._maintenance, self._copy_threads, settings, changed, suspect
+        )
         self._view_partials = ViewPartialsBuilder(
             shards, self._follower, self._tools, settings, suspect
         )
@@ -158,16 +163,6 @@ class Leaf:
         shards, readiness, repair = self._shards, self._readiness, self._repair
         queries, tools, settings = self._query_threads, self._tools, self._settings
         activity = Activity()
-        self._replicas = ReplicaCalls(
-            shards,
-            readiness,
-            self._copier,
-            activity,
-            LogNeedsCalls(shards, self._store, self._copy_threads),
-            self._directory,
-            self._disk_free_bytes,
-            settings,
-        )
         self._pushes = PushCalls(
             self._node_id,
             shards,
@@ -187,8 +182,21 @@ class Leaf:
         self._copies = CheckpointCalls(shards, readiness, self._maintenance_threads)
         scrub = SourceScrub(self._copy_threads).sound_in
         self.checkpoints = Checkpoints(self._directory, self._copies.take, scrub)
-        self._uploads = self._store and Uploads(
-            self._node_id, self._copies, self.checkpoints, self._store, settings
+        self._uploads = (
+            None
+            if self._store is None
+            else Uploads(self._node_id, self._copies, self.checkpoints, self._store, settings)
+        )
+        self._replicas = ReplicaCalls(
+            shards,
+            readiness,
+            self._copier,
+            activity,
+            LogNeedsCalls(shards, self._store, self._copy_threads),
+            self._directory,
+            self._disk_free_bytes,
+            settings,
+            self._uploads,
         )
 
     async def start(self) -> None:
@@ -206,6 +214,7 @@ class Leaf:
             asyncio.create_task(self._follow_forever(), name="leaf-follow"),
             asyncio.create_task(self._maintenance.run_forever(), name="leaf-maintenance"),
             asyncio.create_task(self._refills.run_forever(), name="leaf-refills"),
+            asyncio.create_task(self._purger.run_forever(), name="leaf-purge"),
             asyncio.create_task(self._view_partials.run_forever(), name="leaf-view-partials"),
             asyncio.create_task(self._scrubber.scrub_forever(), name="leaf-scrub"),
             asyncio.create_task(self._scrubber.scrub_copies_forever(), name="leaf-scrub-copies"),
@@ -337,6 +346,14 @@ class Leaf:
         """Drops records from quarantine."""
         self._readiness.check_open()
         return await self._quarantine.drop(request)
+
+    async def find_records(
+        self, request: erasure_pb2.FindRecordsRequest, timeout_s: float | None = None
+    ) -> erasure_pb2.FindRecordsResponse:
+        """Finds the versions of keys, and quarantined records, for ERASE."""
+        return await find_records(
+            request, self._shards, self._readiness, self._query_threads, timeout_s
+        )
 
     async def describe(
         self, request: leaf_pb2.DescribeLeafRequest, timeout_s: float | None = None

@@ -11,12 +11,14 @@ a new owner gets the positions from the leaves.
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Coroutine, Hashable, Iterable
+from collections.abc import Callable, Coroutine, Hashable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
+
+import pyarrow as pa
 
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PositionVector
@@ -24,6 +26,7 @@ from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.rendezvous import owner
 from alder.cluster.source_history import topics_since
 from alder.common_errors import invalid, over_limit
+from alder.contract.erasures import RecordSet
 from alder.contract.interfaces import (
     QUARANTINE_RECORDS_MAX,
     CatalogClient,
@@ -33,13 +36,14 @@ from alder.contract.interfaces import (
 from alder.contract.source_state import problems
 from alder.errors import AlderError, Reason
 from alder.runtime.machine import machine_if
-from alder.v1 import catalog_pb2, quarantine_pb2, tailer_pb2
+from alder.v1 import catalog_pb2, erasure_pb2, quarantine_pb2, tailer_pb2
 from tailer.discovery.discoveries import Discoveries, DiscoveryId
 from tailer.discovery.end_offsets import EndOffsets, FollowedPartition
 from tailer.discovery.reach import gaps_of
 from tailer.partition.audit import Audit
 from tailer.partition.driver import Feed
 from tailer.partition.fence import Fence
+from tailer.partition.key_search import offsets_of_keys
 from tailer.partition.lanes import PartitionLanes
 from tailer.partition.leaf_calls import PositionCalls
 from tailer.partition.ownership import CatalogChanges, partitions_of
@@ -184,23 +188,28 @@ class Tailer:
             offsets.setdefault((record.source, record.partition), set()).add(record.offset)
         response = quarantine_pb2.RedriveResponse()
         for (name, number), wanted in sorted(offsets.items()):
-            verdicts = PartitionVerdicts(
-                self._verdicts, lambda: collection, (name, number), is_redrive=True
-            )
-            what = self._redriven(collection, name, number, answers.paths, verdicts)
-            executor = self._workload.build_executor(collection, self._executor)
-            redriver = Redriver(what, self._directory, executor, self._settings, fence)
-            try:
+            with self._rereading(collection, name, number, answers.paths, is_redrive=True) as what:
+                executor = self._workload.build_executor(collection, self._executor)
+                redriver = Redriver(what, self._directory, executor, self._settings, fence)
                 outcomes = await redriver.redrive(wanted)
-            finally:
-                verdicts.cancelled.set()
-                what.reads.close()
             for offset, reason in sorted(outcomes.items()):
                 position = quarantine_pb2.RecordPosition(
                     source=name, partition=number, offset=offset
                 )
                 response.records.add(position=position, reason=reason)
         return response
+
+    async def find_records(
+        self, request: erasure_pb2.FindRecordsRequest, timeout_s: float | None = None
+    ) -> erasure_pb2.FindRecordsResponse:
+        """Finds the records of keys in the sources. Raises the errors of the sources."""
+        collection = self._known(request.collection, request.collection_id)
+        executor = self._workload.build_executor(collection, self._executor)
+        keys, found = pa.array(request.keys, pa.string()), []
+        for key, end in PositionVector.from_proto(request.at).offsets.items():
+            with self._rereading(collection, *key, frozenset(), is_redrive=False) as what:
+                found += [(key, one) async for one in offsets_of_keys(what, keys, end, executor)]
+        return erasure_pb2.FindRecordsResponse(records=RecordSet.of(found).to_proto())
 
     async def reach(
         self, request: tailer_pb2.ReachRequest, timeout_s: float | None = None
@@ -232,23 +241,29 @@ class Tailer:
             raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}")
         return collection
 
-    def _redriven(
+    @contextmanager
+    def _rereading(
         self,
         collection: Collection,
         name: str,
         number: int,
         paths: frozenset[str],
-        verdicts: PartitionVerdicts,
-    ) -> RedrivenPartition:
-        for source in collection.sources:
-            for partition in source.partitions:
-                if (source.name, partition.partition) == (name, number):
-                    reads = self._open(collection, source, partition)
-                    builder = partial(
-                        builder_of, collection, name, number, self._settings, paths, verdicts
-                    )
-                    return RedrivenPartition(collection, source, partition, reads, builder)
-        raise invalid(f"collection {collection.name!r} has no partition {name}/{number}")
+        *,
+        is_redrive: bool,
+    ) -> Iterator[RedrivenPartition]:
+        sources = (one for one in collection.sources if one.name == name)
+        found = [(one, at) for one in sources for at in one.partitions if at.partition == number]
+        if not found:
+            raise invalid(f"collection {collection.name!r} has no partition {name}/{number}")
+        verdicts = PartitionVerdicts(
+            self._verdicts, lambda: collection, (name, number), is_redrive=is_redrive
+        )
+        builder = partial(builder_of, collection, name, number, self._settings, paths, verdicts)
+        with closing(self._open(collection, *found[0])) as reads:
+            try:
+                yield RedrivenPartition(collection, *found[0], reads, builder)
+            finally:
+                verdicts.cancelled.set()
 
     def _open(
         self, collection: Collection, source: Source, partition: SourcePartition

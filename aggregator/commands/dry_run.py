@@ -12,6 +12,7 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.commands.diff import Diff
+from aggregator.commands.erasure.statements import Erase
 from aggregator.commands.explain import Explain
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
@@ -86,6 +87,7 @@ async def described(
             Insert(sql=sql)
             | Update(sql=sql)
             | Delete(sql=sql)
+            | Erase(sql=sql)
             | CreateCollection(sql=sql, fills=True)
         ) if "$" in sql or "?" in sql:
             types, _ = await _Select(replace(run, sql=sql), queries).described()

@@ -13,7 +13,7 @@ from aggregator.protection.running import Running
 from alder.cluster.membership import CatalogFollower
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.cluster import ClusterClient
-from alder.contract.interfaces import CatalogClient, LogClient
+from alder.contract.interfaces import CatalogClient, LogClient, NodeDirectory
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 
@@ -42,6 +42,7 @@ class Server:
     cluster: ClusterClient | None
     guarded_log: LogClient
     export_to: str | None
+    directory: NodeDirectory
 
 
 @dataclass(frozen=True, slots=True)

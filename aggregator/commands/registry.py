@@ -15,6 +15,7 @@ from aggregator.commands import (
     saved_queries,
     views,
 )
+from aggregator.commands.erasure import statements as erase
 from aggregator.commands.model import Command, Parse
 from aggregator.commands.parsing import TOKENS_MAX
 from aggregator.commands.writes import create, delete, drop, export, insert, rename, update
@@ -28,6 +29,7 @@ _PARSERS: Final[Sequence[Parse]] = (
     insert.parse,
     update.parse,
     delete.parse,
+    erase.parse,
     create.parse,
     rename.parse,
     drop.parse,
@@ -58,6 +60,7 @@ def command_of(sql: str) -> Command | None:
             | insert.Insert()
             | update.Update()
             | delete.Delete()
+            | erase.Erase()
             | create.CreateCollection()
             | export.Export()
         ) if command.sql:

@@ -3,6 +3,7 @@
 from aggregator.commands.check_index import CheckIndex
 from aggregator.commands.describe import Describe, ShowTables
 from aggregator.commands.diff import Diff
+from aggregator.commands.erasure.statements import Erase, ShowErasures
 from aggregator.commands.explain import Explain
 from aggregator.commands.model import Command
 from aggregator.commands.replicas import SetReplicas
@@ -37,7 +38,7 @@ def check_privileges(command: Command, caller: Identity, snapshot: Snapshot) -> 
 
 def _needs(command: Command) -> list[tuple[Right, str]]:
     match command:
-        case ShowTables() | ShowViews() | ShowCreateView() | ShowSavedQueries():
+        case ShowTables() | ShowViews() | ShowCreateView() | ShowSavedQueries() | ShowErasures():
             return []  # These list only what the caller may see.
         case ShowQueries() | Cancel():
             return []  # Only operators see the queries of other users.
@@ -51,6 +52,8 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return [(Right.DEFINE, name)]
         case Update(name=name) | Delete(name=name):
             return [(Right.DELETE, name), (Right.APPEND, name), (Right.QUERY, name)]
+        case Erase(name=name):
+            return [(Right.DELETE, name), (Right.OPERATE, name), (Right.QUERY, name)]
         case Insert(name=name):
             return [(Right.APPEND, name)]
         case CreateCollection(request=request, fills=fills):

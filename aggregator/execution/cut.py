@@ -23,9 +23,10 @@ from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.reads.plan import State
-from aggregator.statement.table_name import TableName
+from aggregator.statement.table_name import STORED, TableName
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.common_errors import forbidden
 from alder.contract.interfaces import LogClient
 from alder.errors import AlderError
 from alder.v1 import query_pb2
@@ -140,6 +141,10 @@ class CutSelector:
 
         async def cut_of(name: str, collection: Collection) -> AsOfCut | None:
             as_of = TableName.decode(name).as_of
+            if as_of is not None and as_of.kind == STORED:
+                if not run.may_read_stored:
+                    raise forbidden("only ERASE may read deleted and expired rows")
+                return None
             if as_of is not None:
                 deadline_s = time.monotonic() + left_s(run, self.settings.margin_s)
                 return await as_of_cut(as_of, collection, self.log, deadline_s)

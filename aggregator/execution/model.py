@@ -85,6 +85,8 @@ class Run:
     """The syntax tree of ``sql``. Set if the tree has name bindings, which the text lacks."""
     unbound: Sequence[tuple[str, Version]] = ()
     """The views and saved query in this query whose names are not all bound to fields yet."""
+    may_read_stored: bool = False
+    """The statement is an ERASE, which alone may read rows beyond retention and history."""
     depends_on_reader: bool = False
     """The statement or one of its views calls ``current_user()`` or reads a claim."""
 

@@ -34,7 +34,7 @@ from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.protection.running import Stage
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
-from aggregator.statement.table_name import TableName
+from aggregator.statement.table_name import STORED, TableName
 from alder.catalog.positions import vectors_of_text
 from alder.contract.arrow_ipc import SMALL_BYTES
 from alder.contract.physical_plan import FragmentMode, Statistics, Step, physical_plan
@@ -236,6 +236,7 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
         epoch=collection.epoch,
         fragment=read.fragment,
         latest=_reads_latest(run, read),
+        all_stored=_reads_stored(run, read),
         query_id=run.query_id,
         user=IDENTITY.get().user,
         traceparent=TRACEPARENT.get(),
@@ -266,7 +267,13 @@ def _joined_rows(run: Run, at: Cut, colocated: Read) -> leaf_pb2.JoinedRows:
         columns=colocated.fragment.columns,
         terms=colocated.fragment.terms,
         latest=_reads_latest(run, colocated),
+        all_stored=_reads_stored(run, colocated),
     )
+
+
+def _reads_stored(run: Run, read: Read) -> bool:
+    as_of = TableName.decode(read.collection).as_of if run.may_read_stored else None
+    return as_of is not None and as_of.kind == STORED
 
 
 def _reads_latest(run: Run, read: Read) -> bool:

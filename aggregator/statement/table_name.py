@@ -13,14 +13,16 @@ from alder.sql.postgres_dialect import DATABASE
 
 POSITION: Final = "POSITION"
 TIMESTAMP: Final = "TIMESTAMP"
+STORED: Final = "STORED"
+"""For ERASE: all stored rows at the query's cut, even deleted, replaced and expired ones."""
 _DEFAULT_SCHEMAS: Final = frozenset(
     {("main",), ("alder",), ("alder", "main"), ("memory",), ("memory", "main")}
     | {("public",), ("alder", "public"), (DATABASE, "public")}
 )
-_KINDS: Final = {POSITION[0]: POSITION, TIMESTAMP[0]: TIMESTAMP}
+_KINDS: Final = {POSITION[0]: POSITION, TIMESTAMP[0]: TIMESTAMP, STORED[0]: STORED}
 _ENCODED: Final = re.compile(
     r"(?P<name>[^@]+)(?:@(?P<version>\d{1,18}))?"
-    r"(?:@@(?:D(?P<unless>[^@]*)@)?(?P<kind>[PT])(?P<text>.*))?",
+    r"(?:@@(?:D(?P<unless>[^@]*)@)?(?P<kind>[PST])(?P<text>.*))?",
     re.DOTALL,
 )
 

@@ -76,7 +76,7 @@ class Checkpoints:
 
         Other files in that folder are kept, because the folder may also be used as a backup store.
         """
-        for path in await asyncio.to_thread(list, self._directory.glob("[0-9a-f]" * 16)):
+        for path in await asyncio.to_thread(held_in, self._directory.parent):
             await asyncio.to_thread(shutil.rmtree, path, ignore_errors=True)
 
     async def close(self) -> None:
@@ -220,6 +220,11 @@ async def checked_chunk(
             "run alder verify"
         )
     return data
+
+
+def held_in(node_directory: Path) -> list[Path]:
+    """The directories of a node's checkpoints."""
+    return list((node_directory / CHECKPOINTS).glob("[0-9a-f]" * 16))
 
 
 def chunk_of(data: bytes) -> FileChunk:

@@ -86,7 +86,8 @@ class Backup:
         before, begun_s = await self.catalog(), time.monotonic()
         try:
             held = await self._hold_shards(stack, before)
-            held.append(await self._hold(stack, HoldCheckpointRequest(node_id=CONTROLLER)))
+            request = HoldCheckpointRequest(node_id=CONTROLLER, backup_store=self.store.url)
+            held.append(await self._hold(stack, request))
         except AlderError:
             if _placement(await self.catalog()) != _placement(before):
                 return []

@@ -131,6 +131,14 @@ def _end_at(backup: BackupManifest, name: str, at: PositionVector) -> tuple[str,
             f"backup {backup.backup_id} has the log of {name} from {begin} to {end}, so it can't "
             f"be restored to {at}; `alder backup list` shows how far each backup goes",
         )
+    erased = PositionVector.from_proto(backup.topics[name].erased)
+    if any(at[key] < min(erased[key], end[key]) for key in at):
+        # The erasure could be undone, or could hit new records that get the same offsets.
+        raise _invalid(
+            backup,
+            f"can't be restored to before {erased}, because of an ERASE in {name}; restore it "
+            "whole and DELETE the unwanted rows, or restore an earlier backup and repeat the ERASE",
+        )
     return name, PositionVector({**end.offsets, **at.offsets})
 
 

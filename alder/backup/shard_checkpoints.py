@@ -8,7 +8,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -104,6 +104,18 @@ class ShardCheckpoints:
         stored = await self.newest(name, 1) or await self.newest(name)
         return PositionVector.from_proto(stored.parts[0].positions) if stored else PositionVector()
 
+    async def delete_unpurged(self, name: ShardName, until: int) -> None:
+        """Deletes the manifests of a shard that may have the data of an erasure."""
+
+        def delete() -> None:
+            for one in self.store.ids(name.folder):
+                with ignoring(Reason.CORRUPT), suppress(FileNotFoundError):
+                    if self.store.manifest(one, name.folder).purged_until >= until:
+                        continue
+                self.store.delete_manifest(one, name.folder)
+
+        await self.run(delete)
+
     async def download(
         self, name: ShardName, stored: BackupManifest, target: Path, tell: Tell
     ) -> None:
@@ -124,7 +136,12 @@ class ShardCheckpoints:
             ) from error
 
     async def upload(
-        self, node: CheckpointClient, name: ShardName, revision: int, content: str
+        self,
+        node: CheckpointClient,
+        name: ShardName,
+        revision: int,
+        content: str,
+        purged_until: int = 0,
     ) -> None:
         """Takes a checkpoint of a shard on a leaf, and uploads the chunks that the store lacks.
 
@@ -135,6 +152,7 @@ class ShardCheckpoints:
             created_us=time.time_ns() // 1_000,
             revision=revision,
             content=content,
+            purged_until=purged_until,
         )
         request = HoldCheckpointRequest()
         request.shards.add(collection_id=name.collection_id, shard=name.shard, complete=True)

@@ -4,6 +4,7 @@ Backups share chunks. A backup's manifest is written after its chunks, and the b
 existing only from then on. Several commands may use a store concurrently. All calls block.
 """
 
+import os
 import re
 import secrets
 from collections.abc import Iterable
@@ -25,6 +26,7 @@ class BackupStore:
 
     def __init__(self, location: str, retries: int = 8) -> None:
         self.location = location.rstrip("/")
+        self.url = self.location if "://" in location else os.path.abspath(location)
         self.objects = objects_at(location, retries)
 
     def ids(self, folder: str = MANIFESTS) -> list[str]:

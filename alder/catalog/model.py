@@ -14,6 +14,7 @@ from typing import Final
 
 from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
+from alder.catalog.erasures import Erasure
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.origins import Origins
 from alder.catalog.proto_fields import from_message, to_message
@@ -31,7 +32,7 @@ RULES_NEWEST: Final = 5
 PROTOCOL: Final = 2
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
 PROTOCOL_DELETIONS: Final = 2
-"""The first version of that protocol with deletion records."""
+"""The first version of that protocol with deletion and erasure records."""
 HISTORY_SHARE: Final = 8
 """If ``history`` is not set, it is 1/N of the retention period."""
 _DEBEZIUM_DELETED: Final = "__deleted"
@@ -152,6 +153,8 @@ class Collection:
     - ``removed_sources``: the names of former sources, which are never used again.
     - ``verdicts``: the decisions on records that are expensive to transform.
     - ``has_deletions``: the log may have :mod:`alder.contract.row_deletions`.
+    - ``erasures``: the running and the most recent erasures, oldest first.
+    - ``backup_stores``: where backups of the collection were written.
     """
 
     name: str
@@ -173,6 +176,8 @@ class Collection:
     removed_sources: tuple[str, ...] = ()
     verdicts: tuple[Verdict, ...] = ()
     has_deletions: bool = False
+    erasures: tuple[Erasure, ...] = ()
+    backup_stores: tuple[str, ...] = ()
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -188,6 +193,8 @@ class Collection:
             log_trimming=LogTrimming(message.log_trimming),
             removed_sources=tuple(message.removed_sources),
             verdicts=tuple(map(Verdict.from_proto, message.verdicts)),
+            erasures=tuple(map(Erasure.from_proto, message.erasures)),
+            backup_stores=tuple(message.backup_stores),
         )
 
     def to_proto(self) -> catalog_pb2.Collection:
@@ -200,6 +207,7 @@ class Collection:
             settings=self.settings.to_proto(),
             in_transit=[one.to_proto() for one in self.in_transit],
             verdicts=[one.to_proto() for one in self.verdicts],
+            erasures=[one.to_proto() for one in self.erasures],
         )
 
     @property

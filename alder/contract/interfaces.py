@@ -21,6 +21,7 @@ from alder.contract.push import PushFields
 from alder.v1 import (
     catalog_pb2,
     common_pb2,
+    erasure_pb2,
     leaf_pb2,
     log_pb2,
     proof_pb2,
@@ -121,6 +122,10 @@ class CatalogClient(Protocol):
     async def allow_deletions(
         self, request: catalog_pb2.AllowDeletionsRequest, timeout_s: float | None = None
     ) -> catalog_pb2.AllowDeletionsResponse: ...
+
+    async def erase(
+        self, request: erasure_pb2.EraseRequest, timeout_s: float | None = None
+    ) -> erasure_pb2.EraseResponse: ...
 
     async def set_log_trimming(
         self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None
@@ -245,6 +250,10 @@ class LeafClient(PushClient, Protocol):
         self, request: leaf_pb2.KeepPartialsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.KeepPartialsResponse: ...
 
+    async def find_records(
+        self, request: erasure_pb2.FindRecordsRequest, timeout_s: float | None = None
+    ) -> erasure_pb2.FindRecordsResponse: ...
+
     async def replicas(
         self, request: leaf_pb2.ReplicasRequest, timeout_s: float | None = None
     ) -> leaf_pb2.ReplicasResponse: ...
@@ -264,6 +273,10 @@ class TailerClient(Protocol):
     async def reach(
         self, request: tailer_pb2.ReachRequest, timeout_s: float | None = None
     ) -> tailer_pb2.ReachResponse: ...
+
+    async def find_records(
+        self, request: erasure_pb2.FindRecordsRequest, timeout_s: float | None = None
+    ) -> erasure_pb2.FindRecordsResponse: ...
 
 
 class SourceReach(Protocol):

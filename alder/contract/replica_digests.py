@@ -21,10 +21,11 @@ def totals_compare(collection: Collection) -> bool:
     These running totals cover every row that a replica ever applied, including rows that were later
     removed for their age. A split or merge recomputes the totals from the remaining rows only. So
     if a collection removes old rows and was split or merged, healthy replicas can have different
-    totals. Digests of the currently stored rows can always be compared.
+    totals. Likewise, an erasure can't subtract a row that is already removed. Digests of the
+    currently stored rows can always be compared.
     """
     removes_rows = collection.settings.retain_us or collection.settings.history_us
-    return not (removes_rows and collection.next_shard)
+    return not (removes_rows and (collection.next_shard or collection.erasures))
 
 
 def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:

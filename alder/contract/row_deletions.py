@@ -15,7 +15,7 @@ from alder.catalog.positions import PartitionKey
 
 MARKER: Final = b"\xffalder row deletion 1\n"
 DELETION: Final = "_deletion"
-"""A pushed column (binary) that is not stored. Its rows hold such a record, for every shard."""
+"""A pushed column (binary) that is not stored. Its rows hold deletion and erasure records."""
 OFFSETS_MAX: Final = 50_000
 
 

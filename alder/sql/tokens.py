@@ -37,7 +37,7 @@ class Token:
         return self.text.upper() if self.kind is Kind.WORD else ""
 
 
-ROW_VERBS: Final = frozenset({"INSERT", "UPDATE", "DELETE"})
+ROW_VERBS: Final = frozenset({"INSERT", "UPDATE", "DELETE", "ERASE"})
 CHANGING_VERBS: Final = ROW_VERBS | {"ALTER", "CANCEL", "COPY", "CREATE", "DROP"}
 """The first words of the statements that have side effects."""
 _BLANK: Final = re.compile(r"(?:\s|--[^\n\r]*)+")

@@ -9,16 +9,18 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class HoldCheckpointRequest(_message.Message):
-    __slots__ = ("node_id", "shards", "with_data", "scrub")
+    __slots__ = ("node_id", "shards", "with_data", "scrub", "backup_store")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     WITH_DATA_FIELD_NUMBER: _ClassVar[int]
     SCRUB_FIELD_NUMBER: _ClassVar[int]
+    BACKUP_STORE_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     shards: _containers.RepeatedCompositeFieldContainer[CheckpointShard]
     with_data: bool
     scrub: bool
-    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ..., scrub: _Optional[bool] = ...) -> None: ...
+    backup_store: str
+    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ..., scrub: _Optional[bool] = ..., backup_store: _Optional[str] = ...) -> None: ...
 
 class CheckpointShard(_message.Message):
     __slots__ = ("collection_id", "shard", "complete")
@@ -76,14 +78,16 @@ class Checkpoint(_message.Message):
     def __init__(self, checkpoint_id: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., run: _Optional[str] = ..., since_redrive_s: _Optional[float] = ...) -> None: ...
 
 class CheckpointTopic(_message.Message):
-    __slots__ = ("begin", "end", "paused")
+    __slots__ = ("begin", "end", "paused", "erased")
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    ERASED_FIELD_NUMBER: _ClassVar[int]
     begin: _common_pb2.PositionVector
     end: _common_pb2.PositionVector
     paused: bool
-    def __init__(self, begin: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., end: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., paused: _Optional[bool] = ...) -> None: ...
+    erased: _common_pb2.PositionVector
+    def __init__(self, begin: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., end: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., paused: _Optional[bool] = ..., erased: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class CheckpointPart(_message.Message):
     __slots__ = ("directory", "files", "topic", "positions", "generation")
@@ -132,7 +136,7 @@ class ReadChunkResponse(_message.Message):
     def __init__(self, data: _Optional[bytes] = ...) -> None: ...
 
 class BackupManifest(_message.Message):
-    __slots__ = ("backup_id", "created_us", "run", "topics", "parts", "added_bytes", "revision", "content")
+    __slots__ = ("backup_id", "created_us", "run", "topics", "parts", "added_bytes", "revision", "content", "purged_until")
     class TopicsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -148,6 +152,7 @@ class BackupManifest(_message.Message):
     ADDED_BYTES_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
+    PURGED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     backup_id: str
     created_us: int
     run: str
@@ -156,4 +161,5 @@ class BackupManifest(_message.Message):
     added_bytes: int
     revision: int
     content: str
-    def __init__(self, backup_id: _Optional[str] = ..., created_us: _Optional[int] = ..., run: _Optional[str] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., added_bytes: _Optional[int] = ..., revision: _Optional[int] = ..., content: _Optional[str] = ...) -> None: ...
+    purged_until: int
+    def __init__(self, backup_id: _Optional[str] = ..., created_us: _Optional[int] = ..., run: _Optional[str] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., added_bytes: _Optional[int] = ..., revision: _Optional[int] = ..., content: _Optional[str] = ..., purged_until: _Optional[int] = ...) -> None: ...

@@ -10,6 +10,7 @@ from typing import Any, Final
 from alder.auth.model import ADMIN, Identity, Right
 from alder.catalog.definitions import unpinned
 from alder.common_errors import forbidden
+from alder.contract.erasures import ERASURE
 from alder.contract.row_deletions import MARKER
 from alder.v1 import catalog_pb2, cluster_pb2, log_pb2
 from alder_server.guard import visible
@@ -51,6 +52,8 @@ def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None
     # The log accepts only uncompressed records, so a deletion record can't hide its marker.
     if MARKER in request.records:
         caller.require(Right.DELETE, name)
+    if ERASURE in request.records:
+        raise forbidden("only the server may append erasure records; use ERASE")
 
 
 def _offsets(caller: Identity, name: str, request: log_pb2.OffsetsRequest) -> None:
@@ -157,6 +160,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.Rebuild": Rule(_rebuild, "name", is_change=True, trim=visible.collection),
     "Catalog.NewGeneration": Rule(_needs(OPERATE), "collection", is_change=True),
     "Catalog.AllowDeletions": Rule(_needs(Right.DELETE), "collection", is_change=True),
+    "Catalog.Erase": Rule(_needs(Right.DELETE, OPERATE), "collection", is_change=True),
     "Catalog.SetLogTrimming": Rule(_needs(OPERATE), "collection", is_change=True),
     "Catalog.ChangeSources": Rule(
         _change_sources, "collection", is_change=True, trim=visible.collection
@@ -193,7 +197,9 @@ RULES: Final[Mapping[str, Rule]] = {
     "Leaf.CheckIndex": NODES_ONLY,
     "Leaf.KeepPartials": NODES_ONLY,
     "Leaf.Replicas": NODES_ONLY,
+    "Leaf.FindRecords": NODES_ONLY,
     "Tailer.Describe": NODES_ONLY,
     "Tailer.Redrive": NODES_ONLY,
     "Tailer.Reach": NODES_ONLY,
+    "Tailer.FindRecords": NODES_ONLY,
 }

@@ -23,7 +23,7 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
     _keep(message.definitions, lambda one: caller.sees(one.name))
     for one in message.collections:
         _hide_logins(one, caller)
-        _hide_verdicts(one, caller)
+        _hide_internals(one, caller)
     for definition in message.definitions:
         if not caller.may(Right.DEFINE, definition.name):
             for version in definition.versions:
@@ -65,11 +65,17 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
 def collection(message: Any, caller: Identity) -> None:
     """Removes what the caller may not see from the collection in a response."""
     _hide_logins(message.collection, caller)
-    _hide_verdicts(message.collection, caller)
+    _hide_internals(message.collection, caller)
 
 
-def _hide_verdicts(message: catalog_pb2.Collection, caller: Identity) -> None:
-    """Verdicts have checksums of original records, so they need the privileges to read those."""
+def _hide_internals(message: catalog_pb2.Collection, caller: Identity) -> None:
+    """Verdicts have checksums of original records, so they need the privileges to read those.
+
+    Erasures and backup stores are for operators.
+    """
+    if not caller.may(Right.OPERATE, message.name):
+        message.ClearField("erasures")
+        message.ClearField("backup_stores")
     if message.verdicts and not all(
         caller.may(right, message.name) for right in (Right.QUERY, Right.OPERATE)
     ):

@@ -1,19 +1,27 @@
 """Starts a controller of a cluster, with its log."""
 
 import asyncio
+import logging
 import time
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
+from functools import partial, reduce
 from pathlib import Path
 
 from alder.backup import manifest
-from alder.backup.checkpoints import CheckpointRouter, Checkpoints
+from alder.backup.checkpoints import CheckpointRouter, Checkpoints, held_in
 from alder.catalog.model import LOG_SOURCE
+from alder.catalog.positions import PositionVector
 from alder.cluster.source_reach import TailersReach
 from alder.common_errors import unavailable
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
+from alder.contract.erasures import Offsets, log_positions
+from alder.contract.interfaces import NodeDirectory
+from alder.errors import AlderError
 from alder.v1 import backup_pb2
 from alder_log import EmbeddedLog, LogSettings
+from alder_log.erasing import Eraser
 from alder_log.guard import LogGuard, hold_copy
 from alder_log.trimming.trimmer import LogTrimmer
 from alder_server.nodes.elected import ElectedController, Leading
@@ -35,8 +43,11 @@ from alder_server.nodes.security import Security, secure_node
 from controller.catalog import Store
 from controller.election.shared_catalog import SharedCatalog
 from controller.election.term import Term
+from controller.jobs.service import Cluster
 from controller.service import Controller
 from controller.settings import ControllerSettings
+
+logger = logging.getLogger(__name__)
 
 
 async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
@@ -77,10 +88,7 @@ async def _lead(
     reach = TailersReach(follower, directory)
     controller.ask_about_sources(reach)
     await controller.guard_log(LogGuard(log, lambda: controller.snapshot, directory))
-    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory)
-    await start(stack, trimmer.start, trimmer.close)
-    cluster = controller.cluster(directory, reach)
-    await start(stack, cluster.start, cluster.close)
+    cluster = await start_jobs(stack, data, controller, log, directory, reach)
     directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))
     checkpoints = CheckpointRouter(directory.checkpoints)
     services = {
@@ -92,6 +100,33 @@ async def _lead(
     }
     controller.renew_leases()
     return Leading(security.services(services), [log, cluster])
+
+
+async def start_jobs(
+    stack: AsyncExitStack,
+    data: Path,
+    controller: Controller,
+    log: EmbeddedLog,
+    directory: NodeDirectory,
+    reach: TailersReach,
+) -> Cluster:
+    """Starts the controller's background work: trimming, jobs for shards, and erasures."""
+    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory)
+    cluster = controller.cluster(directory, reach)
+    erase_log = partial(_erase, log.eraser, data) if log.eraser else None
+    erasures = controller.erasure_jobs(cluster, erase_log)
+    for one in (trimmer, cluster, erasures):
+        await start(stack, one.start, one.close)
+    return cluster
+
+
+async def _erase(log: Eraser, data: Path, topic_id: str, records: Mapping[int, Offsets]) -> None:
+    await log.erase(topic_id, records)
+    # A running backup has hard links to the old files.
+    held = set(await asyncio.to_thread(held_in, data))
+    while held:
+        await asyncio.sleep(0.2)
+        held.intersection_update(await asyncio.to_thread(held_in, data))
 
 
 async def control_plane(
@@ -144,7 +179,13 @@ async def control_checkpoints(
 ) -> Checkpoints:
     """Starts the service that creates checkpoints of the catalog and the log for backups."""
 
-    async def take(_: backup_pb2.HoldCheckpointRequest, target: Path) -> backup_pb2.Checkpoint:
+    async def take(
+        request: backup_pb2.HoldCheckpointRequest, target: Path
+    ) -> backup_pb2.Checkpoint:
+        try:
+            await controller.note_backup(request.backup_store)
+        except AlderError as error:  # A full disk or catalog must not prevent the backup.
+            logger.warning("receipts of erasures will not name this backup: %s", error)
         snapshot = await controller.checkpoint(target / manifest.CATALOG_FILE)
         topics = await log.checkpoint(target / manifest.LOG)
         checkpoint = backup_pb2.Checkpoint(catalog=snapshot.to_proto())
@@ -157,6 +198,13 @@ async def control_checkpoints(
             for number, bounds in enumerate(topics[name]):
                 for vector, offset in ((topic.begin, bounds.begin), (topic.end, bounds.end)):
                     vector.positions.add(source=LOG_SOURCE, partition=number, next_offset=offset)
+            end = PositionVector.from_proto(topic.end)
+            # The copied log may have erasures that the copied catalog lacks.
+            now = controller.snapshot.collections.get(name, snapshot.collections[name])
+            erased = (log_positions(one.log_ends) if one.log_ends else end for one in now.erasures)
+            topic.erased.CopyFrom(
+                reduce(PositionVector.merged, erased, PositionVector()).to_proto()
+            )
         return checkpoint
 
     checkpoints = Checkpoints(data, take)

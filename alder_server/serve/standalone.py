@@ -25,10 +25,9 @@ from alder.contract.interfaces import CatalogClient
 from alder.v1 import catalog_pb2
 from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
 from alder_log.guard import LogGuard
-from alder_log.trimming.trimmer import LogTrimmer
 from alder_server.nodes.aggregator import SPILL
 from alder_server.nodes.budget import MemoryBudget, process_limit_bytes
-from alder_server.nodes.controller import control_checkpoints, control_plane
+from alder_server.nodes.controller import control_checkpoints, control_plane, start_jobs
 from alder_server.nodes.gateways import Listeners, WithWarnings, serve_users
 from alder_server.nodes.metrics import serve_metrics
 from alder_server.nodes.parts import (
@@ -48,7 +47,7 @@ from alder_server.nodes.watched_process import watch_process
 from controller.jobs.service import Cluster
 from controller.service import Controller
 from controller.settings import ControllerSettings
-from leaf.following.linked_segments import LINKS
+from leaf.node.replica_directory import LINKS
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.rows.patched_documents import merged_documents
@@ -205,10 +204,7 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     directory.add_tailer(node.node_id, tailer)
     await start(stack, tailer.start, tailer.close)
     await follow(stack, catalog, node, lease)
-    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory)
-    await start(stack, trimmer.start, trimmer.close)
-    cluster = controller.cluster(directory, reach)
-    await start(stack, cluster.start, cluster.close)
+    cluster = await start_jobs(stack, data, controller, log, directory, reach)
     host = server.listen.rpartition(":")[0]
     await serve_metrics(
         stack,

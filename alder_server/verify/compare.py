@@ -14,6 +14,8 @@ from typing import Any, Final, TypeVar
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.common_errors import conflict
+from alder.contract.erasures import ERASURES_PARTITION
 from alder.contract.health import State, state_of
 from alder.contract.interfaces import VerifyClient
 from alder.contract.replica_digests import totals_compare
@@ -144,6 +146,10 @@ class ShardComparison:
             rows=rows,
         )
         serving = await with_retries(lambda: self.serving.digest(request, self.limits.timeout_s))
+        if serving.erased_until > self.coverage.at[ERASURES_PARTITION]:
+            raise conflict(
+                "rows were erased after the compared positions; verify the newest positions"
+            )
         request.floor.CopyFrom(serving.floor)
         if serving.HasField("oldest_us"):
             request.oldest_us = serving.oldest_us
@@ -239,9 +245,9 @@ class ShardComparison:
         request.at.CopyFrom(self._built_to().to_proto())
         request.scan = True
         log = await self.log.probe(request)
-        if serving.oldest_us > log.oldest_us and self.collection.next_shard:
+        if serving.oldest_us > log.oldest_us and not totals_compare(self.collection):
             # Until its next row arrives, a shard created by a split keeps its parent's later
-            # retention cutoff.
+            # retention cutoff. Likewise, a shard keeps the cutoff that an erased row has set.
             return 0
         compared = 0
         for one, a, b in zip(conditions, log.answers, serving.answers, strict=True):

@@ -43,7 +43,7 @@ class Cluster:
         node_problems: Callable[[], list[common_pb2.Problem]],
     ) -> None:
         self._catalog = catalog
-        self._survey = survey
+        self.survey = survey
         self._settings = settings
         self._runner = JobRunner(catalog, survey, settings.grace_s)
         self._audit = Audit(catalog, survey, settings.audit_interval_s)
@@ -55,7 +55,7 @@ class Cluster:
 
     async def start(self) -> None:
         """Starts the background tasks, which resume the jobs in the catalog."""
-        parts = self._runner, self._audit, Reconciler(self._catalog, self._survey, self._settings)
+        parts = self._runner, self._audit, Reconciler(self._catalog, self.survey, self._settings)
         self._tasks = [asyncio.create_task(part.run_forever()) for part in parts]
 
     async def close(self) -> None:
@@ -83,7 +83,7 @@ class Cluster:
             details = cluster_pb2.DescribeClusterResponse(
                 catalog=state.snapshot.to_proto(),
                 auto_balance=state.auto_balance,
-                leaves=(await self._survey.reports(state.snapshot)).by_leaf,
+                leaves=(await self.survey.reports(state.snapshot)).by_leaf,
             )
             response.MergeFrom(details)
         return response
@@ -96,7 +96,7 @@ class Cluster:
         state = self._catalog.state
         _check_options(request)
         nodes.check_upgraded(state.snapshot)
-        reports = await self._survey.reports(state.snapshot)
+        reports = await self.survey.reports(state.snapshot)
 
         def planned() -> Job:
             layout = Layout(state, reports, self._settings, request.by)

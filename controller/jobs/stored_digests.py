@@ -13,6 +13,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.catalog.shards import Replica
 from alder.common_errors import unavailable
+from alder.contract.erasures import ERASURES_PARTITION
 from alder.contract.interfaces import NodeDirectory
 from alder.v1.proof_pb2 import DigestRequest, DigestResponse, OffsetRange, RangeDigest
 
@@ -67,6 +68,8 @@ async def difference(
     found = next(_differences(ranges, answers[: len(old)], answers[len(old) :]), "")
     if found and _latest_floor(answers) != (floor, oldest_us):
         raise unavailable(_EXPIRED)
+    if found and any(one.erased_until > at[ERASURES_PARTITION] for one in answers):
+        raise unavailable("rows were erased while the replicas were compared")
     return found
 
 

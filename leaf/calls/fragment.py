@@ -47,6 +47,7 @@ from leaf.scan.threads import ScanThreads
 from leaf.settings import LeafSettings
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.spellings import StoredSpellings
+from leaf.snapshot.view import ShardView
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -64,6 +65,12 @@ class _CollectionRead:
     collection: Collection
     keys: list[ShardKey]
     cut: PositionVector | None
+    all_stored: bool
+
+    def views(self, shards: Mapping[ShardKey, ServedShard]) -> dict[int, ShardView]:
+        """The snapshot to read of each shard."""
+        views = {key[1]: shards[key].view for key in self.keys}
+        return {n: one.with_all_stored() for n, one in views.items()} if self.all_stored else views
 
 
 @dataclass(eq=False, repr=False)
@@ -230,7 +237,7 @@ class FragmentCalls:
         if cut is not None:
             both = cut if except_at is None else cut.merged(except_at)
             await readiness.wait_for_cut(keys, both, timeout_s)
-        return _CollectionRead(collection, keys, cut)
+        return _CollectionRead(collection, keys, cut, requested.all_stored)
 
     async def _run(
         self,
@@ -245,7 +252,7 @@ class FragmentCalls:
     ) -> T:
         own, fragment = parts[0], request.fragment
         stored = {key[1]: one for key in own.keys if (one := shards[key].partial_store)}
-        views, *others = ({key[1]: shards[key].view for key in part.keys} for part in parts)
+        views, *others = (part.views(shards) for part in parts)
         self.activity.note(request)
         cached = CachedResult(self.tools.partials, request, views.values())
         known = cached.get() or (self._tables.get(request, views.values()) if unfinished else None)

@@ -216,6 +216,7 @@ def _digests(view: ShardView, report: RangeReport) -> proof_pb2.DigestResponse:
         oldest_us=floor.oldest_us,
         total_digest=to_hex(view.counters.digest),
         rows_born=view.counters.rows_born,
+        erased_until=view.erasures.applied_until,
         ranges=map(_range_digest, report.sums),
         rows=_stored_rows(view, report),
         damaged=[_damaged(view, damage) for damage in report.damaged],

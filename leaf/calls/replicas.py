@@ -18,6 +18,7 @@ from alder.v1.leaf_pb2 import ReplicaReport, ReplicasRequest, ReplicasResponse
 from leaf.calls.activity import Activity
 from leaf.calls.log_needs import LogNeedsCalls
 from leaf.calls.readiness import Readiness
+from leaf.calls.uploads import Uploads
 from leaf.node.copying.copier import Copier
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.settings import LeafSettings
@@ -36,6 +37,7 @@ class ReplicaCalls:
     directory: Path
     disk_free_bytes: Callable[[], int]
     settings: LeafSettings
+    uploads: Uploads | None
 
     async def report(self, request: ReplicasRequest) -> ReplicasResponse:
         """Reports the state and size of the requested replicas.
@@ -56,7 +58,9 @@ class ReplicaCalls:
             await wait_for(lambda: not building <= progress.keys(), request.wait_ms / 1_000)
         keys = self._keys(request)
         response = ReplicasResponse(
-            replicas=map(self._report, keys), restarting=WATCHDOG.restarting
+            replicas=map(self._report, keys),
+            restarting=WATCHDOG.restarting,
+            unused_replicas=map(str, shards.unused()),
         )
         if request.with_fragments:
             response.fragments.extend(self.activity.fragments(request.collection_id))
@@ -76,6 +80,10 @@ class ReplicaCalls:
             report.open, report.incomplete = True, shard.missing
             report.positions.CopyFrom(shard.view.positions.to_proto())
             report.rows = shard.view.rows_stored
+            report.erased_until = shard.view.erasures.applied_until
+            report.purged_until = shard.view.erasures.purged_until
+            if self.uploads and self.shards.placement.serves(key):
+                report.purged_until = min(report.purged_until, self.uploads.purged_until(key))
         elif refusal := self.shards.refusal([key]):
             report.incomplete = f"can't be opened: {refusal.message}"
             if self.shards.placement.joins(key) and state_of(refusal) == State.FOREIGN:

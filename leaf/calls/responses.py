@@ -163,7 +163,7 @@ def describe_caches(caches: Mapping[str, CacheUsage]) -> list[leaf_pb2.CacheDesc
 
 def rows_alive(view: ShardView) -> int:
     """Counts the rows that are neither deleted nor expired at the newest cut. Raises CORRUPT."""
-    if not len(view.tombstones) and not view.log_time.retain_us:
+    if not (len(view.tombstones) or view.log_time.retain_us or len(view.erasures.hidden)):
         return sum(part.rows for part in parts_of(view))
     at = horizon_of(view, None)
     return sum(select_alive(part, at).rows_count for part in parts_of(view))

@@ -20,6 +20,7 @@ from typing import Final
 from alder.backup.pruning import Pruner
 from alder.backup.shard_checkpoints import ShardCheckpoints, ShardName
 from alder.catalog.positions import PositionVector
+from alder.catalog.shards import ReplicaState
 from alder.contract.checkpoints import CheckpointClient
 from alder.contract.health import problem_of
 from alder.errors import AlderError
@@ -42,12 +43,14 @@ class _Turn:
     """The state of one periodic task: uploading a shard's checkpoint, or pruning the store.
 
     ``at_s`` is when the task last ran. ``stored_id`` identifies the stored checkpoint. The counter
-    ``missed`` says how many runs have found that checkpoint outdated.
+    ``missed`` says how many runs have found that checkpoint outdated. ``purged_until`` tells which
+    erasures no stored checkpoint predates.
     """
 
     at_s: float = -math.inf
     stored_id: str = ""
     missed: int = 0
+    purged_until: int = 0
     failure: AlderError | None = None
 
 
@@ -84,10 +87,16 @@ class Uploads:
                     redriven = 0 < self._calls.since_redrive_s < time.monotonic() - turn.at_s
                     if (redriven or self._is_due(turn)) and self._is_worth_storing(key):
                         await self._take(turn, self._upload(key, turn))
+                if self._erased() and (not self._pruning.failure or self._is_due(self._pruning)):
+                    await self._take(self._pruning, self._replace_erased())
                 if self._is_due(self._pruning):
                     await self._take(self._pruning, self._prune())
         finally:
             self._pruner.stopping.set()
+
+    def purged_until(self, key: ShardKey) -> int:
+        """The offset after the last erasure record whose data no checkpoint of a shard has."""
+        return self._turns[key].purged_until if key in self._turns else 0
 
     def problems(self) -> list[common_pb2.Problem]:
         """The current failures of checkpoint uploads and pruning."""
@@ -108,7 +117,7 @@ class Uploads:
         shard = self._shards.get(key) if self._shards.placement.serves(key) else None
         return shard is not None and not shard.missing and bool(shard.view.positions.offsets)
 
-    async def _take(self, turn: _Turn, work: Awaitable[None]) -> None:
+    async def _take(self, turn: _Turn, work: Awaitable[object]) -> None:
         turn.at_s = time.monotonic()
         try:
             await work
@@ -119,23 +128,53 @@ class Uploads:
         else:
             turn.failure = None
 
-    async def _upload(self, key: ShardKey, turn: _Turn) -> None:
+    async def _upload(self, key: ShardKey, turn: _Turn) -> ShardName:
         placement, view = self._shards.placement, self._shards.all()[key].view
         entry = next(one for one in placement.fed[key].shards if one.shard == key[1])
         name = ShardName.of(placement.snapshot, placement.fed[key], entry)
         content = f"{view.counters.digest:x}/{view.counters.quarantined}"
-        stored = await self._store.newest(name)
-        if stored is not None:
+        stored, purged_until = await self._store.newest(name), view.erasures.purged_until
+        has_erased = stored is not None and stored.purged_until < purged_until
+        if stored is not None and not has_erased:
             at = PositionVector.from_proto(stored.parts[0].positions)
             is_behind = not view.positions.reaches(at)
             if at.reaches(view.positions) and (is_behind or stored.content == content):
-                return
+                return name
             if stored.backup_id != turn.stored_id:
                 turn.stored_id, turn.missed = stored.backup_id, 0
         turn.missed += 1
         rank = sum(map(placement.is_live, entry.leaves[: entry.leaves.index(self._node_id)]))
-        if turn.missed > TURNS_PER_RANK * rank:
-            await self._store.upload(self._node, name, placement.snapshot.revision, content)
+        if has_erased or turn.missed > TURNS_PER_RANK * rank:
+            await self._store.upload(
+                self._node, name, placement.snapshot.revision, content, purged_until
+            )
+        return name
+
+    def _erased(self) -> dict[ShardKey, int]:
+        """The shards whose checkpoints may have erased rows, and how far each shard is purged."""
+        return {
+            key: until
+            for key, turn in self._turns.items()
+            if (shard := self._shards.get(key))
+            and (until := shard.view.erasures.purged_until) > turn.purged_until
+            and self._is_worth_storing(key)
+            # The checkpoints of a shard that was split or merged stay until it has drained.
+            and all(
+                one.state is not ReplicaState.DRAINING
+                for one in self._shards.owned()[key].in_transit
+            )
+        }
+
+    async def _replace_erased(self) -> None:
+        replaced = {}
+        for key, until in self._erased().items():
+            if self._is_worth_storing(key):
+                await self._store.delete_unpurged(await self._upload(key, self._turns[key]), until)
+                replaced[key] = until
+        await self._store.run(partial(self._pruner.prune, self._shards.placement.snapshot))
+        await self._store.run(partial(self._pruner.delete_all_unused, logger.debug))
+        for key, until in replaced.items():
+            self._turns[key].purged_until = until
 
     async def _prune(self) -> None:
         snapshot = self._shards.placement.snapshot

@@ -20,12 +20,11 @@ from leaf.following.updates import StoreFacts
 from leaf.following.view_changes import SegmentName
 from leaf.format import keyspace
 from leaf.format.segment_meta import META_SUFFIX
+from leaf.node.replica_directory import LINKS, links_prefix
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 
-LINKS: Final = "links"
-"""The folder in a leaf's directory that has one subfolder of hard links per query process."""
 _FAMILIES: Final = {
     name: keyspace.FAMILIES[name] for name in (*keyspace.SEGMENT_FAMILIES, keyspace.PARTIALS)
 }
@@ -48,7 +47,7 @@ class LinkedSegments:
         """
         folder = facts.path.parents[1] / LINKS / self._process
         folder.mkdir(parents=True, exist_ok=True)
-        path = Path(tempfile.mkdtemp(dir=folder))
+        path = Path(tempfile.mkdtemp(prefix=links_prefix(facts.path), dir=folder))
         try:
             link_files(facts.path, path)
             store = Store(path, _FAMILIES, memory=self._memory, read_only=True)

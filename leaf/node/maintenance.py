@@ -151,6 +151,12 @@ class Maintenance:
             self._count_tail(key)
             self._seal_if_due(key, shard)
 
+    def start_due_work(self, key: ShardKey) -> None:
+        """Starts a seal or merge of a shard without waiting for the next round."""
+        if shard := self._shards.get(key):
+            self._seal_if_due(key, shard)
+            self._merge_if_due(key, shard)
+
     def _seal_if_due(self, key: ShardKey, shard: Shard) -> None:
         if key in self._seals or self._disk_problem or self._draining:
             return
@@ -286,7 +292,7 @@ class Maintenance:
         finally:
             shard.compaction.end(plan)
 
-    async def _sync(self, key: ShardKey, write: Callable[[], None]) -> None:
+    async def _sync(self, key: ShardKey, write: Callable[[], object]) -> None:
         tending = asyncio.get_running_loop().run_in_executor(self._threads, write)
         try:
             await asyncio.shield(tending)

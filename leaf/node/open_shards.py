@@ -148,6 +148,10 @@ class Shards:
         """True for a replica that the catalog has newly placed here and that is not built yet."""
         return key in self._unbuilt
 
+    def unused(self) -> list[Path]:
+        """The directories of the replicas that are kept on disk, but not used."""
+        return sorted(self._stores.kept)
+
     def undeleted(self) -> set[ShardKey]:
         """The dropped replicas that may still have files on disk."""
         return self.placement.dropped.keys() - self._deleted

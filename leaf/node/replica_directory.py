@@ -21,6 +21,8 @@ from alder.contract.health import State
 from alder.errors import AlderError, Reason
 
 _ORIGIN_FILE: Final = "ORIGIN"
+LINKS: Final = "links"
+"""The folder in a leaf's directory that has one subfolder of hard links per query process."""
 UNPLACED_FILE: Final = "UNPLACED"
 """The file that marks a replica which the catalog did not list. Opening the replica removes it."""
 _DIGITS_MIN: Final = 12
@@ -163,3 +165,8 @@ def beyond_repair(replica: Path, node_id: str, missing: str) -> str:
         f"with `alder backup restore STORE --data DIR --only {node_id}`; see 'Lost leaf' in the "
         "manual"
     )
+
+
+def links_prefix(replica: Path) -> str:
+    """How the names of the directories with hard links to a replica's files begin."""
+    return f"{replica.parent.name}.{replica.name}."

@@ -132,4 +132,4 @@ def horizon_of(view: ShardView, cut: PositionVector | None) -> Horizon:
             f"can't be had any more: history reaches back to offset {first}, which is "
             f"{period_text(view.log_time.history_us)} before the newest; ask for a later one",
         )
-    return horizon(ends, view.tombstones, view.log_time.oldest_us(ends))
+    return horizon(ends, view.tombstones, view.log_time.oldest_us(ends), view.erasures.hidden)

@@ -33,6 +33,7 @@ from leaf.reshard.quarantine import copy_quarantine, copy_redriven
 from leaf.reshard.rows import copy_rows
 from leaf.reshard.slots import SlotFinder
 from leaf.reshard.writer import ChildWriter
+from leaf.rows.erasure_state import ErasureState
 from leaf.rows.row_ids import Streams
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
@@ -137,9 +138,11 @@ def _meta(
     """
     schema = reduce(Schema.merged, (parent.view.schema for parent in parents))
     reached = reduce(PositionVector.merged, (parent.view.positions for parent in parents))
+    erasures = ErasureState.inherited([parent.view.erasures for parent in parents])
     meta = {
         keyspace.SCHEMA_KEY: schema.to_proto().SerializeToString(),
         keyspace.REBUILD_KEY: keyspace.encode_positions(reached),
+        keyspace.ERASURES_KEY: erasures.encode(),
     }
     starts = step_starts(parents)
     for stream, record in enumerate(records.values()):

@@ -27,7 +27,7 @@ from leaf.rows import key_map
 from leaf.rows.key_map import ROW_ID, TIME_US, Version, Versions
 from leaf.rows.merge_patches import KeyDocument, name_prefix
 from leaf.rows.row_ids import RowIds, streams_of
-from leaf.rows.tombstones import TombstoneBlock, is_member
+from leaf.rows.tombstones import TombstoneBlock, chain_ends, chains, is_member
 from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
 from leaf.snapshot.view import ShardView
 
@@ -54,11 +54,11 @@ class KeyCopier:
     def __init__(self, parent: Parent, writer: ChildWriter) -> None:
         self._parent = parent
         self._writer = writer
-        every = TombstoneBlock.merged([TombstoneBlock.of_rows([]), *parent.view.tombstones.blocks])
+        every = parent.view.tombstones.whole()
         self._tombstones = every.chosen(
             parent.in_cut(every.deleted) & parent.in_cut(every.deleted_by)
         )
-        ahead = _chains(every.chosen(~parent.in_cut(every.deleted_by)))
+        ahead = chains(every.chosen(~parent.in_cut(every.deleted_by)))
         self._replaced = {
             by: Version(row_id, number, time_us)
             for row_id, by, time_us, number in np.stack(ahead.columns, axis=1).tolist()
@@ -78,7 +78,7 @@ class KeyCopier:
         lasts = np.concatenate([np.empty(0, dtype=np.int64), *chunks])
         # Expiry can break a chain of versions. That affects only tombstones whose rows are gone,
         # and those tombstones are not needed.
-        mine = every.chosen(np.isin(every.deleted, rows) | np.isin(_chain_ends(every), lasts))
+        mine = every.chosen(np.isin(every.deleted, rows) | np.isin(chain_ends(every), lasts))
         deleted, deleted_by = map(parent.renumbered, (mine.deleted, mine.deleted_by))
         writer.add_tombstones(TombstoneBlock(deleted, deleted_by, mine.times, mine.numbers))
         np.maximum.at(writer.log_times_us, streams_of(deleted), mine.times)
@@ -137,33 +137,6 @@ class KeyCopier:
             texts = _documents(self._parent.view, wanted) if wanted else {}
             values |= {key: _document(one, texts).value() for key, one in changed.items()}
             self._writer.put(keyspace.LIVING, {new + key: value for key, value in values.items()})
-
-
-def _chains(tombstones: TombstoneBlock) -> TombstoneBlock:
-    """The tombstones that link two versions of a key from the same source partition."""
-    is_inside = streams_of(tombstones.deleted) == streams_of(tombstones.deleted_by)
-    return tombstones.chosen(is_inside & tombstones.by_key)
-
-
-def _chain_ends(tombstones: TombstoneBlock) -> RowIds:
-    """For each tombstone, finds the id of the latest row with the same key as the deleted row.
-
-    That latest row may be a deletion. Only rows from the same source partition as the deleting row
-    are considered.
-    """
-    links = _chains(tombstones)
-    if not len(links):
-        return tombstones.deleted_by
-
-    def followed(row_ids: RowIds, targets: RowIds) -> RowIds:
-        places = np.minimum(np.searchsorted(links.deleted, row_ids), len(links) - 1)
-        return np.where(links.deleted[places] == row_ids, targets[places], row_ids)
-
-    # Each round doubles the distance that a link spans.
-    ends = links.deleted_by
-    while not np.array_equal(further := followed(ends, ends), ends):
-        ends = further
-    return followed(tombstones.deleted_by, ends)
 
 
 def _with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[bytes, bytes]:

@@ -14,6 +14,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.rows.row_ids import PLACE_BITS, RowIds, Streams, cut_ends, places_of, streams_of
 from leaf.rows.tombstones import Mask, before
+from leaf.snapshot.selection import rows_removed
 from leaf.snapshot.view import ShardView
 
 CHUNK_ENTRIES_MAX: Final = 16_384
@@ -70,10 +71,10 @@ class Parent:
         mine, wanted = self.slots, self.child.slots
         return range(max(mine.start, wanted.start), min(mine.stop, wanted.stop))
 
-    @property
+    @cached_property
     def rows_removed(self) -> int:
         """How many rows were purged from this shard, or from the shards that it was built from."""
-        return self.view.counters.rows_born - self.view.rows_stored
+        return rows_removed(self.view)
 
     def in_cut(self, row_ids: RowIds) -> Mask:
         """A mask that is True for each row id before the new shard's starting positions."""

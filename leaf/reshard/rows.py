@@ -15,7 +15,7 @@ from leaf.reshard.writer import ChildWriter
 from leaf.rows.pushed_rows import times_of
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import RowIds
-from leaf.rows.tombstones import Mask
+from leaf.rows.tombstones import Mask, is_member
 from leaf.snapshot.view import ShardView
 
 
@@ -27,6 +27,8 @@ def copy_rows(parent: Parent, finder: SlotFinder, writer: ChildWriter) -> RowIds
     for table in _tables(view):
         row_ids = table.column("_birth").to_numpy()
         mine = parent.in_cut(row_ids)
+        if len(view.erasures.hidden):
+            mine &= ~is_member(row_ids, view.erasures.hidden)
         if parent.inherited != parent.slots:
             mine &= parent.inherited_mask(finder.of_rows(view.streams, table))
         if view.counters.rows_late:

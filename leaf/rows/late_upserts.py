@@ -12,7 +12,7 @@ the number of versions of the key.
 """
 
 from bisect import bisect
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -68,7 +68,7 @@ def insert(
     added = [TombstoneBlock.of_rows([])]
     for key, entry, fields in zip(keys, entries, versions.tolist(), strict=True):
         late = Version(*fields)
-        history = _History.of(decode(entry), tombstones)
+        history = KeyHistory.of(decode(entry), tombstones)
         if not history.takes(late, are_rows):
             refused.add(late.row_id)
             continue
@@ -85,14 +85,14 @@ def _pairs(block: TombstoneBlock) -> set[tuple[int, int]]:
     return set(zip(block.deleted.tolist(), block.deleted_by.tolist(), strict=True))
 
 
-class _History:
+class KeyHistory:
     """All rows and deletions (versions) of one key, by source partition and sorted by row id."""
 
     def __init__(self, streams: dict[int, list[Version]]) -> None:
         self._streams = streams
 
     @classmethod
-    def of(cls, lasts: dict[int, Version], tombstones: Tombstones) -> "_History":
+    def of(cls, lasts: dict[int, Version], tombstones: Tombstones) -> "KeyHistory":
         """Finds all rows and deletions of a key by following tombstones backwards."""
         streams = {}
         for stream, last in lasts.items():
@@ -105,6 +105,19 @@ class _History:
                         waiting.append(earlier)
             streams[stream] = [found[row_id] for row_id in sorted(found)]
         return cls(streams)
+
+    @property
+    def row_ids(self) -> list[int]:
+        """The ids of all versions."""
+        return [one.row_id for mine in self._streams.values() for one in mine]
+
+    def without(self, row_ids: Container[int]) -> "KeyHistory":
+        """The history that the key would have without these versions."""
+        kept = (
+            (n, [one for one in mine if one.row_id not in row_ids])
+            for n, mine in self._streams.items()
+        )
+        return KeyHistory({stream: mine for stream, mine in kept if mine})
 
     def takes(self, late: Version, are_rows: Callable[[RowIds], Mask]) -> bool:
         """Inserts a redriven row or deletion into the key's history, in log order.
@@ -132,7 +145,7 @@ class _History:
 
     def tombstones(self, tombstones: Tombstones) -> TombstoneBlock:
         """Selects the existing tombstones that delete an entry of this key's history."""
-        row_ids = np.sort([one.row_id for mine in self._streams.values() for one in mine])
+        row_ids = np.sort(self.row_ids)
         blocks = [
             block.chosen(is_member(block.deleted, row_ids) & block.by_key)
             for block in tombstones.blocks

@@ -96,6 +96,10 @@ class Tombstones:
     def __len__(self) -> int:
         return sum(len(block) for block in self.blocks)
 
+    def whole(self) -> TombstoneBlock:
+        """All tombstones as one block."""
+        return TombstoneBlock.merged([TombstoneBlock.of_rows([]), *self.blocks])
+
     def added(self, block: TombstoneBlock) -> "Tombstones":
         """Returns a copy with ``block`` appended. Small blocks at the end are merged with it."""
         if not len(block):
@@ -120,12 +124,17 @@ class Horizon:
     oldest_us: int | None = None
 
 
-def horizon(ends: RowIds, tombstones: Tombstones, oldest_us: int | None = None) -> Horizon:
+def horizon(
+    ends: RowIds, tombstones: Tombstones, oldest_us: int | None = None, erased: RowIds | None = None
+) -> Horizon:
     """Collects the data that decides which rows are visible at a cut, including the deleted rows.
 
-    ``ends`` describes the cut, as returned by :func:`leaf.rows.row_ids.cut_ends`.
+    ``ends`` describes the cut, as returned by :func:`leaf.rows.row_ids.cut_ends`. The rows
+    ``erased`` are deleted at every cut.
     """
     dead_rows = [block.deleted[before(block.deleted_by, ends)] for block in tombstones.blocks]
+    if erased is not None and len(erased):
+        dead_rows.append(erased)
     dead = np.concatenate(dead_rows) if dead_rows else np.empty(0, dtype=np.int64)
     return Horizon(ends, np.sort(dead, kind="stable"), oldest_us)
 
@@ -156,3 +165,30 @@ def is_member(values: RowIds, members: RowIds) -> Mask:
     places[places == len(members)] = 0
     mask: Mask = members[places] == values
     return mask
+
+
+def chains(tombstones: TombstoneBlock) -> TombstoneBlock:
+    """The tombstones that link two versions of a key from the same source partition."""
+    is_inside = streams_of(tombstones.deleted) == streams_of(tombstones.deleted_by)
+    return tombstones.chosen(is_inside & tombstones.by_key)
+
+
+def chain_ends(tombstones: TombstoneBlock) -> RowIds:
+    """For each tombstone, finds the id of the latest row with the same key as the deleted row.
+
+    That latest row may be a deletion. Only rows from the same source partition as the deleting row
+    are considered.
+    """
+    links = chains(tombstones)
+    if not len(links):
+        return tombstones.deleted_by
+
+    def followed(row_ids: RowIds, targets: RowIds) -> RowIds:
+        places = np.minimum(np.searchsorted(links.deleted, row_ids), len(links) - 1)
+        return np.where(links.deleted[places] == row_ids, targets[places], row_ids)
+
+    # Each round doubles the distance that a link spans.
+    ends = links.deleted_by
+    while not np.array_equal(further := followed(ends, ends), ends):
+        ends = further
+    return followed(tombstones.deleted_by, ends)

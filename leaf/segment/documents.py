@@ -54,12 +54,12 @@ class DocumentReader:
         (documents,) = self.of(range(first, first + meta.zones[zone].rows))
         return documents
 
-    def as_pushed(self, zone: int) -> dict[str, pa.Array]:
-        """The documents of one zone as a tailer sent them: a typed row has only its layout."""
+    def as_pushed(self, wanted: Rows | range) -> dict[str, pa.Array]:
+        """The documents of some rows as a tailer sent them: a typed row has only its layout."""
         meta = self._columns.get(TEMPLATES)
         if meta is None or not any(isinstance(one, TypedTemplate) for one in self._templates):
-            return {DOCUMENTS: self.zone(zone)}
-        rows = zone * meta.zone_rows + np.arange(meta.zones[zone].rows)
+            return {DOCUMENTS: pa.concat_arrays(self.of(wanted))}
+        rows = np.arange(wanted.start, wanted.stop) if isinstance(wanted, range) else wanted
         terms = self._blocks.terms(TEMPLATES, meta)
         layouts = pc.if_else(pc.starts_with(terms, LAYOUT_START), terms, None).dictionary_encode()
         layouts = layouts.take(pa.concat_arrays(self._pages.compact(TEMPLATES, rows)))

@@ -76,6 +76,8 @@ class SegmentFiles:
         self._numbering = threading.Lock()
         self._writing = threading.RLock()
         self._unused: list[int] = []
+        self.stored: Final[set[int]] = set()
+        """The segments that have blocks in the store, apart from those being written."""
         self.removed = 0
         """How many segments have been deleted so far."""
 
@@ -97,6 +99,7 @@ class SegmentFiles:
 
     def watch(self, segment: Segment, number: int) -> None:
         """Schedules the segment's blocks for deletion when the segment is garbage-collected."""
+        self.stored.add(number)
         weakref.finalize(segment, self._unused.append, number).atexit = False
 
     def writer(self, number: int) -> BlockWriter:
@@ -113,6 +116,7 @@ class SegmentFiles:
 
     def discard(self, number: int) -> None:
         """Schedules the deletion of a segment that was written but never added to the manifest."""
+        self.stored.add(number)
         self._unused.append(number)
 
     @property
@@ -132,6 +136,7 @@ class SegmentFiles:
         except AlderError:
             self._unused.extend(numbers)
             raise
+        self.stored.difference_update(numbers)
         self.removed += len(numbers)
 
 

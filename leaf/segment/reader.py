@@ -295,14 +295,16 @@ class Segment:
 
         Raises AlderError(CORRUPT).
         """
-        names = [one for one in self._meta.row_columns() if one not in (DOCUMENTS, TEMPLATES)]
-        for zone in range(len(self.zones("_birth"))):
-            columns = {
-                name: self._pages.zone(name, zone)
-                for name in names
-                if not self.zones(name)[zone].empty
-            }
-            yield pa.table(columns | self._documents.as_pushed(zone))
+        meta = self._meta.columns["_birth"]
+        for first in range(0, self.rows, meta.zone_rows):
+            yield self.table(range(first, min(first + meta.zone_rows, self.rows)))
+
+    def table(self, rows: Rows | range) -> pa.Table:
+        """Reads ascending rows with all columns that they have. Raises AlderError(CORRUPT)."""
+        names = (one for one in self._meta.row_columns() if one not in (DOCUMENTS, TEMPLATES))
+        read = ((name, self.column(name, rows)) for name in names)
+        columns = {name: one for name, one in read if one.null_count < len(one)}
+        return pa.table(columns | self._documents.as_pushed(rows))
 
     def column(self, name: str, rows: Rows | range | None) -> pa.ChunkedArray:
         """Reads a column's values in the given ascending rows, or in all rows if ``rows`` is None.

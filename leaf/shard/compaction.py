@@ -1,6 +1,7 @@
 """Compaction of a shard: merges its segments, and purges data that no query can see.
 
-A segment with an outdated index is rewritten alone, when no merge is needed.
+A segment with erased rows is rewritten alone, before any merge. So is one with an outdated index,
+when no merge is needed.
 
 A merge or a purge takes effect with a single commit of the new segment list. Queries that are
 already running keep reading the old segments. The blocks of an old segment are deleted when its
@@ -52,6 +53,8 @@ class Compaction:
         self._clock = clock
         self._rows_born = replica.view.counters.rows_born
         self._last_row_s = clock()
+        self.with_erased: frozenset[int] = frozenset()
+        """The segments that have erased rows."""
         self._settled: tuple[object, ...] | None = None
         """The last state of the shard that needed no compaction even though the shard was idle."""
 
@@ -60,7 +63,7 @@ class Compaction:
         """True if a purge or a segment merge is needed, and no merge is running."""
         view = self._replica.view
         state = view.positions, [one.number for one in view.segments], self._expiry.droppable
-        if self._merge is not None or state == self._settled:
+        if self._merge is not None or (state == self._settled and not self.with_erased):
             return False
         is_at_rest = self._is_at_rest()
         due = self._expiry.due(view) or bool(self._chosen())
@@ -161,6 +164,8 @@ class Compaction:
 
     def _chosen(self) -> list[tuple[SegmentEntry, ...]]:
         segments, droppable = self._replica.manifest.segments, self._expiry.droppable
+        if erased := [one for one in segments if one.segment in self.with_erased]:
+            return [(one,) for one in erased]
         # Elements compress well, but a merge needs memory for each, so they count as bytes.
         least = {
             one.number: one.elements * self._policy.bytes_max // MERGED_ELEMENTS_MAX

@@ -49,15 +49,19 @@ class DigestHistory:
         self._pushes.clear()
         self._redriven_s = self._clock()
 
+    def clear(self) -> None:
+        """Forgets the recent pushes, because an erasure has removed some of their rows."""
+        self._pushes.clear()
+
     def add_to(self, report: ReplicaReport) -> None:
         """Adds the replica's positions, digest and recent pushes to a report.
 
         All three are read under the replica's lock, so the call may block. Nothing is added shortly
-        after a redrive, when replicas may briefly differ.
+        after a redrive or during an erasure, when replicas may briefly differ.
         """
         with self._replica.lock:
             view, pushes = self._replica.view, list(self._pushes)
-        if self._clock() - self._redriven_s < REDRIVE_QUIET_S:
+        if self._clock() - self._redriven_s < REDRIVE_QUIET_S or view.erasures.needs_purge:
             return
         report.positions.CopyFrom(view.positions.to_proto())
         report.digest = view.counters.digest.to_bytes(DIGEST_BYTES)

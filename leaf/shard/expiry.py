@@ -10,7 +10,7 @@ Only :func:`put_tombstones` writes; everything else here just reads a shard snap
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
@@ -117,7 +117,7 @@ def tombstones_without(
 
     Each entry of ``replaced`` is a pair: (deleted row id, deleting row id).
     """
-    block = TombstoneBlock.merged([TombstoneBlock.of_rows([]), *tombstones.blocks])
+    block = tombstones.whole()
     kept = np.ones(len(block), dtype=bool)
     for place in np.flatnonzero(np.isin(block.deleted, [row for row, _ in replaced])).tolist():
         kept[place] = (int(block.deleted[place]), int(block.deleted_by[place])) not in replaced
@@ -179,7 +179,10 @@ def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
 
     Returns an empty tuple if the shard keeps all its rows. Raises AlderError(CORRUPT).
     """
-    purge = purge_of(view)
+    purge, erased = purge_of(view), view.erasures.hidden
+    if len(erased):
+        purge = purge or Purge(erased[:0], erased, None)
+        purge = replace(purge, dead=np.union1d(purge.dead, erased))
     if purge is None:
         return ()
     by_number = {segment.number: segment for segment in view.segments}

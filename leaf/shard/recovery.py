@@ -24,6 +24,7 @@ from alder.runtime.store.rocksdb import Store, prefix_end
 from alder.v1 import common_pb2
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, Manifest, StreamRecord
+from leaf.rows.erasure_state import ErasureState
 from leaf.rows.push_acceptance import AcceptanceState
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import Streams, check_row_ids_fit
@@ -47,6 +48,7 @@ class Recovered:
     tail: tuple[MemtableChunk, ...]
     tombstones: Tombstones
     rebuild_to: PositionVector = field(default_factory=PositionVector)
+    erasures: ErasureState = field(default_factory=ErasureState)
 
     def acceptance(self, collection_id: int) -> AcceptanceState:
         """The initial state for accepting pushes. The epoch is set with the first push."""
@@ -77,6 +79,7 @@ class Recovered:
             counters=self.counters,
             log_time=LogTime.of(settings, [record.step_starts for record in self.streams]),
             leader_epochs=acceptance.leader_epochs,
+            erasures=self.erasures,
         )
 
 
@@ -168,8 +171,17 @@ def recover(store: Store, name: str, cache: PageCache) -> Recovered:
     segments = tuple(
         Segment(SegmentBlocks(store, name, entry.segment, cache)) for entry in manifest.segments
     )
+    erasures = ErasureState.decode(store.get(keyspace.META, keyspace.ERASURES_KEY) or b"")
     return Recovered(
-        streams, counters, manifest, schema, segments, tail, tombstones, _rebuild_to(store)
+        streams,
+        counters,
+        manifest,
+        schema,
+        segments,
+        tail,
+        tombstones,
+        _rebuild_to(store),
+        erasures,
     )
 
 

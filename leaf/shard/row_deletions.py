@@ -14,6 +14,7 @@ import pyarrow as pa
 from alder.catalog.model import LOG_SOURCE
 from alder.common_errors import corrupt, invalid
 from alder.contract.arrow_ipc import from_bytes
+from alder.contract.erasures import RecordSet, erased_by
 from alder.contract.row_deletions import DELETION, RowDeletion
 from alder.runtime.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
@@ -31,21 +32,24 @@ Deletions = Mapping[tuple[int, int], RowDeletion]
 
 def split_deletions(
     data: bytes | memoryview, push: PushHeader
-) -> tuple[pa.Table | None, Deletions]:
-    """Separates the rows of a push from its deletion records. Raises AlderError."""
+) -> tuple[pa.Table | None, Deletions, dict[int, RecordSet]]:
+    """Separates a push into rows, deletions, and erasures by offset. Raises AlderError."""
     table = from_bytes(data) if data else None
     if table is None or table.schema.get_field_index(DELETION) < 0:
-        return table, {}
-    found = {}
+        return table, {}, {}
+    found, erasures = {}, {}
     for row in table.select(["_offset", DELETION]).drop_null().to_pylist():
-        deletion = RowDeletion.decode(row[DELETION])
+        deletion = RowDeletion.decode(row[DELETION]) or erased_by(row[DELETION])
         is_inside = (
             push.source == LOG_SOURCE and push.from_offset <= row["_offset"] < push.to_offset
         )
         if deletion is None or not is_inside:
             raise invalid("the pushed rows are refused: a deletion record is invalid")
-        found[push.partition, row["_offset"]] = deletion
-    return table.filter(table[DELETION].is_null()).drop_columns(DELETION), found
+        if isinstance(deletion, RecordSet):
+            erasures[row["_offset"]] = deletion
+        else:
+            found[push.partition, row["_offset"]] = deletion
+    return table.filter(table[DELETION].is_null()).drop_columns(DELETION), found, erasures
 
 
 def stored_pending(store: Store) -> Deletions:
@@ -86,7 +90,8 @@ def _stored_rows(view: ShardView, deletion: RowDeletion) -> Iterator[RowIds]:
     first = streams.index(deletion.key) << PLACE_BITS | streams.first_places(deletion.offsets)
     for part in parts_of(view):
         if streams.ordinal_bits or not isinstance(part, Segment) or len(part.in_range(first)):
-            yield part.row_ids()
+            rows, erased = part.row_ids(), view.erasures.hidden
+            yield rows[~is_member(rows, erased)] if len(erased) else rows
 
 
 def _tombstones(

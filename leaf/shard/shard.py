@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
+from alder.contract.erasures import ERASURES_PARTITION, RecordSet
 from alder.contract.interfaces import DocumentColumns
 from alder.runtime.store.options import StoreMemory
 from leaf.format import keyspace
@@ -32,6 +33,8 @@ from leaf.settings import LeafSettings
 from leaf.shard.compaction import Compaction
 from leaf.shard.completeness import Completeness
 from leaf.shard.digest_history import DigestHistory
+from leaf.shard.erasing import Erasing, without_erased
+from leaf.shard.purging import Purging
 from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.recovery import open_replica
 from leaf.shard.redrive import check_redrive
@@ -110,6 +113,14 @@ class Shard:
         self.partial_store = PartialStore(store, keyed)
         self.quarantine = Quarantine(self._replica, self._writer.records, self._writer.write_all)
         self.compaction = Compaction(self._replica, self._name, self._collection, settings, clock)
+        self.purging = Purging(
+            self._replica,
+            self._writer.write_all,
+            self._tail,
+            self.compaction,
+            self.partial_store,
+            self.digests,
+        )
         for entry, segment in zip(recovered.manifest.segments, recovered.segments, strict=True):
             segments.watch(segment, entry.segment)
 
@@ -143,7 +154,8 @@ class Shard:
         The counter grows when unused data is removed from disk, and when the stored partials
         change.
         """
-        return self._replica.segments.removed + self._sealed_to_block + self.partial_store.version
+        removals = self._replica.segments.removed + self._sealed_to_block + self.purging.rounds
+        return removals + self.partial_store.version
 
     @property
     def failing(self) -> bool:
@@ -177,12 +189,17 @@ class Shard:
             early = decide(self._acceptance, push)
         if not early.accepted:
             return early
-        table, deletions = split_deletions(rows, push)
+        table, deletions, erasures = split_deletions(rows, push)
         parsed = self._parsed(table, push)
         quarantined = parse_quarantine(quarantine, push)
         with self._replica.lock:
             decision = decide(self._acceptance, push)
             if decision.accepted:
+                if erasures:
+                    self._writer.write_all()
+                    until = max(erasures) + 1 if push.key == ERASURES_PARTITION else 0
+                    Erasing(self._replica, RecordSet.union(erasures.values())).apply(until)
+                parsed, quarantined = without_erased(self.view, push, parsed, quarantined)
                 self._apply_accepted(push, parsed, deletions, quarantined, overflow)
         return decision
 
@@ -334,6 +351,7 @@ class Shard:
             self._acceptance = self._acceptance.informed(epoch, assignment, push)
             check_redrive(self._acceptance, push)
             self.digests.note_redrive()
+            parsed, waiting = without_erased(self.view, push, parsed, waiting)
             refused = self._settling.redrive(push, parsed, settled, waiting, overflow)
         self.sync()
         return refused
@@ -350,6 +368,11 @@ class Shard:
             dropped = self._settling.drop(positions)
         self.sync()
         return dropped
+
+    def key_entries(self, keys: Sequence[bytes]) -> tuple[ShardView, list[bytes | None]]:
+        """The key map entries of these keys, and the snapshot that they belong to."""
+        with self._replica.lock:
+            return self.view, self._lookup(keys)
 
     def checkpoint(self, target: Path) -> PositionVector:
         """Writes a checkpoint of all applied data to a new directory. Returns its positions."""

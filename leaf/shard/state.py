@@ -47,7 +47,7 @@ class ReplicaState:
         self.failing = False
         """True after a failed write, until a write succeeds again."""
         self.tombstones_replaced = 0
-        """Counts redrives that replaced tombstones, so that a running purge can detect them."""
+        """Counts the redrives and erasures that replaced tombstones, for a running purge."""
         self.damage = ""
         """The damage that made a write fail. RocksDB may find it in data that no query reads."""
         self._failures = 0

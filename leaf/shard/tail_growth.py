@@ -5,6 +5,7 @@ into larger segments than live rows are, so that fewer merges rebuild their inde
 """
 
 import shutil
+import weakref
 from collections.abc import Callable
 from dataclasses import replace
 from math import inf
@@ -38,6 +39,10 @@ class TailGrowth:
         self._clock = clock
         self._since_s = clock()
         self._large_push_s = -inf
+        self.urgent_before = 0
+        """The blocks before this number are sealed at once, because of an erasure."""
+        self.files: Final[set[Path]] = set()
+        """The mapped files that still exist."""
 
     def mapped(self, write_set: WriteSet) -> WriteSet:
         """Moves the rows of a large push to a mapped file."""
@@ -55,6 +60,8 @@ class TailGrowth:
             # The rows stay on the heap. If the disk keeps failing, their seal reports it.
             return write_set
         self._large_push_s = self._clock()
+        self.files.add(file.path)
+        weakref.finalize(file, self.files.discard, file.path)
         return replace(write_set, block=replace(block, table=table), file=file)
 
     def with_rows(self, before: ShardView, write_set: WriteSet, sealing_to_block: int) -> ShardView:
@@ -72,10 +79,15 @@ class TailGrowth:
         rows, size_bytes = self._limits(self._clock() - self._large_push_s < BACKLOG_PAUSE_S)
         is_old = has_waited or self._clock() - self._since_s >= self._settings.seal_age_s
         return (
-            view.tail_rows >= rows
+            self.is_urgent(view)
+            or view.tail_rows >= rows
             or view.tail_bytes >= size_bytes
             or (view.tail_rows >= self._settings.seal_rows_min and is_old)
         )
+
+    def is_urgent(self, view: ShardView) -> bool:
+        """True if the tail has blocks that must be sealed at once."""
+        return bool(view.tail) and view.tail[0].first_block < self.urgent_before
 
     def begin_seal(self, view: ShardView) -> tuple[tuple[MemtableChunk, ...], int]:
         """Returns the chunks for the next segment, and the number of the first block after them."""

@@ -270,3 +270,9 @@ def row_id_columns(
     if needs.causes and causes is not None:
         columns.append(causes(chosen))
     return columns
+
+
+def rows_removed(view: ShardView) -> int:
+    """How many rows retention and history have removed from a shard or from its parents."""
+    erased = int(are_stored(view, view.erasures.hidden).sum())
+    return view.counters.rows_born - (view.rows_stored - erased)

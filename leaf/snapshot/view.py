@@ -6,12 +6,13 @@ partly applied push.
 
 import itertools
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.catalog.schema import Schema
 from leaf.format.keyspace import Counters
+from leaf.rows.erasure_state import ErasureState
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import Streams
 from leaf.rows.tombstones import Tombstones
@@ -41,7 +42,12 @@ class ShardView:
     log_time: LogTime = field(default_factory=LogTime)
     replica: int = field(default_factory=lambda: next(_REPLICAS))
     leader_epochs: Mapping[PartitionKey, int] = field(default_factory=dict)
+    erasures: ErasureState = field(default_factory=ErasureState)
     number: int = field(default_factory=_SNAPSHOTS.__next__, init=False, compare=False)
+
+    def with_all_stored(self) -> "ShardView":
+        """A snapshot in which no row is deleted, replaced or expired."""
+        return replace(self, tombstones=Tombstones(), log_time=LogTime())
 
     @property
     def tail_rows(self) -> int:

@@ -161,8 +161,9 @@ class RangeReader:
         self._ends = cut_ends(view.streams, at)
         self._floor_ends = cut_ends(view.streams, floor.positions)
         self._oldest_us = floor.oldest_us
-        self._dead_at_floor = self._deleted_rows(
-            lambda block: before(block.deleted_by, self._floor_ends)
+        self._dead_at_floor = np.union1d(
+            self._deleted_rows(lambda block: before(block.deleted_by, self._floor_ends)),
+            view.erasures.hidden,
         )
         self._dead_at_cut = self._deleted_rows(lambda block: before(block.deleted_by, self._ends))
         self._dead_rows_read = [np.empty(0, dtype=np.int64)]

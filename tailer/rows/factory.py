@@ -6,6 +6,7 @@ from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.paths import RECORD_FIELDS
 from alder.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
+from tailer.rows.erased_records import WithoutErased, erased_records
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
 from tailer.rows.row_deletions import DeletingBuilder
 from tailer.rows.rules import rules_of
@@ -45,7 +46,7 @@ def builder_of(
     decoder = JsonDecoder(settings.decode, known, distinct_paths=distinct_paths)
     rows = RowBuilder(spec, settings, decoder)
     if not kept.transform_sql:
-        return _of_source(source, rows)
+        return _of_source(collection, source, partition, rows)
     transformation = Transformation(
         kept.transform_sql,
         kept.ordinal_bits,
@@ -56,11 +57,16 @@ def builder_of(
     numbered = kept.ordinal_bits > 0
     checker = JsonDecoder(settings.decode, distinct_paths=distinct_paths)
     return _of_source(
+        collection,
         source,
+        partition,
         TransformingBuilder(source, partition, transformation, settings, checker, rows, numbered),
     )
 
 
-def _of_source(source: str, builder: Builder) -> Builder:
+def _of_source(collection: Collection, source: str, partition: int, builder: Builder) -> Builder:
     """Only the log can delete rows, because no privileges apply to files and topics."""
-    return DeletingBuilder(builder) if source == LOG_SOURCE else builder
+    if source == LOG_SOURCE:
+        return DeletingBuilder(builder)
+    erased, key = erased_records(collection.erasures), (source, partition)
+    return WithoutErased(builder, erased, key) if key in erased.offsets else builder

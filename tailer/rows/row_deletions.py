@@ -1,4 +1,4 @@
-"""Passes the log's deletion records (:mod:`alder.contract.row_deletions`) on to every shard.
+"""Passes the log's deletion and erasure records on to every shard, and leaves out erased records.
 
 A row's location does not tell its slot, which may come from its key or another value.
 """
@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.contract.erasures import ERASED, erased_by
 from alder.contract.row_deletions import DELETION, MARKER, RowDeletion
 from tailer.rows.routing import EVERY_SLOT
 from tailer.rows.row_builder import Builder, Rows
@@ -25,13 +26,16 @@ class DeletingBuilder:
         """Converts a batch to rows, with one more row for each deletion record."""
         if isinstance(raw.records, pa.Table):
             return self.documents.build(raw)
-        marked = pc.starts_with(raw.records, MARKER)
+        marked = pc.starts_with(raw.records, MARKER[:1])
         if not marked.true_count:
             return self.documents.build(raw)
         is_deletion = np.zeros(len(marked), np.bool_)
-        for at in pc.indices_nonzero(marked).to_pylist():
-            is_deletion[at] = RowDeletion.decode(raw.records[at].as_py()) is not None
-        deletions, built = raw.where(is_deletion), self.documents.build(raw.where(~is_deletion))
+        is_erased = np.asarray(pc.equal(raw.records, ERASED))
+        for at in np.flatnonzero(np.asarray(marked) & ~is_erased).tolist():
+            value = raw.records[at].as_py()
+            is_deletion[at] = (RowDeletion.decode(value) or erased_by(value)) is not None
+        deletions = raw.where(is_deletion)
+        built = self.documents.build(raw.where(~is_deletion & ~is_erased))
         return [_with(one, deletions.since(one.range.begin).before(one.range.end)) for one in built]
 
 

@@ -394,7 +394,7 @@ class FakeCatalog:
         raise NotImplementedError
 
     new_generation = heartbeat = define = undefine = accelerate = register_partitions
-    allow_deletions = set_log_trimming = store_verdict = register_partitions
+    erase = allow_deletions = set_log_trimming = store_verdict = register_partitions
 
     async def watch(
         self, request: catalog_pb2.WatchRequest, timeout_s: float | None = None

@@ -1,4 +1,4 @@
-"""``DELETE FROM NAME [WHERE ...]``, and how it and UPDATE find their rows."""
+"""``DELETE FROM NAME [WHERE ...]``, and how it, UPDATE and ERASE find their rows."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -14,6 +14,7 @@ from aggregator.commands.writes.insert import source_rows
 from aggregator.execution.model import Run
 from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.statement import tree
+from aggregator.statement.table_name import STORED, AsOf, TableName
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey
@@ -99,12 +100,16 @@ async def matching_rows(
     query = (await server.queries.statement(sql)).statement.node
     if any(map(_multiplies_rows, query["select_list"])):
         raise unsupported("a new value can't be a function that returns rows; use a subquery")
+    if run.may_read_stored:
+        stored = TableName(collection.name, as_of=AsOf(STORED, "")).encode()
+        query = {**query, "from_table": tree.renamed_table(query["from_table"], stored)}
     items = [*query["select_list"], *map(tree.column, more)]
     run.node = {**query, "select_list": items, "modifiers": [tree.limit(ROWS_MAX + 1)]}
     found = await source_rows(run, server, sql)
     if found.rows.num_rows > ROWS_MAX:
         raise over_limit(f"a statement may change at most {ROWS_MAX:,} rows; narrow its condition")
-    if settings.merge and pc.any(pc.not_equal(found.rows["_source"], LOG_SOURCE)).as_py():
+    appends_patches = settings.merge and not run.may_read_stored
+    if appends_patches and pc.any(pc.not_equal(found.rows["_source"], LOG_SOURCE)).as_py():
         raise unsupported("all patches of a key must be in one source; change the row there")
     return found
 

@@ -67,6 +67,10 @@ class Rename:
         declared, ends = old.settings.columns, await _ends(run, server, old)
         has_options = old.settings != CollectionSettings(columns=declared) or len(old.sources) > 1
         skips = any(one.skipped or one.begin_offset for one in old.sources[0].partitions)
+        if old.erasures:
+            raise unsupported(
+                f"{old.name} can't be renamed after an ERASE; use CREATE TABLE ... AS"
+            )
         # Log times order the versions of a key between partitions.
         if not declared or has_options or skips or (old.keyed and len(ends) > 1):
             raise unsupported(

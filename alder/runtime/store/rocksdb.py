@@ -10,6 +10,7 @@ No other folder imports rocksdict. These rules avoid the pitfalls:
   fsync.
 """
 
+import threading
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
@@ -109,7 +110,8 @@ class Store:
         Raises AlderError: CORRUPT if the store is damaged; UNAVAILABLE if it can't be opened now,
         for example because another process uses it or the disk is full.
         """
-        self._path = path
+        self.path: Final = path
+        self._committing = threading.RLock()
         self.has_failed = False
         """True once a write has failed. RocksDB may then reject all writes until it is reopened."""
         options = {name: options_of(family, memory) for name, family in families.items()}
@@ -137,7 +139,7 @@ class Store:
             self._check_whole()
 
     def _open(self) -> None:
-        with unchanged_on_failure(self._path):
+        with unchanged_on_failure(self.path):
             self._db = self._open_database()
         self._families = {name: self._db.get_column_family(name) for name in self._names}
         self._handles = {name: self._db.get_column_family_handle(name) for name in self._names}
@@ -158,12 +160,12 @@ class Store:
         """True if :meth:`suspend` would close the store's files. Never blocks."""
         return not self.has_failed and self._suspension.is_idle(idle_s)
 
-    def suspend(self, idle_s: float) -> None:
+    def suspend(self, idle_s: float) -> bool:
         """Closes the files of a store that was not used for ``idle_s``, until its next use.
 
-        Raises the errors of :meth:`write`.
+        Returns False if the store is in use. Raises the errors of :meth:`write`.
         """
-        self._suspension.suspend(idle_s, self._make_durable, self._release)
+        return self._suspension.suspend(idle_s, self._make_durable, self._release)
 
     def with_handle(self, family: str, call: Callable[..., None], *arguments: object) -> None:
         """Calls a function with rocksdict's handle for a column family as the last argument.
@@ -188,7 +190,7 @@ class Store:
         AlderError: UNAVAILABLE if the disk refuses the write; CORRUPT if RocksDB has found damage,
         after which RocksDB accepts no more writes.
         """
-        with self._writing():
+        with self._writing(), self._committing:
             # Read the sequence number first: later it may include another thread's unlogged write.
             number = 0 if batch.raw.is_empty() else self._db.latest_sequence_number() + 1
             self._db.write(batch.raw)
@@ -198,8 +200,16 @@ class Store:
 
     def write_unlogged(self, batch: Batch) -> None:
         """Writes a batch without the write-ahead log, so it is durable only after :meth:`flush`."""
-        with self._writing():
+        with self._writing(), self._committing:
             self._db.write(batch.raw, self._unlogged)
+
+    def write_again(self, family: str, key: bytes, value: bytes) -> None:
+        """Copies a value to a new file, unless its key has been changed or deleted."""
+        with self._reading(), self._committing:
+            if self.get(family, key) == value:
+                batch = self.batch()
+                batch.put(family, key, value)
+                self.write(batch)
 
     def flush(self, family: str) -> None:
         """Flushes a column family's write buffers to data files. Releases the GIL."""
@@ -207,10 +217,23 @@ class Store:
             self._families[family].flush()
             self._mark.note(0)
 
-    def compact(self, family: str, begin: bytes, end: bytes) -> None:
-        """Frees the disk space of deleted keys in ``[begin, end)``."""
+    def compact(
+        self, family: str, begin: bytes | None, end: bytes | None, *, rewrite: bool = False
+    ) -> None:
+        """Frees the disk space of the deleted keys from ``begin`` to ``end``. Releases the GIL.
+
+        With ``rewrite``, it also rewrites the files that RocksDB would keep or only move.
+        """
+        options = CompactOptions()
+        if rewrite:
+            options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         with self._writing():
-            self._families[family].compact_range(begin, end)
+            self._families[family].compact_range(begin, end, options)
+
+    def files(self, family: str) -> str:
+        """RocksDB's description of a family's table and blob files, one on each line."""
+        with self._reading():
+            return self._families[family].property_value("rocksdb.sstables") or ""
 
     def blob_bytes(self, family: str) -> tuple[int, int]:
         """The size of a family's blob files, and how much of that belongs to deleted values."""
@@ -224,13 +247,11 @@ class Store:
 
         It is meant for a family without ``blobs_rewritten``. Releases the GIL.
         """
-        everything = CompactOptions()
-        everything.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         with self._writing():
             opened = self._families[family]
             opened.set_options({_BLOB_GC: "true", "blob_garbage_collection_age_cutoff": str(share)})
             try:
-                opened.compact_range(None, None, everything)
+                self.compact(family, None, None, rewrite=True)
             finally:
                 opened.set_options({_BLOB_GC: "false"})
 
@@ -261,7 +282,7 @@ class Store:
         """An identifier that survives reopening the store, but differs for a copy of its files."""
         # The lock file is never written, and no program can copy a file's ctime.
         with self._failing("read"):
-            return b"%d" % (self._path / LOCK_FILE).stat().st_ctime_ns
+            return b"%d" % (self.path / LOCK_FILE).stat().st_ctime_ns
 
     def check_in_place(self) -> None:
         """Raises AlderError(UNAVAILABLE) if the store's directory is gone or was replaced."""
@@ -330,7 +351,7 @@ class Store:
 
     def size_bytes(self) -> int:
         """The total size of the store's files on disk; 0 if the files can't be listed."""
-        return directory_bytes(self._path)
+        return directory_bytes(self.path)
 
     def close(self) -> None:
         """Makes all writes durable and closes the store. No other call may be running.
@@ -372,7 +393,7 @@ class Store:
 
     def _check_open(self) -> None:
         if self._is_closed:
-            raise unavailable(f"the store {self._path.name} is closed")
+            raise unavailable(f"the store {self.path.name} is closed")
 
     def _reading(self) -> AbstractContextManager[None]:
         return self._using("read")
@@ -398,7 +419,7 @@ class Store:
             raise
         except Exception as error:
             self.has_failed |= done == "written"
-            raise store_failure(self._path, done, error) from error
+            raise store_failure(self.path, done, error) from error
 
 
 def prefix_end(prefix: bytes) -> bytes | None:

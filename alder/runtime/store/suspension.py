@@ -52,17 +52,18 @@ class Suspension:
         is_unused = not self.is_suspended and not self._users
         return is_unused and time.monotonic() - self._used_s >= idle_s * self._idle_factor
 
-    def suspend(self, idle_s: float, flush: Callable[[], None], close: Callable[[], None]) -> None:
-        """Closes the database if it is idle. If ``flush`` fails, it stays open."""
+    def suspend(self, idle_s: float, flush: Callable[[], None], close: Callable[[], None]) -> bool:
+        """Closes the database if it is idle; else False. If ``flush`` fails, it stays open."""
         with self._lock:
             if not self.is_idle(idle_s):
-                return
+                return self.is_suspended
             flush()
             self.is_suspended = True
             close()
             with suppress(OSError):  # Reopening reports a lasting problem.
                 self._held = self._lock_file.open("r+b")
                 fcntl.lockf(self._held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return True
 
     def unlock(self) -> None:
         """Releases the lock file, if this object holds it."""

@@ -1,10 +1,11 @@
-"""Random INSERT, UPDATE and DELETE statements give the same rows as DuckDB's own tables.
+"""Random INSERT, UPDATE, DELETE and ERASE statements give the same rows as DuckDB's own tables.
 
-In between, the server is killed, and shards are split, merged and rebuilt. After a rebuild, the
-deletions arrive before the rows of the file, or after them.
+In between, the server is killed, and shards are split, merged and rebuilt, while erasures still
+run. After a rebuild, the deletions arrive before the rows of the file, or after them.
 """
 
 import random
+from concurrent.futures import ThreadPoolExecutor
 from datetime import date, datetime
 from decimal import Decimal
 
@@ -73,6 +74,9 @@ def test_random_writes(tmp_path, request):
     connection, steps = server.connect(), iter(range(1, 10_000))
     request.addfinalizer(connection.close)
 
+    pool, erasing, positions = ThreadPoolExecutor(len(KINDS)), [], {}
+    request.addfinalizer(pool.shutdown)
+
     def ask(sql):
         return connection.execute(sql).fetchall()
 
@@ -84,8 +88,33 @@ def test_random_writes(tmp_path, request):
     def write_some():
         for name in [*KINDS] * volume.cases(24):
             sql = statement(rng, name, next(steps))
-            assert ask(sql)[0][0] == model.execute(sql).fetchall()[0][0], sql
+            [(rows, position)] = ask(sql)
+            positions[name] = position or positions.get(name, "log/0:0")
+            assert rows == model.execute(sql).fetchall()[0][0], sql
             assert are_equal(name), sql
+
+    def erase_some():
+        """On current rows, ERASE has the effect of DELETE."""
+        for name in reversed(KINDS):
+            where = f"id % 13 = {rng.randrange(13)}"
+            if name != "patched":
+                where += f" OR (s = '{rng.choice('abc')}' AND n = {rng.randrange(17)})"
+            model.execute(f"DELETE FROM {name} WHERE {where}").fetchall()
+            known = len(ask("SHOW ERASURES"))
+            erasing.append(pool.submit(erase, f"ERASE FROM {name} WHERE {where}"))
+            eventually(
+                lambda known=known: sum(bool(one[1]) for one in ask("SHOW ERASURES")) > known,
+                "the job",
+            )
+            if name == "patched":
+                erasing[-1].result()
+            eventually(lambda name=name: are_equal(name), where)
+            before = f"FROM {name} AS OF POSITION '{positions[name]}' WHERE {where}"
+            eventually(lambda before=before: not ask(before), before)
+
+    def erase(sql):
+        with server.connect() as own:
+            own.execute(sql)
 
     def reshard(plan):
         assert (
@@ -102,6 +131,7 @@ def test_random_writes(tmp_path, request):
         eventually(lambda name=name: are_equal(name), "the first rows")
     for fault in ("kill", "split", "rebuild", "merge", "kill"):
         write_some()
+        erase_some()
         if fault == "kill":
             server.restart("serve")
         for name in KINDS:
@@ -115,6 +145,7 @@ def test_random_writes(tmp_path, request):
                 assert server.alder("rebuild", name).returncode == 0
             assert are_equal(name), (fault, name)
     assert {len(row[2]) for row in ask("DESCRIBE events")[:6]} == {1}
+    eventually(lambda: {one[4] for one in ask("SHOW ERASURES")} == {"finished"}, "the receipts")
     for arguments in [*zip(KINDS), ("events", "--sample", "0.1")]:
         verified = server.alder("verify", *arguments)
         assert verified.returncode == 0, verified.stdout + verified.stderr

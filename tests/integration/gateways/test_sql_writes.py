@@ -30,6 +30,7 @@ from aggregator.commands.writes import delete, rename
 from alder.catalog.model import CollectionSettings, DeclaredColumn
 from alder.client.channel import _only_reads
 from alder.contract import log_records
+from alder.contract.erasures import ERASURE
 from alder.contract.row_deletions import RowDeletion
 from alder.v1.log_pb2 import AppendRequest
 from alder.v1.query_pb2 import ExecuteRequest
@@ -488,6 +489,91 @@ def test_deleting_is_a_privilege_of_its_own(server, ask):
                 bob.execute("DELETE FROM t")
             admin.access.grant("editor", "delete", on="t")
             assert bob.execute("DELETE FROM t").fetchone()[0] == 1
+
+
+def test_erasing_needs_delete_operate_and_query(server, ask):
+    ask("CREATE TABLE t AS SELECT 1 AS n")
+    assert ask("ERASE FROM t WHERE n = 2")[0][0] == 0
+    needed = {"delete", "operate", "query"}
+    with server.connect() as admin:
+        for lacking in [*needed, "nothing"]:
+            admin.access.grant(f"no_{lacking}", [*needed - {lacking}], on="t")
+            token = admin.access.create_token(lacking, roles=[f"no_{lacking}"]).secret
+            with server.connect(token=token) as user:
+                assert len(user.execute("SHOW ERASURES").fetchall()) == (lacking != "operate")
+                if lacking == "nothing":
+                    assert user.execute("ERASE FROM t WHERE n = 1").fetchone()[::5] == (1, lacking)
+                    continue
+                with pytest.raises(alder.Error, match=f"privilege {lacking}"):
+                    user.execute("ERASE FROM t WHERE n = 1")
+        with pytest.raises(alder.Error, match="only the server"):
+            admin.append("t", [ERASURE])
+    with pytest.raises(alder.Error, match="only ERASE"):
+        ask('FROM "t@@S"')
+
+
+def test_erase_keeps_a_current_row_that_does_not_match(pg, ask):
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY, who text)")
+    pg.execute("INSERT INTO t VALUES (1, 'ann'), (2, 'ann'), (3, 'bob')")
+    pg.execute("INSERT INTO t VALUES (1, 'bob'), (3, 'ann'), (4, 'eve')")
+    pg.execute("BEGIN")
+    assert (
+        pg.execute("ERASE FROM T WHERE who = %s AND id / 2 <= 1", ["ann"]).statusmessage
+        == "ERASE 4"
+    )
+    with pytest.raises(Exception, match="ROLLBACK"):
+        pg.execute("ROLLBACK")
+    assert ask("FROM t ORDER BY id") == [(1, "bob"), (4, "eve")]
+    assert pg.execute("SHOW ERASURES").fetchone()[4] == "finished"
+    ask("UPDATE t SET who = 'kim'")
+    assert ask("ERASE FROM t WHERE id = 4 AND who = 'eve'")[0][0] == 1
+    assert ask("ERASE FROM t WHERE id IN (SELECT min(id) FROM t WHERE who = 'kim')")[0][0] == 2
+    assert ask("FROM t") == [(4, "kim")]
+
+
+def test_erase_refusals(ask):
+    ask("CREATE TABLE t (id int PRIMARY KEY, who text) WITH (merge = true)")
+    assert ask("ERASE FROM t WHERE who = 'ann'")[0][0] == 0
+    ask("INSERT INTO t VALUES (1, 'ann'), (1, 'bob')")
+    ask("CREATE VIEW v AS FROM t")
+    for sql, message in {
+        "ERASE FROM t": "expected WHERE",
+        "ERASE FROM t WHERE who = 'ann'": "erase them by their key",
+        "ERASE FROM t WHERE woh IS NULL": "woh",
+        "ERASE FROM v WHERE true": "collection",
+        "ALTER TABLE t RENAME TO u": "after an ERASE",
+    }.items():
+        with pytest.raises(alder.Error, match=message):
+            ask(sql)
+    assert (ask("FROM t"), len(ask("SHOW ERASURES"))) == ([(1, "bob")], 1)
+
+
+@pytest.mark.parametrize(
+    ("condition", "count"),
+    [
+        ("WHO = 'é.*'", 2),
+        ("n = 1", 2),
+        ("'ann' = t.who AND n = 12", 1),
+        ("who = 'ann' AND n > 0", 0),
+        ("NOT who = 'x' OR who NOT IN ('x', 'ann') OR who IS NULL", 0),
+        (f"n IN {tuple(range(2, 5_000))} OR length(who) = 9", 1),
+        ("_doc LIKE '%;_.*'", 1),
+    ],
+    ids=lambda one: str(one)[:30],
+)
+def test_erase_finds_quarantined_records_by_their_text(server, ask, condition, count):
+    ask("CREATE TABLE t AS SELECT 0 AS n, 'x' AS who")
+    broken = [
+        '{"who":"é.*","n":1,',
+        r'{"who" : "\u00e9.*"',
+        '{"who":"éa","n":"1"',
+        '{"who":"ann","n":12,',
+        "ann;é.*",
+    ]
+    with server.connect() as connection:
+        connection.append("t", broken)
+    [(rows, *_, remaining)] = ask(f"ERASE FROM t WHERE {condition}")
+    assert (rows, remaining) == (count, [f"not checked: {5 - count} other records in quarantine"])
 
 
 def test_changes_of_an_empty_table(pg):

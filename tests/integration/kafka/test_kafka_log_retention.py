@@ -9,6 +9,7 @@ from shutil import rmtree
 
 import pytest
 from deployment import Deployment, cluster
+from forensics import SECRET, files_with
 from kafka_cluster import KafkaCluster
 from waiting import eventually
 
@@ -129,3 +130,22 @@ def test_records_that_expired_unread_are_skipped_only_by_a_seek(
         alder(nodes, "source", "t", "seek", "log", str(2 * BATCH), "--partition", "0", "--yes")
         alder(nodes, "source", "t", "resume", "log")
         assert count(connection, "t", token) == 2 * BATCH
+
+
+def test_erased_rows_stay_away_although_kafka_keeps_them(nodes, kafka, tmp_path):
+    topic, documents = (
+        kafka.new_topic(),
+        [f'{{"who": "{one}"}}'.encode() for one in (SECRET, "ann")],
+    )
+    kafka.produce(topic, documents)
+    with nodes.connect() as connection:
+        connection.create_collection("t", shards=2, source_urls=[kafka.url(topic)])
+        token = connection.append("t", documents, 1)
+        eventually(lambda: count(connection, "t", token) == 4, "the topic's rows")
+        receipt = connection.execute(f"ERASE FROM t WHERE who = '{SECRET}'").fetchone()
+        assert receipt[-1] == ["the Kafka topic of the log of t", f"Kafka topic {kafka.url(topic)}"]
+        assert files_with(tmp_path) == []
+        alder(nodes, "verify", "t")
+        alder(nodes, "rebuild", "t")
+        assert count(connection, "t", token) == 2
+        eventually(lambda: not files_with(tmp_path), "the purge")

@@ -31,7 +31,7 @@ _RPCS = {
         "CreateCollection DropCollection Define Undefine Accelerate": DEFINE,
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
-        "AllowDeletions": ADMINS,
+        "AllowDeletions Erase": ADMINS,
         "RegisterPartitions StoreVerdict Heartbeat": NODES,
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},
@@ -42,7 +42,7 @@ _RPCS = {
     },
     "Leaf": {
         "Apply Positions Execute Describe CheckIndex KeepPartials Replicas": NODES,
-        "ListQuarantine Redrive DropQuarantined": NODES,
+        "ListQuarantine Redrive DropQuarantined FindRecords": NODES,
     },
     "Log": {
         "Append Producer": APPEND,
@@ -58,7 +58,7 @@ _RPCS = {
         "ListQuarantine RedriveQuarantine": RECORDS,
         "DropQuarantined": OPERATE,
     },
-    "Tailer": {"Describe Redrive Reach": NODES},
+    "Tailer": {"Describe Redrive Reach FindRecords": NODES},
 }
 RPCS = {
     f"{service}/{rpc}": users

@@ -120,7 +120,7 @@ _PHRASES: Final = {
 }
 _WRITES: Final = ROW_VERBS | {"CREATE TABLE", "DROP TABLE", "ALTER TABLE"}
 _CHANGES: Final = "CREATE", "ALTER", "DROP", *ROW_VERBS
-_LISTS: Final = ("tables", "collections", "views", "queries")
+_LISTS: Final = ("tables", "collections", "views", "queries", "erasures")
 """Alder's own SHOW commands. After SHOW, any other single word is the name of a setting."""
 _MODES: Final = (
     "WORK", "TRANSACTION", "ISOLATION", "LEVEL", "SERIALIZABLE", "REPEATABLE", "READ", "COMMITTED",

@@ -117,7 +117,7 @@ class FakeCatalog:
 
     create_collection = drop_collection = register_partitions = heartbeat = unused
     define = undefine = accelerate = rebuild = change_sources = new_generation = unused
-    allow_deletions = set_log_trimming = store_verdict = unused
+    erase = allow_deletions = set_log_trimming = store_verdict = unused
 
 
 Scenario = Callable[[grpc.aio.Channel, FakeLog, FakeCatalog], Awaitable[None]]

@@ -18,8 +18,10 @@ from shard_model import put
 from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.catalog.slots import slot_of_key
+from alder.contract.erasures import ERASED, ERASURE, RecordSet
 from alder.contract.row_deletions import MARKER, RowDeletion
 from alder.errors import AlderError, Reason
+from leaf.format import keyspace
 from leaf.rows.push_acceptance import PushHeader
 from leaf.segment import member_choice
 from leaf.shard.quarantine import Page
@@ -173,6 +175,55 @@ def test_split_and_merged_shards_equal_shards_fed_from_the_start(
         for one in (merged, *shards):
             assert content(one.shard.view)
             assert_alike(one, world.from_start(one.slots), chance)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [name for name in KINDS if name not in {"retained", "history"}])
+def test_after_an_erasure_shards_equal_one_that_never_got_the_records(tmp_path, kind, seed):
+    chance, collection = Random(f"{kind} {seed}"), KINDS[kind]
+    keys, erased, log = chance.sample(KEYS, 4), [], []
+    for step in range(4):
+        for partition in range(PARTITIONS):
+            records = [some_record(chance, collection, 100 + step) for _ in range(25)]
+            rest = list(records)
+            for at, (now_s, key, value) in enumerate(records if step < 2 else ()):
+                if (
+                    key in keys
+                    or any(f'"{one}"' in str(value) for one in keys)
+                    or (value == "{broken" and at % 2)
+                ):
+                    erased.append((("log", partition), np.array([25 * step + at]) * STRIDE))
+                    rest[at] = now_s, "", ERASED
+            if step == 2 and (partition == 0 or collection.keyed):
+                records[0] = 102, "", ERASURE + RecordSet.of(erased).encode()
+                rest[0] = 102, "", ERASED
+            log.append((partition, records, rest))
+    with World(tmp_path / "a", collection) as world, World(tmp_path / "b", collection) as other:
+        whole, low, high = shards = [world.empty(slots) for slots in (ALL, LOW, HIGH)]
+        for partition, records, rest in log:
+            world.append(partition, records)
+            other.append(partition, rest)
+            for one in shards:
+                world.feed(one, [number for number in world.log if chance.random() < 0.3])
+                if chance.random() < 0.3:
+                    one.compact()
+        late = world.feed(world.empty(ALL), [2, 1, 0])
+        for one in (
+            world.child(ALL, low, high),
+            world.child(LOW, late),
+            whole,
+            late,
+            world.from_start(ALL),
+        ):
+            expected, cut = other.from_start(one.slots), some_cut(chance, world.feed(one))
+            assert content(one.shard.view, cut) == content(expected.shard.view, cut)
+            for _ in one.shard.purging.steps(tuple):
+                one.compact()
+            assert stored(one) == stored(expected)
+            assert (
+                dict(one.shard.store.scan(keyspace.KEYS)).keys()
+                == dict(expected.shard.store.scan(keyspace.KEYS)).keys()
+            )
 
 
 def put_at(now_s: int, key: str, **fields: object) -> Record:

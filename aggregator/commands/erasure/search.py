@@ -1,0 +1,145 @@
+"""Finds the records that an ERASE removes.
+
+These are the stored rows that meet the condition, also deleted and replaced ones, and the matching
+quarantined records. With a key, so are all other versions of their keys, except for a current row
+that does not meet the condition.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import reduce
+from typing import Final
+
+from aggregator.commands.erasure.conditions import named_keys, text_condition
+from aggregator.commands.model import Server
+from aggregator.commands.writes.delete import by_partition, matching_rows
+from aggregator.execution.model import Run
+from aggregator.gather.coverage import leaf_of
+from aggregator.gather.leaf_calls import LeafCall, gather
+from aggregator.gather.routing import Route
+from aggregator.reads.plan import State
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.positions import PositionVector
+from alder.common_errors import conflict, over_limit, unavailable, unsupported
+from alder.contract.erasures import RecordSet
+from alder.v1 import catalog_pb2, log_pb2
+from alder.v1.erasure_pb2 import EraseRequest, FindRecordsRequest, FindRecordsResponse
+
+KEYS_MAX: Final = 100_000
+"""A shard accepts no rows while it resolves the keys of an erasure."""
+
+
+@dataclass(eq=False, repr=False)
+class Search:
+    """The search for one statement. Methods raise AlderError."""
+
+    run: Run
+    server: Server
+    collection: Collection
+    keys: Sequence[str] = ()
+
+    async def matching(self, sql: str) -> EraseRequest:
+        """Finds the records to erase. ``sql`` selects the locations of the matching rows."""
+        collection = self.collection
+        query = await self.server.queries.literal_tree(replace(self.run, sql=sql))
+        condition, alias = query["where_clause"], query["from_table"]["alias"]
+        matched, at = await self._stored_rows(sql)
+        if collection.keyed:
+            self.keys = sorted({*self.keys, *named_keys(condition, alias, collection.key_path)})
+        if len(self.keys) > KEYS_MAX:
+            raise over_limit(f"ERASE may change at most {KEYS_MAX:,} keys; narrow its condition")
+        request = FindRecordsRequest(at=at.to_proto(), quarantined=text_condition(condition))
+        answers = await self._ask_leaves(request)
+        kept = RecordSet.union(RecordSet.from_proto(one.current) for one in answers) - matched
+        if kept and collection.builds_on_earlier:
+            raise unsupported(
+                f"{len(kept):,} rows of {collection.name} no longer meet the condition, but are "
+                "built from versions that do; delete these rows first, or erase them by their key"
+            )
+        found = [RecordSet.from_proto(one.records) for one in answers]
+        erasing = self._erasing(
+            RecordSet.union([matched, *found, await self._forgotten(answers)]) - kept
+        )
+        erasing.quarantined = sum(one.quarantined for one in answers)
+        erasing.has_removed_rows = any(one.has_removed_rows for one in answers)
+        return erasing
+
+    async def newer_versions(self, erased_at: PositionVector) -> EraseRequest | None:
+        """Finds the versions that the keys got before the erasure took effect, if there are any."""
+        answers = await self._ask_leaves(FindRecordsRequest(at=erased_at.to_proto()), newest=True)
+        found = RecordSet.union(RecordSet.from_proto(one.records) for one in answers)
+        return self._erasing(found) if found else None
+
+    def _erasing(self, records: RecordSet) -> EraseRequest:
+        name, number = self.collection.name, self.collection.collection_id
+        return EraseRequest(collection=name, collection_id=number, records=records.to_proto())
+
+    async def _stored_rows(self, sql: str) -> tuple[RecordSet, PositionVector]:
+        """The matching rows among all acknowledged ones, and the cut that was read."""
+        server, collection = self.server, self.collection
+        if collection.source(LOG_SOURCE).paused:
+            raise conflict(f"the log is paused; run `alder source {collection.name} resume` first")
+        # With a run of its own, the query keeps no segments alive, and stays out of the logs.
+        run = replace(self.run, may_read_stored=True)
+        log = await server.log.offsets(
+            log_pb2.OffsetsRequest(topic=collection.name), timeout_s=server.queries.left_s(run)
+        )
+        ends = PositionVector(
+            {(LOG_SOURCE, one.partition): one.end_offset for one in log.partitions}
+        )
+        for own in run.request.min_positions:
+            if own.collection == collection.name:
+                ends = ends.merged(PositionVector.from_proto(own.positions))
+        run.request.min_positions.add(collection=collection.name, positions=ends.to_proto())
+        rows = (await matching_rows(run, server, collection, sql, ["_id"] * collection.keyed)).rows
+        if collection.keyed:
+            self.keys = rows["_id"].unique()[: KEYS_MAX + 1].to_pylist()
+        assert run.prepared is not None
+        assert run.node is not None
+        at = run.prepared.at.positions[run.node["from_table"]["table_name"]]
+        return RecordSet.of(
+            (key, own["_offset"].to_numpy()) for key, _, own in by_partition(rows)
+        ), at
+
+    def _about_keys(self) -> FindRecordsRequest:
+        name, number = self.collection.name, self.collection.collection_id
+        return FindRecordsRequest(collection=name, collection_id=number, keys=self.keys)
+
+    async def _ask_leaves(
+        self, request: FindRecordsRequest, *, newest: bool = False
+    ) -> list[FindRecordsResponse]:
+        queries = self.server.queries
+        request.MergeFrom(self._about_keys())
+
+        async def ask(leaf: str, shards: list[int]) -> FindRecordsResponse:
+            own = FindRecordsRequest(shards=shards)
+            own.MergeFrom(request)
+            async with LeafCall(queries.scatter.circuits, self.collection, leaf, shards, runs=True):
+                client = self.server.directory.leaf(leaf_of(leaf))
+                return await client.find_records(own, queries.left_s(self.run))
+
+        async def ask_all(route: Route, state: State) -> list[FindRecordsResponse]:
+            if newest:
+                at = reduce(
+                    PositionVector.merged,
+                    state.positions.values(),
+                    PositionVector.from_proto(request.at),
+                )
+                request.at.CopyFrom(at.to_proto())
+            return await gather([ask(*one) for one in route.collection.shards_by_leaf().items()])
+
+        return await queries.on_replicas(self.collection.name, queries.left_s(self.run), ask_all)
+
+    async def _forgotten(self, answers: Sequence[FindRecordsResponse]) -> RecordSet:
+        """The versions of the keys that only the sources still have."""
+        at = reduce(
+            PositionVector.merged, (PositionVector.from_proto(one.forgotten) for one in answers)
+        )
+        if not (self.keys and any(at.offsets.values())):
+            return RecordSet()
+        if not (tailers := self.server.follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)):
+            raise unavailable("rows can't be erased because no tailer is running; start one")
+        request, tailer = self._about_keys(), self.server.directory.tailer(tailers[0].node_id)
+        request.at.CopyFrom(at.without(self.collection.removed_sources).to_proto())
+        response = await tailer.find_records(request, self.server.queries.left_s(self.run))
+        return RecordSet.from_proto(response.records)

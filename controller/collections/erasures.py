@@ -1,0 +1,117 @@
+"""Computes the catalog changes of erasures, and their receipts. Does no I/O."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from itertools import islice
+from typing import Final
+
+from alder.catalog.erasures import Erasure
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.common_errors import conflict, invalid, over_limit
+from alder.contract.erasures import RECORDS_MAX, RecordSet
+from alder.v1 import erasure_pb2, log_pb2
+from controller.changes import Change, PutCollection
+from controller.collections import deletions
+
+KEPT_MAX: Final = 1_000
+KEPT_BYTES_MAX: Final = 8 << 20
+"""Beyond these limits, a collection forgets its oldest receipts. Every snapshot has all of them."""
+_NAMED_MAX: Final = 100
+_STORES_MAX: Final = 16
+_STORE_CHARACTERS_MAX: Final = 1_024
+
+
+def requested(
+    request: erasure_pb2.EraseRequest, log: log_pb2.OffsetsResponse, user: str, now_us: int
+) -> Erasure:
+    """Makes an erasure that has no number yet. Raises AlderError(INVALID_ARGUMENT, LIMIT)."""
+    if sum(len(one.steps) for one in request.records.partitions) > RECORDS_MAX:
+        raise over_limit(f"ERASE may remove at most {RECORDS_MAX:,} records; narrow its condition")
+    records = RecordSet.from_proto(request.records)
+    ends = {one.partition: one.end_offset for one in log.partitions}
+    if any(own[-1] >= ends.get(number, 0) for number, own in records.of_log.items()):
+        raise invalid("a record to erase is beyond the end of the log; see `alder log status`")
+    unchecked = []
+    if request.quarantined:
+        unchecked.append(f"not checked: {request.quarantined:,} other records in quarantine")
+    if request.has_removed_rows:
+        unchecked.append("not checked: records whose rows retention or history had already removed")
+    return Erasure(0, user, now_us, len(records), records.encode(), remaining=tuple(unchecked))
+
+
+def begun(
+    snapshot: Snapshot, collection: Collection, collection_id: int, erasure: Erasure
+) -> Sequence[Change]:
+    """Adds an erasure. Raises AlderError(CONFLICT, LIMIT, UNSUPPORTED)."""
+    deletions.check_upgraded(snapshot)
+    if collection.collection_id != collection_id:
+        raise conflict(f"{collection.name} was rebuilt or replaced; repeat the statement")
+    number = 1 + max((one.number for one in collection.erasures), default=0)
+    remaining = *_sources(collection, RecordSet.decode(erasure.records)), *erasure.remaining
+    kept = [*collection.erasures, replace(erasure, number=number, remaining=remaining)]
+    while len(kept) > KEPT_MAX or sum(map(_size_bytes, kept)) > KEPT_BYTES_MAX:
+        if not kept.pop(0).finished_us:
+            raise over_limit(
+                f"{collection.name} has too many unfinished erasures; see SHOW ERASURES"
+            )
+    return [
+        PutCollection(replace(one, erasures=tuple(kept), has_deletions=True))
+        for one in readers_of(snapshot, collection)
+    ]
+
+
+def updated(
+    snapshot: Snapshot, collection: Collection, old: Erasure, new: Erasure
+) -> Sequence[Change]:
+    """Replaces the entry of an erasure, unless it has changed or its collection is gone."""
+    return [
+        PutCollection(replace(one, erasures=tuple(new if at == old else at for at in one.erasures)))
+        for one in readers_of(snapshot, collection)
+        if old in one.erasures and old != new
+    ]
+
+
+def finished(
+    collection: Collection, erasure: Erasure, others: Iterable[str], now_us: int
+) -> Erasure:
+    """The receipt. ``others`` are further places that may have the data."""
+    stores = collection.backup_stores
+    backups = [f"earlier backups in {one}" for one in stores]
+    if len(stores) >= _STORES_MAX:
+        backups.append("earlier backups in other stores")
+    # Offsets of the log are not kept, because a restore can give them to other records.
+    records = RecordSet.decode(erasure.records).outside_log.encode()
+    remaining = *backups, *others, *erasure.remaining
+    return replace(erasure, finished_us=now_us, records=records, waits_for="", remaining=remaining)
+
+
+def with_backup_store(snapshot: Snapshot, store: str) -> Sequence[Change]:
+    """Notes that all collections have a backup in a store."""
+    store = store[:_STORE_CHARACTERS_MAX]
+    return [
+        PutCollection(replace(one, backup_stores=(*one.backup_stores, store)[-_STORES_MAX:]))
+        for one in snapshot.collections.values()
+        if store and store not in one.backup_stores
+    ]
+
+
+def readers_of(snapshot: Snapshot, collection: Collection) -> list[Collection]:
+    """A collection and its copy in a rebuild."""
+    return [one for one in snapshot.collections.values() if one.log_topic == collection.log_topic]
+
+
+def _size_bytes(erasure: Erasure) -> int:
+    return len(erasure.records) + sum(map(len, erasure.remaining))
+
+
+def _sources(collection: Collection, records: RecordSet) -> Iterator[str]:
+    for source in (one for one in collection.sources if one.name != LOG_SOURCE):
+        found = [
+            one for one in source.partitions if (source.name, one.partition) in records.offsets
+        ]
+        if found and source.is_kafka:
+            yield f"Kafka topic {source.shown_url}"
+            continue
+        yield from (f"file {one.name}" for one in islice(found, _NAMED_MAX))
+        if len(found) > _NAMED_MAX:
+            yield f"{len(found) - _NAMED_MAX:,} more files of {source.shown_url}"

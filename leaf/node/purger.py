@@ -1,0 +1,81 @@
+"""Drives the purges of a leaf's shards after erasures (:mod:`leaf.shard.purging`)."""
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from alder.backup.checkpoints import held_in
+from alder.errors import AlderError, Reason
+from leaf.node.maintenance import Maintenance
+from leaf.node.open_shards import ShardKey, Shards
+from leaf.node.replica_directory import LINKS, links_prefix
+from leaf.node.threads import uninterrupted
+from leaf.settings import LeafSettings
+from leaf.shard.shard import Shard
+
+logger = logging.getLogger(__name__)
+_POLL_S: Final = 0.05
+
+
+@dataclass(slots=True)
+class _Purge:
+    steps: Iterator[bool] | None = None
+    retry_at_s: float = 0.0
+
+
+@dataclass(eq=False, repr=False)
+class Purger:
+    """Runs one step at a time. ``changed`` and ``suspect`` are as for :class:`Maintenance`."""
+
+    shards: Shards
+    maintenance: Maintenance
+    threads: Executor
+    settings: LeafSettings
+    changed: Callable[[], None]
+    suspect: Callable[[ShardKey], None]
+    _running: dict[Shard, _Purge] = field(default_factory=dict)
+
+    async def run_forever(self) -> None:
+        """Purges shards until cancelled."""
+        while True:
+            await self._advance_all()
+            await asyncio.sleep(_POLL_S if self._running else self.settings.sync_interval_s)
+
+    async def _advance_all(self) -> None:
+        due = {key: one for key, one in self.shards.all().items() if one.view.erasures.needs_purge}
+        self._running = {one: self._running.get(one) or _Purge() for one in due.values()}
+        for key, shard in due.items():
+            purge = self._running[shard]
+            try:
+                if time.monotonic() >= purge.retry_at_s:
+                    await self._advance(key, shard, purge)
+            except (AlderError, OSError) as error:
+                logger.warning(
+                    "erased rows can't be removed from shard %s yet: %s", key, str(error)
+                )
+                self._running[shard] = _Purge(None, time.monotonic() + self.settings.retry_s)
+                if isinstance(error, AlderError) and error.reason is Reason.CORRUPT:
+                    self.suspect(key)
+
+    async def _advance(self, key: ShardKey, shard: Shard, purge: _Purge) -> None:
+        """Runs the steps of a purge until it has to wait, or ends."""
+        steps = purge.steps or shard.purging.steps(partial(_links_to, shard.path))
+        waits: bool | None = False
+        while waits is False and self.shards.get(key) is shard:
+            self.maintenance.check_disk_space()
+            with self.shards.using([key]):
+                waits = await uninterrupted(self.threads, lambda: next(steps, None))
+        purge.steps = steps if waits else None
+        self.maintenance.start_due_work(key)
+        self.changed()
+
+
+def _links_to(replica: Path) -> list[Path]:
+    leaf = replica.parents[1]
+    return [*held_in(leaf), *leaf.glob(f"{LINKS}/*/{links_prefix(replica)}*")]

@@ -1,0 +1,48 @@
+"""Finds all records of some keys in a source partition, for ERASE.
+
+Shards forget the versions that are older than the collection's history. If only the newer ones were
+erased, a rebuild would make an old version current again.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from concurrent.futures import Executor
+from typing import Final
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from alder.contract.change_events import CHANGE, TRUNCATE
+from alder.contract.erasures import Offsets
+from alder.errors import AlderError, Reason
+from tailer.partition.redrive import RedrivenPartition
+
+_WAIT_MS: Final = 1_000
+
+
+async def offsets_of_keys(
+    what: RedrivenPartition, keys: pa.Array, end: int, executor: Executor
+) -> AsyncIterator[Offsets]:
+    """Decodes the records that the source still has before ``end``. Raises AlderError."""
+    loop, offset = asyncio.get_running_loop(), what.partition.begin_offset
+    builder = await loop.run_in_executor(executor, what.make_builder)
+    while offset < end:
+        try:
+            raw = await what.reads.read(offset, _WAIT_MS)
+        except AlderError as error:
+            if error.reason is Reason.IDENTITY_CHANGED:
+                return
+            if int(error.metadata.get("begin_offset", 0)) <= offset:
+                raise
+            offset = int(error.metadata["begin_offset"])
+            continue
+        if raw.end <= offset and what.reads.finite:
+            return
+        raw = raw.before(end) if raw.end > end else raw
+        while offset < raw.end:
+            for rows in await loop.run_in_executor(executor, builder.build, raw.since(offset)):
+                found = rows.table.filter(pc.is_in(rows.table["_key"], keys))
+                if CHANGE in found.column_names:
+                    found = found.filter(pc.not_equal(found[CHANGE], TRUNCATE).fill_null(True))
+                yield found["_offset"].to_numpy()
+                offset = rows.range.end

@@ -1,0 +1,38 @@
+"""Leaves out the erased records of files and topics, which Alder can't change.
+
+The shards also learn of them from the log. But without this filter, a rebuild would first write
+them to disk again, and would keep them if the log no longer has the erasure record.
+"""
+
+from dataclasses import dataclass, replace
+from functools import lru_cache
+
+import numpy as np
+
+from alder.catalog.erasures import Erasure
+from alder.catalog.positions import PartitionKey
+from alder.contract.erasures import RecordSet
+from tailer.rows.row_builder import Builder, Rows
+from tailer.sources.model import RawBatch
+
+
+@dataclass(frozen=True, slots=True)
+class WithoutErased:
+    """Hides the erased records of one partition from another builder."""
+
+    documents: Builder
+    erased: RecordSet
+    key: PartitionKey
+
+    def build(self, raw: RawBatch) -> list[Rows]:
+        """Converts the other records of a batch to rows."""
+        if len(erased := self.erased.between(self.key, raw.begin, raw.end)):
+            kept = tuple(one for one in raw.quarantined if one.offset not in erased)
+            raw = replace(raw.where(~np.isin(raw.offsets, erased)), quarantined=kept)
+        return self.documents.build(raw)
+
+
+@lru_cache(maxsize=4)
+def erased_records(erasures: tuple[Erasure, ...]) -> RecordSet:
+    """The records of a collection's erasures, decoded once for all its partitions."""
+    return RecordSet.union(RecordSet.decode(one.records) for one in erasures)

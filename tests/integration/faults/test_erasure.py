@@ -1,0 +1,246 @@
+"""After ERASE no file has the value, and neither kills, rebuilds nor restores bring it back."""
+
+import json
+import os
+import random
+import shutil
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import fork_server
+import pytest
+from deployment import cluster, standalone
+from forensics import SECRET, files_with
+from waiting import WAIT_S_MAX, eventually
+
+import alder
+
+SETTINGS = {
+    "seal_rows": 2_000,
+    "sync_interval_s": 0.1,
+    "accelerate_every_s": 0.2,
+    "merge_rest_s": 0.5,
+}
+ERASE = f"ERASE FROM t WHERE who = '{SECRET}'"
+
+
+class Server:
+    def __init__(self, deployment, root, request):
+        self.deployment, self.root, self.data = deployment, root, root / "data"
+        request.addfinalizer(deployment.stop)
+        deployment.start()
+        self.connection = deployment.connect()
+        request.addfinalizer(self.connection.close)
+
+    def ask(self, sql, *values):
+        return self.connection.execute(sql, values).fetchall()
+
+    def append(self, documents, partition=None):
+        token = self.connection.append("t", documents, partition)
+        self.connection.execute("SELECT count(*) FROM t", min_positions=token).fetchall()
+
+    def erase(self, sql=ERASE, *values):
+        cursor = self.connection.execute(sql, values, timeout_s=WAIT_S_MAX / 4)
+        receipt = dict(zip([one[0] for one in cursor.description], cursor.fetchone(), strict=True))
+        assert receipt["state"] == "finished", receipt
+        return receipt
+
+    def run(self, *arguments):
+        done = self.deployment.alder(*map(str, arguments))
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def count(self, tail=""):
+        sql = f"SELECT count(*), count(*) FILTER (contains(_doc, ?)) FROM t {tail}"
+        return eventually(lambda: self.ask(sql, SECRET)[0], "a result", alder.OperationalError)
+
+    def await_receipts(self):
+        eventually(
+            lambda: {row[4] for row in self.ask("SHOW ERASURES")} == {"finished"},
+            "receipts",
+            alder.Error,
+        )
+
+    def restore(self, *options, to=None):
+        command = [
+            *fork_server.alder(),
+            "backup",
+            "restore",
+            self.root / "backups",
+            "--data",
+            to or self.data,
+            *options,
+        ]
+        return subprocess.run(
+            command, capture_output=True, text=True, timeout=WAIT_S_MAX, check=False
+        )
+
+
+@pytest.fixture
+def server(tmp_path, request):
+    deployment = standalone(tmp_path, SETTINGS | getattr(request, "param", {}))
+    if hasattr(request, "param"):
+        deployment.processes["serve"].arguments += ["--checkpoints", str(tmp_path / "data/store")]
+    return Server(deployment, tmp_path, request)
+
+
+def people(numbers, every=1_000):
+    for n in numbers:
+        who = SECRET if n % every == 0 else f"person {n % 50}"
+        items = [{"to": who, "n": n, "note": "a" * 80}] * 2
+        yield {
+            "id": f"{who}/{n}",
+            "who": who,
+            "n": n,
+            "text": f"a letter {n} to {who} here",
+            "tags": [who],
+            "items": items,
+        }
+
+
+@pytest.mark.parametrize("server", [{"checkpoint_interval_s": 2}], indirect=True)
+@pytest.mark.parametrize(
+    "options",
+    [
+        "cluster_by = 'who'",
+        pytest.param("key = 'id'", marks=pytest.mark.smoke),
+        "key = 'id', merge = true",
+        "key = 'id', version = 'n', retain = '1 day'",
+    ],
+)
+def test_no_file_has_the_value(server, options):
+    server.ask(f"CREATE COLLECTION t WITH (shards = 2, partitions = 1, {options})")
+    server.append(people(range(9_000)))
+    server.ask("CREATE VIEW v AS SELECT who, count(*) AS n FROM t GROUP BY who")
+    server.ask("ALTER VIEW v SET (accelerate = true)")
+    server.append([*people(range(9_000, 9_010)), f'{{"who": "{SECRET}", "cut', '{"who": "other", '])
+    server.ask("UPDATE t SET text = 'changed' WHERE n IN (1000, 1001)")
+    server.ask("DELETE FROM t WHERE n IN (2000, 2001)")
+    groups = [server.ask("FROM v ORDER BY who") for _ in range(3)][-1]
+    for place in ("log/", "leaf-0/1-t/", "leaf-0/links/", "store/"):
+        eventually(lambda place=place: files_with(server.data / place), f"the value in {place}")
+    receipt = server.erase("ERASE FROM t WHERE who = ?", SECRET)
+    assert files_with(server.root) == []
+    assert receipt["rows"] == 12 + ("merge" in options)
+    assert receipt["remaining"] == ["not checked: 1 other records in quarantine"]
+    assert server.ask("FROM v ORDER BY who") == groups[:-1]
+    assert (server.count(), server.count("AS OF POSITION 'log/0:5000'")) == ((8_999, 0), (4_995, 0))
+    server.run("verify", "t")
+    server.deployment.stop()
+    shutil.rmtree(server.data / "leaf-0")
+    server.deployment.start()
+    assert (server.count(), files_with(server.root)) == ((8_999, 0), [])
+
+
+def test_the_job_survives_kills(server):
+    server.ask("CREATE COLLECTION t WITH (shards = 2, key = 'id')")
+    chance = random.Random(1)
+    with ThreadPoolExecutor(1) as pool, closing(server.deployment.connect()) as other:
+        for number in range(1, 6):
+            server.append(people(range(number * 5_000, number * 5_000 + 5_000)))
+            eventually(lambda: other.execute("SELECT 1"), "a connection", alder.Error)
+            erasing = pool.submit(other.execute, ERASE)
+            eventually(lambda number=number: len(server.ask("SHOW ERASURES")) == number, "the job")
+            time.sleep(chance.random() * 0.2 * (number - 1))
+            server.deployment.restart("serve")
+            erasing.exception()
+            server.await_receipts()
+            assert (files_with(server.root), server.count()) == ([], (number * 4_995, 0))
+    server.run("verify", "t")
+
+
+def test_rebuilds_and_restores_do_not_bring_rows_back(server):
+    (file := server.root / "people.jsonl").write_text(
+        "\n".join(map(json.dumps, people(range(3_000))))
+    )
+    server.ask(f"CREATE COLLECTION t WITH (partitions = 1, shards = 2, source = 'file://{file}')")
+    server.append(people(range(1_000)))
+    eventually(lambda: server.count() == (4_000, 4), "the file's rows")
+    server.run("backup", "create", server.root / "backups")
+    assert server.erase()["remaining"] == [
+        f"earlier backups in {server.root}/backups",
+        f"file {file}",
+    ]
+    server.run("backup", "create", server.root / "backups")
+    assert (
+        "because of an ERASE"
+        in server.restore("--to", "log/0:1000", to=server.root / "copy").stderr
+    )
+    assert server.restore("--to", "log/0:1001", to=server.root / "copy").returncode == 0
+    assert files_with(server.root / "copy") == []
+    server.run("rebuild", "t")
+    assert (server.count(), files_with(server.data)) == ((3_996, 0), [])
+    server.deployment.stop()
+    shutil.rmtree(server.data / "leaf-0")
+    for path in server.data.glob("catalog.sqlite*"):
+        path.unlink()
+    assert server.restore("--id", "1", "--only", "leaf-0", "--only", "catalog").returncode == 0
+    assert files_with(server.data)
+    server.deployment.start()
+    assert server.count() == (3_996, 0)
+    server.run("rebuild", "t")
+    assert server.count() == (3_996, 0)
+    eventually(lambda: not files_with(server.data), "the purge")
+
+
+def test_versions_beyond_the_history_are_found_in_the_log(server):
+    (file := server.root / "clock.jsonl").write_text('{"who": "other"}')
+    os.utime(file, (time.time() + 3_600,) * 2)  # Its log time ends the history of the other rows.
+    server.ask(
+        "CREATE COLLECTION t WITH (shards = 1, key = 'who', deleted = 'gone', "
+        f"history = '1 minute', source = 'file://{file}')"
+    )
+    gone = f"{SECRET}2"
+    server.append([{"who": who, "n": n} for n in range(1_500) for who in (SECRET, gone)], 0)
+    server.append([{"who": SECRET, "n": -1}, {"who": gone, "gone": True}], 0)
+
+    def has_removed_rows():
+        server.append([{"who": "other"}], 0)
+        return server.erase("ERASE FROM t WHERE false")["remaining"]
+
+    eventually(has_removed_rows, "the end of the history")
+    server.append([{"who": SECRET, "n": -1}], 0)
+    assert server.erase(f"ERASE FROM t WHERE n = -1 OR who IN ('{gone}')")["rows"] == 3_003
+    assert files_with(server.root) == []
+    server.run("verify", "t")
+    server.run("rebuild", "t")
+    assert server.count() == (1, 0)
+
+
+def test_a_simultaneous_patch_does_not_keep_the_value(server):
+    server.ask("CREATE COLLECTION t WITH (key = 'id', merge = true)")
+    server.append([{"id": 1, "who": SECRET}])
+    begun = threading.Event()
+
+    def patch():
+        with closing(server.deployment.connect()) as other:
+            while len(other.execute("SHOW ERASURES").fetchall()) < 1:
+                other.append("t", [{"id": 1, "n": 1}])
+                begun.set()
+
+    with ThreadPoolExecutor(1) as pool:
+        patching = pool.submit(patch)
+        assert begun.wait(WAIT_S_MAX)
+        server.erase()
+        patching.result()
+    assert files_with(server.root) == []
+    server.run("verify", "t")
+
+
+def test_the_receipt_waits_for_a_replica_that_is_down(tmp_path, request):
+    server = Server(cluster(tmp_path, SETTINGS, leaves=2, tailers=1), tmp_path, request)
+    server.ask("CREATE COLLECTION t WITH (shards = 2, replicas = 2, key = 'id', history = '1 day')")
+    server.append(people(range(5_000)))
+    eventually(lambda: files_with(tmp_path / "leaf-1"), "the value on the second leaf")
+    server.deployment.processes["leaf-1"].stop()
+    cursor = server.connection.execute(ERASE, timeout_s=10)
+    assert (cursor.fetchone()[4], server.count()) == ("running", (4_995, 0))
+    eventually(lambda: "on leaf-1 is down" in str(server.ask("SHOW ERASURES")), "the reason")
+    server.deployment.restart("controller")
+    server.deployment.processes["leaf-1"].start()
+    server.await_receipts()
+    assert files_with(tmp_path) == []
+    server.run("verify", "t")
