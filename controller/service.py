@@ -1,62 +1,33 @@
 """The controller: implements ``alder.contract.interfaces.CatalogClient``.
 
-Some requests change both the catalog and the topics of the log. The two changes are ordered so that
-a crash between them leaves a consistent state.
+This module starts and stops it, and keeps the leases of nodes.
 """
 
 import asyncio
-import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
 
 from alder.catalog.model import (
-    Collection,
-    CollectionSettings,
     Node,
-    Snapshot,
-    next_name,
 )
-from alder.catalog.verdicts import Verdict
 from alder.cluster.source_history import SourceHistory
-from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_validator import LogValidator
-from alder.rpc.caller import IDENTITY
-from alder.v1 import catalog_pb2, erasure_pb2, log_pb2
+from alder.v1 import catalog_pb2
 from controller.access.service import Access
-from controller.catalog import Catalog, Decision, Store
-from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
-from controller.collections import (
-    definitions,
-    deletions,
-    erasures,
-    log_trimming,
-    rebuild,
-    requests,
-    sources,
-    verdicts,
-)
-from controller.collections.creation import created
-from controller.collections.partitions import registered
-from controller.collections.rebuild_start import checked_copy
-from controller.collections.transformations import checked_ordinal_bits
+from controller.catalog import Catalog, Store
+from controller.collections.service import CollectionRequests
 from controller.duplicates import Duplicates
 from controller.jobs.erasures import EraseLog, ErasureJobs
 from controller.jobs.service import Cluster
 from controller.jobs.survey import Survey
 from controller.liveness import Liveness
 from controller.nodes import announced, other_holder
-from controller.placement.new_shards import check_open_leaf
 from controller.settings import ControllerSettings
 
-_ANSWER_MARGIN_S: Final = 0.1
-_LEAF_WAIT_S: Final = 10.0
-"""How long creating a collection waits for a live leaf, if the request has no deadline."""
 
-
-class Controller:
+class Controller(CollectionRequests):
     """The control plane. Use between :meth:`start` and :meth:`close`, on one event loop."""
 
     def __init__(
@@ -70,14 +41,11 @@ class Controller:
 
         ``monotonic_s`` is the clock by which the leases of nodes expire.
         """
-        self._log = log
-        self._settings = settings or ControllerSettings()
-        self._liveness = Liveness(self._settings.lease_s, monotonic_s)
-        self._duplicates = Duplicates(self._settings.lease_s, monotonic_s)
-        self._catalog = Catalog(store, self._settings.snapshot_bytes_max, self._liveness.holds)
-        self._defining = asyncio.Lock()
-        self._reach: SourceReach | None = None
-        self._guard: LogValidator | None = None
+        settings = settings or ControllerSettings()
+        self._liveness = Liveness(settings.lease_s, monotonic_s)
+        self._duplicates = Duplicates(settings.lease_s, monotonic_s)
+        catalog = Catalog(store, settings.snapshot_bytes_max, self._liveness.holds)
+        super().__init__(catalog, log, settings)
         self._monotonic_s = monotonic_s
         self._revisions_in_use: dict[str, int] = {}
         self.checkpoint = self._catalog.checkpoint
@@ -111,19 +79,10 @@ class Controller:
         """Creates the runner of erasures. Start and close it like ``cluster``."""
         return ErasureJobs(self._catalog, cluster.survey, self._log, erase_log)
 
-    async def note_backup(self, store: str) -> None:
-        """Remembers where a backup goes, for the receipts of erasures. Raises AlderError."""
-        await self._catalog.change(lambda now: erasures.with_backup_store(now.snapshot, store))
-
     def aggregators_have(self, revision: int) -> bool:
         """True if all live aggregators use at least this catalog revision (as last reported)."""
         live = self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_AGGREGATOR)
         return all(self._revisions_in_use.get(one.node_id, 0) >= revision for one in live)
-
-    @property
-    def snapshot(self) -> Snapshot:
-        """The newest snapshot."""
-        return self._catalog.state.snapshot
 
     async def start(self) -> None:
         """Opens the catalog. Raises AlderError(UNAVAILABLE, CORRUPT).
@@ -164,238 +123,6 @@ class Controller:
         await asyncio.gather(self._sweeping, return_exceptions=True)
         await self._catalog.close()
 
-    async def create_collection(
-        self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.CreateCollectionResponse:
-        """Creates a collection and its log topic, and assigns the shards to leaves.
-
-        Waits if no leaf is live.
-
-        If the topic exists but the collection does not, an earlier attempt failed halfway. The
-        existing topic is then reused, because records may have been appended to it.
-
-        Raises AlderError(INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS, UNAVAILABLE), and the errors of
-        :class:`alder.sql.transformation.Transformation`.
-        """
-        self._catalog.check_open()
-        requests.check_create(request, self._settings)
-        if request.name in self.snapshot.collections:
-            raise requests.already_exists(request.name)
-        definitions.check_unused(self.snapshot, request.name)
-        bits = await checked_ordinal_bits(request.settings.transform_sql)
-        request.settings.ordinal_bits = bits
-        requests.check_transformed(CollectionSettings.from_proto(request.settings))
-        await self._wait_for_leaf(timeout_s)
-        collection, revision = await self._catalog.uninterrupted(self._create(request, timeout_s))
-        return catalog_pb2.CreateCollectionResponse(
-            collection=collection.to_proto(), revision=revision
-        )
-
-    async def drop_collection(
-        self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.DropCollectionResponse:
-        """Drops a collection and its log topic. The leaves then delete its shards.
-
-        The topic is deleted first. In the opposite order, a crash could leave the topic behind, and
-        a later collection with the same name would inherit its records.
-
-        Raises AlderError(UNKNOWN_COLLECTION, CONFLICT, UNAVAILABLE).
-        """
-        self._catalog.check_open()
-        revision = await self._catalog.uninterrupted(self._drop(request, timeout_s))
-        return catalog_pb2.DropCollectionResponse(revision=revision)
-
-    async def define(
-        self, request: catalog_pb2.DefineRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.DefineResponse:
-        """Creates a view or saved query, or adds a version to it.
-
-        A lock prevents collections from being dropped during this call, so the new version never
-        refers to a dropped collection. Raises the errors of :func:`definitions.defined`.
-        """
-        self._catalog.check_open()
-        state = await self._redefine(
-            lambda state: definitions.defined(state.snapshot, request, self._settings)
-        )
-        known = state.snapshot.definitions[request.name]
-        return catalog_pb2.DefineResponse(
-            version=known.newest.number, revision=state.snapshot.revision
-        )
-
-    async def undefine(
-        self, request: catalog_pb2.UndefineRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.UndefineResponse:
-        """Drops a view or saved query. Fails if another view depends on it."""
-        self._catalog.check_open()
-        state = await self._redefine(lambda state: definitions.undefined(state.snapshot, request))
-        return catalog_pb2.UndefineResponse(revision=state.snapshot.revision)
-
-    async def accelerate(
-        self, request: catalog_pb2.AccelerateRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.AccelerateResponse:
-        """Turns a view's acceleration on or off. Leaves keep the results of an accelerated view.
-
-        Raises AlderError(UNKNOWN_COLLECTION).
-        """
-        self._catalog.check_open()
-        state = await self._redefine(lambda state: definitions.accelerated(state.snapshot, request))
-        return catalog_pb2.AccelerateResponse(revision=state.snapshot.revision)
-
-    async def rebuild(
-        self, request: catalog_pb2.RebuildRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.RebuildResponse:
-        """Begins, finishes or aborts the rebuild of a collection. The call is idempotent.
-
-        Raises AlderError(UNKNOWN_COLLECTION, OUT_OF_RANGE, CONFLICT, UNAVAILABLE), and the errors
-        of :class:`alder.sql.transformation.Transformation`.
-        """
-        self._catalog.check_open()
-        serving = self._collection(self._catalog.state, request.name)
-        rebuild.check_serves(serving)
-        match request.step:
-            case catalog_pb2.REBUILD_STEP_BEGIN:
-                wanted = await checked_copy(serving, request, self._log, self._reach, timeout_s)
-                await self._wait_for_leaf(timeout_s)
-
-                def decide(state: CatalogState) -> Sequence[Change]:
-                    return rebuild.begun(state, wanted(self._collection(state, request.name)))
-
-            case catalog_pb2.REBUILD_STEP_FINISH:
-
-                def decide(state: CatalogState) -> Sequence[Change]:
-                    now = self._collection(state, request.name)
-                    return rebuild.finished(state, now, request.collection_id)
-
-            case catalog_pb2.REBUILD_STEP_ABORT:
-
-                def decide(state: CatalogState) -> Sequence[Change]:
-                    return rebuild.aborted(state, self._collection(state, request.name))
-
-            case _:
-                raise invalid("a rebuild request must have a step: begin, finish or abort")
-        state = await self._redefine(decide)
-        begins = request.step == catalog_pb2.REBUILD_STEP_BEGIN
-        name = next_name(request.name) if begins else request.name
-        return catalog_pb2.RebuildResponse(
-            collection=self._collection(state, name).to_proto(), revision=state.snapshot.revision
-        )
-
-    async def new_generation(
-        self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.NewGenerationResponse:
-        """Starts a new log generation after a rollback, so that the log accepts appends again.
-
-        Raises the errors of :meth:`LogValidator.new_generation`.
-        """
-        self._catalog.check_open()
-        if self._guard is None:
-            raise unsupported(
-                "this controller does not keep the log, so it can't start a new log generation"
-            )
-        async with self._defining:
-            collection = self._collection(self._catalog.state, request.collection)
-            rebuild.check_serves(collection)
-            await self._guard.new_generation(collection)
-        return catalog_pb2.NewGenerationResponse(revision=self.snapshot.revision)
-
-    async def allow_deletions(
-        self, request: catalog_pb2.AllowDeletionsRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.AllowDeletionsResponse:
-        """Notes that a log may have deletion records; see :func:`deletions.allowed`."""
-        self._catalog.check_open()
-        state = await self._redefine(
-            lambda state: deletions.allowed(
-                state.snapshot, self._collection(state, request.collection)
-            )
-        )
-        return catalog_pb2.AllowDeletionsResponse(revision=state.snapshot.revision)
-
-    async def erase(
-        self, request: erasure_pb2.EraseRequest, timeout_s: float | None = None
-    ) -> erasure_pb2.EraseResponse:
-        """Starts the job that erases records; see :func:`erasures.begun`."""
-        self._catalog.check_open()
-        name = request.collection
-        log = await self._log.offsets(log_pb2.OffsetsRequest(topic=name), timeout_s)
-        new = erasures.requested(request, log, IDENTITY.get().user, time.time_ns() // 1_000)
-        state = await self._redefine(
-            lambda now: erasures.begun(
-                now.snapshot, self._collection(now, name), request.collection_id, new
-            )
-        )
-        number = self._collection(state, name).erasures[-1].number
-        return erasure_pb2.EraseResponse(number=number, revision=state.snapshot.revision)
-
-    async def set_log_trimming(
-        self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.SetLogTrimmingResponse:
-        """Sets which old records the embedded log removes from the topic of a collection.
-
-        Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT).
-        """
-        self._catalog.check_open()
-        state = await self._redefine(
-            lambda state: log_trimming.chosen(
-                state.snapshot, self._collection(state, request.collection), request.trimming
-            )
-        )
-        return catalog_pb2.SetLogTrimmingResponse(revision=state.snapshot.revision)
-
-    async def register_partitions(
-        self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.RegisterPartitionsResponse:
-        """Registers the files or Kafka partitions that a tailer found in a source. Idempotent.
-
-        The controller assigns a partition number to each new file. Kafka partitions keep their
-        Kafka numbers.
-
-        Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT, IDENTITY_CHANGED, LIMIT).
-        """
-        self._catalog.check_open()
-
-        def decide(state: CatalogState) -> Sequence[Change]:
-            collection = self._collection(state, request.collection)
-            before = requests.found_source(collection, request.source)
-            after = registered(before, request, self._settings)
-            if after is before:
-                return ()
-            known = tuple(after if entry is before else entry for entry in collection.sources)
-            return (PutCollection(replace(collection, sources=known)),)
-
-        state = await self._catalog.change(decide)
-        collection = self._collection(state, request.collection)
-        source = requests.found_source(collection, request.source)
-        return catalog_pb2.RegisterPartitionsResponse(source=source.to_proto())
-
-    async def store_verdict(
-        self, request: catalog_pb2.StoreVerdictRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.StoreVerdictResponse:
-        """Returns the first verdict proposed for a record; see :func:`verdicts.stored`."""
-        self._catalog.check_open()
-        proposed = Verdict.from_proto(request.verdict)
-
-        def collection(state: CatalogState) -> Collection:
-            return verdicts.collection_by_id(state.snapshot, request.collection_id)
-
-        state = await self._catalog.change(lambda now: verdicts.stored(collection(now), proposed))
-        first = proposed.stored_in(collection(state).verdicts) or proposed
-        return catalog_pb2.StoreVerdictResponse(verdict=first.to_proto())
-
-    async def change_sources(
-        self, request: catalog_pb2.ChangeSourcesRequest, timeout_s: float | None = None
-    ) -> catalog_pb2.ChangeSourcesResponse:
-        """Adds, removes, pauses, resumes or seeks sources; see :func:`sources.changed`."""
-        self._catalog.check_open()
-        state = await self._redefine(
-            lambda state: sources.changed(
-                state, self._collection(state, request.collection), request, self._settings
-            )
-        )
-        return catalog_pb2.ChangeSourcesResponse(
-            collection=self._collection(state, request.collection).to_proto(),
-            revision=state.snapshot.revision,
-        )
-
     async def heartbeat(
         self, request: catalog_pb2.HeartbeatRequest, timeout_s: float | None = None
     ) -> catalog_pb2.HeartbeatResponse:
@@ -435,64 +162,3 @@ class Controller:
         AlderError(DEADLINE).
         """
         return self._catalog.watch(request.revision, timeout_s)
-
-    async def _create(
-        self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None
-    ) -> tuple[Collection, int]:
-        async with self._defining:
-            if request.name in self.snapshot.collections:
-                raise requests.already_exists(request.name)
-            definitions.check_unused(self.snapshot, request.name)
-            topic = await self._log.create_topic(
-                log_pb2.CreateTopicRequest(
-                    topic=request.name,
-                    partitions=requests.log_partitions(request, self._settings),
-                ),
-                timeout_s,
-            )
-            state = await self._catalog.change(
-                lambda state: created(state, request, topic, self._settings)
-            )
-        return state.snapshot.collections[request.name], state.snapshot.revision
-
-    async def _drop(
-        self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None
-    ) -> int:
-        name = request.name
-        async with self._defining:
-            rebuild.check_serves(self._collection(self._catalog.state, name))
-            if not request.keep_readers:
-                definitions.check_unread(self.snapshot, name)
-            await self._log.delete_topic(log_pb2.DeleteTopicRequest(topic=name), timeout_s)
-            state = await self._catalog.change(
-                lambda state: (
-                    *rebuild.aborted(state, self._collection(state, name)),
-                    RemoveCollection(name),
-                )
-            )
-        return state.snapshot.revision
-
-    async def _redefine(self, decide: Decision) -> CatalogState:
-        async def work() -> CatalogState:
-            async with self._defining:
-                return await self._catalog.change(decide)
-
-        return await self._catalog.uninterrupted(work())
-
-    def _collection(self, state: CatalogState, name: str) -> Collection:
-        collection = state.snapshot.collections.get(name)
-        if collection is None:
-            raise requests.unknown_collection(name, state.snapshot.collections)
-        return collection
-
-    async def _wait_for_leaf(self, timeout_s: float | None) -> None:
-        wait_s = _LEAF_WAIT_S
-        if timeout_s is not None:
-            wait_s = timeout_s - _ANSWER_MARGIN_S
-        try:
-            async with asyncio.timeout(max(wait_s, 0)):
-                while not self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF):
-                    self._catalog.check_open()
-                    await self._catalog.changed()
-        except TimeoutError:
-            check_open_leaf(self.snapshot)
