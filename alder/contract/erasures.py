@@ -41,7 +41,7 @@ class RecordSet:
         for key, offsets in parts:
             if len(offsets):
                 found[key].append(offsets)
-        return cls({key: np.unique(np.concatenate(found[key])) for key in sorted(found)})
+        return cls({key: sorted_union(*found[key]) for key in sorted(found)})
 
     @classmethod
     def union(cls, sets: Iterable["RecordSet"]) -> "RecordSet":
@@ -55,7 +55,10 @@ class RecordSet:
         return self.offsets.get(key, np.empty(0, np.int64))
 
     def __sub__(self, other: "RecordSet") -> "RecordSet":
-        return self.of((key, np.setdiff1d(own, other[key])) for key, own in self.offsets.items())
+        return self.of(
+            (key, np.setdiff1d(own, other[key], assume_unique=True))
+            for key, own in self.offsets.items()
+        )
 
     def before(self, cut: PositionVector) -> "RecordSet":
         """The records that a cut includes."""
@@ -103,6 +106,13 @@ class RecordSet:
     def encode(self) -> bytes:
         """The set as a serialized message."""
         return self.to_proto().SerializeToString()
+
+
+def sorted_union(*arrays: Offsets) -> Offsets:
+    """The distinct values, ascending. ``np.unique`` would take a second for a million of them."""
+    values = np.sort(np.concatenate(arrays))
+    distinct: Offsets = values[np.diff(values, prepend=values[:1] - 1) != 0]
+    return distinct
 
 
 def erased_by(value: bytes) -> RecordSet | None:

@@ -71,6 +71,11 @@ def updated(
     ]
 
 
+def is_current(snapshot: Snapshot, collection: Collection, erasure: Erasure) -> bool:
+    """True if the catalog still has this entry."""
+    return any(erasure in one.erasures for one in readers_of(snapshot, collection))
+
+
 def finished(
     collection: Collection, erasure: Erasure, others: Iterable[str], now_us: int
 ) -> Erasure:
@@ -105,6 +110,7 @@ def _size_bytes(erasure: Erasure) -> int:
 
 
 def _sources(collection: Collection, records: RecordSet) -> Iterator[str]:
+    """Describes what may remain in the sources."""
     for source in (one for one in collection.sources if one.name != LOG_SOURCE):
         found = [
             one for one in source.partitions if (source.name, one.partition) in records.offsets
@@ -115,3 +121,7 @@ def _sources(collection: Collection, records: RecordSet) -> Iterator[str]:
         yield from (f"file {one.name}" for one in islice(found, _NAMED_MAX))
         if len(found) > _NAMED_MAX:
             yield f"{len(found) - _NAMED_MAX:,} more files of {source.shown_url}"
+    if collection.settings.transform_sql:
+        yield "not checked: records that the transformation leaves out"
+    if any(one.skipped or one.begin_offset for one in collection.source(LOG_SOURCE).partitions):
+        yield "not checked: skipped records of the log"

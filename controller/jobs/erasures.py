@@ -87,6 +87,8 @@ class ErasureJobs:
             # A key's later records must not reach a replica before the erasure does, or they could
             # inherit erased values or versions. Only their own partition guarantees that order.
             for number in sorted({0, *(own if collection.keyed else ())}, reverse=True):
+                if not erasures.is_current(self.catalog.state.snapshot, collection, erasure):
+                    return  # The name may now belong to another collection.
                 ends[number] = await self._append(collection, number, ERASURE + erasure.records)
             log_ends = tuple(ends.get(number, 0) for number in range(max(ends) + 1))
             await self._put(collection, erasure, replace(erasure, log_ends=log_ends, waits_for=""))

@@ -4,7 +4,7 @@ Blocks are read from the store on demand, verified against their checksums, and 
 leaf's cache.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Final
 
@@ -295,14 +295,17 @@ class Segment:
 
         Raises AlderError(CORRUPT).
         """
-        meta = self._meta.columns["_birth"]
-        for first in range(0, self.rows, meta.zone_rows):
-            yield self.table(range(first, min(first + meta.zone_rows, self.rows)))
+        step = self._meta.columns["_birth"].zone_rows
+        for zone, first in enumerate(range(0, self.rows, step)):
+            names = (one for one in self._meta.row_columns() if not self.zones(one)[zone].empty)
+            yield self._table(names, range(first, min(first + step, self.rows)))
 
     def table(self, rows: Rows | range) -> pa.Table:
         """Reads ascending rows with all columns that they have. Raises AlderError(CORRUPT)."""
-        names = (one for one in self._meta.row_columns() if one not in (DOCUMENTS, TEMPLATES))
-        read = ((name, self.column(name, rows)) for name in names)
+        return self._table(self._meta.row_columns(), rows)
+
+    def _table(self, names: Iterable[str], rows: Rows | range) -> pa.Table:
+        read = ((one, self.column(one, rows)) for one in names if one not in (DOCUMENTS, TEMPLATES))
         columns = {name: one for name, one in read if one.null_count < len(one)}
         return pa.table(columns | self._documents.as_pushed(rows))
 

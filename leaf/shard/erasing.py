@@ -22,7 +22,7 @@ from leaf.rows.merge_patches import name_prefix
 from leaf.rows.push_acceptance import PushHeader
 from leaf.rows.pushed_rows import PushedRows
 from leaf.rows.row_ids import RowIds, places_of, streams_of
-from leaf.rows.tombstones import TombstoneBlock
+from leaf.rows.tombstones import TombstoneBlock, is_member
 from leaf.segment.reader import Segment
 from leaf.shard.expiry import put_tombstones
 from leaf.shard.state import ReplicaState
@@ -112,7 +112,7 @@ class Erasing:
             ):
                 continue
             rows = np.flatnonzero(erased.mask(row_ids := part.row_ids()))
-            rows = rows[~np.isin(row_ids[rows], view.erasures.hidden)]
+            rows = rows[~np.isin(row_ids[rows], view.erasures.hidden, assume_unique=True)]
             read = part.table if isinstance(part, Segment) else part.table.take
             yield from (read(rows[at : at + _READ_ROWS]) for at in range(0, len(rows), _READ_ROWS))
 
@@ -148,9 +148,8 @@ class Erasing:
         replica, tombstones, manifest = self._replica, self._view.tombstones, self._replica.manifest
         every = tombstones.whole()
         # The links of a key without rows stay until the purge finds that key.
-        obsolete = np.where(
-            every.by_key, np.isin(every.deleted, versions), self._erased.mask(every.deleted)
-        )
+        is_linked = is_member(every.deleted, np.sort(versions)) if len(versions) else False
+        obsolete = np.where(every.by_key, is_linked, self._erased.mask(every.deleted))
         if obsolete.any():
             kept = TombstoneBlock.merged([every.chosen(~obsolete), *resolved])
             end = self._counters.tombstone_next

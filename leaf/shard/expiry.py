@@ -17,6 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from alder.catalog.positions import PositionVector
+from alder.contract.erasures import sorted_union
 from alder.runtime.store.rocksdb import Batch, Store
 from leaf.format import keyspace
 from leaf.rows.row_ids import RowIds, first_row_ids, streams_of
@@ -182,7 +183,7 @@ def rows_dropped(view: ShardView, segments: Sequence[int]) -> tuple[Rows, ...]:
     purge, erased = purge_of(view), view.erasures.hidden
     if len(erased):
         purge = purge or Purge(erased[:0], erased, None)
-        purge = replace(purge, dead=np.union1d(purge.dead, erased))
+        purge = replace(purge, dead=sorted_union(purge.dead, erased))
     if purge is None:
         return ()
     by_number = {segment.number: segment for segment in view.segments}

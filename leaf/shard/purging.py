@@ -117,7 +117,7 @@ class Purging:
                 view.erasures.applied_until,
                 purged.applied_until,
                 view.erasures.records - purged.records.before(view.positions),
-                np.setdiff1d(view.erasures.hidden, purged.hidden),
+                np.setdiff1d(view.erasures.hidden, purged.hidden, assume_unique=True),
             )
             batch.put(keyspace.META, keyspace.ERASURES_KEY, state.encode())
             replica.publish(batch, replica.manifest, replace(view, erasures=state))

@@ -23,6 +23,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.positions import PartitionKey, PositionVector
+from alder.contract.erasures import sorted_union
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
 from leaf.rows.digests import (
@@ -161,7 +162,7 @@ class RangeReader:
         self._ends = cut_ends(view.streams, at)
         self._floor_ends = cut_ends(view.streams, floor.positions)
         self._oldest_us = floor.oldest_us
-        self._dead_at_floor = np.union1d(
+        self._dead_at_floor = sorted_union(
             self._deleted_rows(lambda block: before(block.deleted_by, self._floor_ends)),
             view.erasures.hidden,
         )

@@ -4,12 +4,14 @@ import json
 import os
 import random
 import shutil
+import struct
 import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
+import duckdb
 import fork_server
 import pytest
 from deployment import cluster, standalone
@@ -17,6 +19,8 @@ from forensics import SECRET, files_with
 from waiting import WAIT_S_MAX, eventually
 
 import alder
+from alder.runtime.store.rocksdb import Store
+from alder_log.storage import BLOCKS, FAMILIES, LogStorage
 
 SETTINGS = {
     "seal_rows": 2_000,
@@ -244,3 +248,57 @@ def test_the_receipt_waits_for_a_replica_that_is_down(tmp_path, request):
     server.await_receipts()
     assert files_with(tmp_path) == []
     server.run("verify", "t")
+
+
+def test_a_rebuild_without_the_erasure_record_leaves_the_rows_out(server):
+    (file := server.root / "people.jsonl").write_text("\n".join(map(json.dumps, people(range(9)))))
+    server.ask(f"CREATE COLLECTION t WITH (partitions = 1, source = 'file://{file}')")
+    eventually(lambda: server.count() == (9, 1), "the file's rows")
+    server.erase()
+    server.deployment.stop()
+    with closing(LogStorage(server.data / "log")) as log:
+        log.truncate(log.recover().topics[0].spec, 0, 1, time.time_ns() // 1_000)
+    server.deployment.start()
+    server.run("rebuild", "t", "--from-earliest")
+    assert (server.count(), files_with(server.data)) == ((8, 0), [])
+
+
+@pytest.mark.parametrize("options", ["shards = 2", "shards = 2, key = 'id'"])
+def test_one_person_among_5_million_rows(tmp_path, request, options):
+    if not request.config.getoption("--long"):
+        pytest.skip("needs --long")
+    server = Server(standalone(tmp_path, {"merge_factor": 0}), tmp_path, request)
+    server.ask(f"CREATE COLLECTION t WITH ({options})")
+    who = f"if(id // 20 = 110000, '{SECRET}', 'user' || hash(id) % 10000)"
+    for begin in range(0, 5_000_000, 500_000):
+        sql = f"SELECT id, {who} AS who, 'page ' || hash(-id) % 99999 AS page "
+        sql += f"FROM range({begin}, {begin + 500_000}) t(id)"
+        server.append(duckdb.sql(sql).to_arrow_table())
+    server.erase("ERASE FROM t WHERE false")  # Seals and flushes everything.
+    for person in (SECRET, "user7"):
+        files = {
+            one: one.stat().st_size
+            for one in server.data.rglob("*.blob")
+            if "links" not in one.parts
+        }
+        blocks, begun_s = log_blocks(server.data), time.monotonic()
+        found = server.ask("SELECT _partition, _offset FROM t WHERE who = ?", person)
+        assert server.erase("ERASE FROM t WHERE who = ?", person)["rows"] == len(found)
+        took_s, changed = (
+            time.monotonic() - begun_s,
+            dict(blocks.items() - log_blocks(server.data).items()),
+        )
+        assert changed.keys() == {max(one for one in blocks if one <= row) for row in found}
+        share = sum(size for one, size in files.items() if not one.exists()) / sum(files.values())
+        print(
+            f"{len(found)} rows: {took_s:.1f} s, {len(changed)} of {len(blocks)} log blocks, "
+            f"{share:.0%} of files"
+        )
+        assert person != SECRET or share < 0.4
+    assert files_with(server.data) == []
+
+
+def log_blocks(data):
+    """A hash of each block, by partition and first offset."""
+    blocks = Store(data / "log", FAMILIES, read_only=True).scan(BLOCKS)
+    return {struct.unpack(">16xIQ", key): hash(value) for key, value in blocks}

@@ -17,7 +17,7 @@ async def scrubbed_folders(leaves: Leaves, lost: bool = True) -> list[str]:
     folders = []
 
     def note(scrub: Scrub):
-        folders.append(str(scrub._store._path.relative_to(leaves.directory)))
+        folders.append(str(scrub._store.path.relative_to(leaves.directory)))
         return iter(())
 
     await leaves.start("c")

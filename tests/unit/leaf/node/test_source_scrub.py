@@ -16,7 +16,7 @@ from leaf.shard.scrub import FORMATS, Scrub
 def receiver_scrubs():
     with patch.object(Scrub, "damages_everywhere", autospec=True) as scrubs:
         folders = []
-        scrubs.side_effect = lambda one: folders.append(one._store._path.parent.name) or iter(())
+        scrubs.side_effect = lambda one: folders.append(one._store.path.parent.name) or iter(())
         yield lambda: "staging" in folders
 
 
