@@ -44,7 +44,7 @@ from leaf.node.copying.source_scrub import SourceScrub
 from leaf.node.copying.staging import Staging
 from leaf.node.maintenance import Maintenance
 from leaf.node.open_shards import Follower, ShardKey, Shards
-from leaf.node.purger import Purger
+from leaf.node.purger import Purger, release_snapshots_forever
 from leaf.node.refill import Refills
 from leaf.node.repair import Repair
 from leaf.node.scrubber import Scrubber
@@ -215,6 +215,7 @@ class Leaf:
             asyncio.create_task(self._maintenance.run_forever(), name="leaf-maintenance"),
             asyncio.create_task(self._refills.run_forever(), name="leaf-refills"),
             asyncio.create_task(self._purger.run_forever(), name="leaf-purge"),
+            asyncio.create_task(release_snapshots_forever(self._shards.all), name="leaf-release"),
             asyncio.create_task(self._view_partials.run_forever(), name="leaf-view-partials"),
             asyncio.create_task(self._scrubber.scrub_forever(), name="leaf-scrub"),
             asyncio.create_task(self._scrubber.scrub_copies_forever(), name="leaf-scrub-copies"),

@@ -83,6 +83,10 @@ class FollowedShards:
         """The shard, or None if this process does not have it."""
         return self._shards.get(key)
 
+    def all(self) -> Mapping[ShardKey, FollowedShard]:
+        """Every shard that this process has."""
+        return self._shards
+
     def of_collection(self, collection_id: int) -> list[int]:
         """The numbers of the shards of a collection, ascending."""
         return sorted(shard for owner, shard in self._shards if owner == collection_id)

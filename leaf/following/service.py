@@ -29,6 +29,7 @@ from leaf.following.followed_shards import FollowedShards
 from leaf.following.linked_segments import LinkedSegments
 from leaf.following.subscriber import Subscriber
 from leaf.node.open_shards import Follower
+from leaf.node.purger import release_snapshots_forever
 from leaf.node.view_partials import load_into_memory
 from leaf.node.warmup import warm_up
 from leaf.segment.page_cache import PageCache
@@ -74,6 +75,7 @@ class FollowingLeaves:
     async def start(self) -> None:
         """Starts following the writer process, and returns after the first update."""
         self._following = asyncio.create_task(self.subscriber.run_forever())
+        self._releasing = asyncio.create_task(release_snapshots_forever(self.shards.all))
         await asyncio.wrap_future(self._workers.threads.submit(warm_up, self._tools))
         await self.subscriber.reach(0)
 
@@ -82,7 +84,8 @@ class FollowingLeaves:
         self._readiness.close()
         self._closing.cancel()
         self._following.cancel()
-        await asyncio.wait([self._following])
+        self._releasing.cancel()
+        await asyncio.wait([self._following, self._releasing])
         await self.calls.close()
         for threads in (self._workers.threads, self._loading):
             await asyncio.to_thread(threads.shutdown)

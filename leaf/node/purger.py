@@ -1,9 +1,10 @@
 """Drives the purges of a leaf's shards after erasures (:mod:`leaf.shard.purging`)."""
 
 import asyncio
+import gc
 import logging
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Executor
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,12 +16,14 @@ from alder.errors import AlderError, Reason
 from leaf.node.maintenance import Maintenance
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.replica_directory import LINKS, links_prefix
+from leaf.node.served import ServedShard
 from leaf.node.threads import uninterrupted
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
 _POLL_S: Final = 0.05
+_COLLECT_S: Final = 3.0
 
 
 @dataclass(slots=True)
@@ -74,6 +77,18 @@ class Purger:
         purge.steps = steps if waits else None
         self.maintenance.start_due_work(key)
         self.changed()
+
+
+async def release_snapshots_forever(shards: Callable[[], Mapping[ShardKey, ServedShard]]) -> None:
+    """Runs Python's garbage collector regularly while one of the shards is being purged.
+
+    The exception of a failed query can hold old segments in a reference cycle, which an idle
+    process would never collect.
+    """
+    while True:
+        await asyncio.sleep(_COLLECT_S)
+        if any(one.view.erasures.needs_purge for one in shards().values()):
+            gc.collect()
 
 
 def _links_to(replica: Path) -> list[Path]:

@@ -13,9 +13,11 @@ from contextlib import closing
 
 import duckdb
 import fork_server
+import pyarrow as pa
 import pytest
 from deployment import cluster, standalone
 from forensics import SECRET, files_with
+from pyarrow import parquet
 from waiting import WAIT_S_MAX, eventually
 
 import alder
@@ -137,6 +139,25 @@ def test_no_file_has_the_value(server, options):
     shutil.rmtree(server.data / "leaf-0")
     server.deployment.start()
     assert (server.count(), files_with(server.root)) == ((8_999, 0), [])
+
+
+@pytest.mark.parametrize("query_processes", [0, 1])
+def test_typed_rows_after_a_failed_query(tmp_path, request, query_processes):
+    server = Server(
+        standalone(tmp_path, SETTINGS, query_processes=query_processes), tmp_path, request
+    )
+    parquet.write_table(
+        pa.Table.from_pylist([*people(range(20_000))]), file := tmp_path / "a.parquet"
+    )
+    server.ask(f"CREATE COLLECTION t WITH (shards = 1, source = 'file://{file}')")
+    eventually(lambda: server.count() == (20_000, 20), "the file's rows")
+    server.erase("ERASE FROM t WHERE n = 1")
+    for _ in range(3):
+        with pytest.raises(alder.DataError):
+            server.ask("SELECT sum(who::int) FROM t")
+    server.erase()
+    assert (server.count(), files_with(server.data)) == ((19_979, 0), [])
+    assert " compared  " in server.run("verify", "t")
 
 
 def test_the_job_survives_kills(server):
