@@ -160,6 +160,14 @@ def test_typed_rows_after_a_failed_query(tmp_path, request, query_processes):
     assert " compared  " in server.run("verify", "t")
 
 
+def test_rows_of_a_short_live_tail(server):
+    server.ask("CREATE COLLECTION t")
+    server.append(people(range(9)))
+    eventually(lambda: files_with(server.data / "leaf-0"), "the value on the leaf")
+    server.erase()
+    assert (server.count(), files_with(server.root)) == ((8, 0), [])
+
+
 def test_the_job_survives_kills(server):
     server.ask("CREATE COLLECTION t WITH (shards = 2, key = 'id')")
     chance = random.Random(1)
@@ -227,6 +235,12 @@ def test_versions_beyond_the_history_are_found_in_the_log(server):
         return server.erase("ERASE FROM t WHERE false")["remaining"]
 
     eventually(has_removed_rows, "the end of the history")
+    server.deployment.restart("serve")  # Drops the tombstones, which still lead to old versions.
+    eventually(
+        lambda: any(one.tombstones < 1_500 for one in server.connection.status().shards("t")),
+        "the removal of the tombstones",
+        alder.Error,
+    )
     server.append([{"who": SECRET, "n": -1}], 0)
     assert server.erase(f"ERASE FROM t WHERE n = -1 OR who IN ('{gone}')")["rows"] == 3_003
     assert files_with(server.root) == []
