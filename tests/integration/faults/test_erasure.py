@@ -298,10 +298,9 @@ def test_a_rebuild_without_the_erasure_record_leaves_the_rows_out(server):
     assert (server.count(), files_with(server.data)) == ((8, 0), [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", ["shards = 2", "shards = 2, key = 'id'"])
 def test_one_person_among_5_million_rows(tmp_path, request, options):
-    if not request.config.getoption("--long"):
-        pytest.skip("needs --long")
     server = Server(standalone(tmp_path, {"merge_factor": 0}), tmp_path, request)
     server.ask(f"CREATE COLLECTION t WITH ({options})")
     who = f"if(id // 20 = 110000, '{SECRET}', 'user' || hash(id) % 10000)"

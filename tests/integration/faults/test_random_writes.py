@@ -11,14 +11,17 @@ from decimal import Decimal
 
 import duckdb
 import pyarrow as pa
+import pytest
 import volume
 from deployment import standalone
 from pyarrow import parquet
 from waiting import WAIT_S_MAX, eventually
 
-KINDS = {
+WITHOUT_KEY = {
     "events": "partitions = 2",
     "sharded": "shard_by = 's', cluster_by = 'n', history = '1 hour'",
+}
+WITH_KEY = {
     "keyed": "key = 'id'",
     "versioned": "key = 'id', version = 'id'",
     "patched": "key = 'id', merge = true",
@@ -65,7 +68,8 @@ def statement(rng, name, step):
     )
 
 
-def test_random_writes(tmp_path, request):
+@pytest.mark.parametrize("kinds", [WITHOUT_KEY, WITH_KEY], ids=["without-key", "with-key"])
+def test_random_writes(tmp_path, request, kinds):
     rng, model = random.Random(request.config.getoption("--seed") or 1), duckdb.connect()
     parquet.write_table(file_rows(), file := tmp_path / "rows.parquet")
     server = standalone(tmp_path, {"seal_rows_min": 50, "seal_age_s": 0.2}, leaves=2)
@@ -74,7 +78,7 @@ def test_random_writes(tmp_path, request):
     connection, steps = server.connect(), iter(range(1, 10_000))
     request.addfinalizer(connection.close)
 
-    pool, erasing, positions = ThreadPoolExecutor(len(KINDS)), [], {}
+    pool, erasing = ThreadPoolExecutor(len(kinds)), []
     request.addfinalizer(pool.shutdown)
 
     def ask(sql):
@@ -86,20 +90,21 @@ def test_random_writes(tmp_path, request):
         )
 
     def write_some():
-        for name in [*KINDS] * volume.cases(24):
+        for name in [*kinds] * volume.cases(24):
             sql = statement(rng, name, next(steps))
-            [(rows, position)] = ask(sql)
-            positions[name] = position or positions.get(name, "log/0:0")
+            [(rows, _)] = ask(sql)
             assert rows == model.execute(sql).fetchall()[0][0], sql
             assert are_equal(name), sql
 
     def erase_some():
         """On current rows, ERASE has the effect of DELETE."""
-        for name in reversed(KINDS):
+        for name in reversed(kinds):
             where = f"id % 13 = {rng.randrange(13)}"
             if name != "patched":
                 where += f" OR (s = '{rng.choice('abc')}' AND n = {rng.randrange(17)})"
-            model.execute(f"DELETE FROM {name} WHERE {where}").fetchall()
+            [(rows,)] = model.execute(f"DELETE FROM {name} WHERE {where}").fetchall()
+            cursor = connection.execute(f"SELECT id FROM {name} WHERE {where}")
+            assert len(cursor.fetchall()) == rows
             known = len(ask("SHOW ERASURES"))
             erasing.append(pool.submit(erase, f"ERASE FROM {name} WHERE {where}"))
             eventually(
@@ -109,7 +114,7 @@ def test_random_writes(tmp_path, request):
             if name == "patched":
                 erasing[-1].result()
             eventually(lambda name=name: are_equal(name), where)
-            before = f"FROM {name} AS OF POSITION '{positions[name]}' WHERE {where}"
+            before = f"FROM {name} AS OF POSITION '{cursor.positions}' WHERE {where}"
             eventually(lambda before=before: not ask(before), before)
 
     def erase(sql):
@@ -122,7 +127,7 @@ def test_random_writes(tmp_path, request):
             == "DONE"
         )
 
-    for name, options in KINDS.items():
+    for name, options in kinds.items():
         model.execute(f"CREATE TABLE {name} AS FROM '{file}'").fetchall()
         source = "" if name == "patched" else f", source = 'file://{file}'"
         ask(f"CREATE COLLECTION {name} WITH (shards = 2, {options}{source})")
@@ -134,7 +139,7 @@ def test_random_writes(tmp_path, request):
         erase_some()
         if fault == "kill":
             server.restart("serve")
-        for name in KINDS:
+        for name in kinds:
             eventually(lambda name=name: are_equal(name), "the rows")
             first, second, *_ = (one.shard for one in connection.cluster.shards(name))
             if fault == "split":
@@ -144,8 +149,11 @@ def test_random_writes(tmp_path, request):
             elif fault == "rebuild":
                 assert server.alder("rebuild", name).returncode == 0
             assert are_equal(name), (fault, name)
-    assert {len(row[2]) for row in ask("DESCRIBE events")[:6]} == {1}
+    verifications = [*zip(kinds)]
+    if "events" in kinds:
+        assert {len(row[2]) for row in ask("DESCRIBE events")[:6]} == {1}
+        verifications.append(("events", "--sample", "0.1"))
     eventually(lambda: {one[4] for one in ask("SHOW ERASURES")} == {"finished"}, "the receipts")
-    for arguments in [*zip(KINDS), ("events", "--sample", "0.1")]:
+    for arguments in verifications:
         verified = server.alder("verify", *arguments)
         assert verified.returncode == 0, verified.stdout + verified.stderr
