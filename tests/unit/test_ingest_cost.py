@@ -44,7 +44,7 @@ def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(ThreadPoolExecutor, "submit", on_thread)
     # The usual pause follows the clock. A read that comes before the next append makes more calls.
-    monkeypatch.setattr("tailer.partition.reader.tick_s", lambda *_: 0.02)
+    monkeypatch.setattr("tailer.partition.reader.tick_s", lambda *_: 0.1)
 
 
 @contextmanager
