@@ -160,7 +160,7 @@ class Maintenance:
     def _seal_if_due(self, key: ShardKey, shard: Shard) -> None:
         if key in self._seals or self._disk_problem or self._draining:
             return
-        if self._is_crowded(key, self._settings.tail_bytes_max // 2) or shard.seal_due:
+        if self._is_crowded(key, self._settings.tail_bytes_max // 2) or shard.sealing.is_due:
             task = asyncio.create_task(self._seal(key), name=f"leaf-seal-{key}")
             self._seals[key] = task
             task.add_done_callback(partial(self._seal_ended, key))
@@ -326,7 +326,7 @@ class Maintenance:
         loop = asyncio.get_running_loop()
         with self._shards.using([key]) as shards:
             for shard in shards.values():
-                plan = await loop.run_in_executor(self._threads, shard.begin_seal)
+                plan = await loop.run_in_executor(self._threads, shard.sealing.begin)
                 if plan is None:
                     break
                 try:
@@ -334,7 +334,7 @@ class Maintenance:
                         sealed = await self._workers.seal(
                             plan.tail, plan.cluster_by, plan.indexes, self._threads
                         )
-                    await loop.run_in_executor(self._threads, shard.publish_seal, plan, sealed)
+                    await loop.run_in_executor(self._threads, shard.sealing.publish, plan, sealed)
                 except AlderError as error:
                     logger.error("shard %s could not be sealed, retrying: %s", key, error)
                     if error.reason is Reason.CORRUPT:
@@ -342,7 +342,7 @@ class Maintenance:
                 else:
                     return True
                 finally:
-                    shard.end_seal(plan)
+                    shard.sealing.end(plan)
         return False
 
 

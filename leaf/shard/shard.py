@@ -26,7 +26,6 @@ from leaf.rows.push_acceptance import Decision, PushHeader, applied, decide
 from leaf.rows.pushed_rows import PushedRows, parse_quarantine, parse_rows
 from leaf.rows.truncations import split_truncations
 from leaf.rows.unsent_values import UnsentValues
-from leaf.segment.builder import SealedSegment
 from leaf.segment.files import SegmentFiles
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
@@ -40,7 +39,7 @@ from leaf.shard.recovery import open_replica
 from leaf.shard.redrive import check_redrive
 from leaf.shard.row_deletions import Deletions, split_deletions, stored_pending, with_deletions
 from leaf.shard.scrub import Scrub
-from leaf.shard.seal import SealPlan, published, remove_tail
+from leaf.shard.sealing import Sealing
 from leaf.shard.settling import Settling
 from leaf.shard.state import ReplicaState
 from leaf.shard.store_writer import StoreWriter
@@ -83,14 +82,11 @@ class Shard:
         """
         self.path: Final = path
         self.keyed: Final = keyed
-        self._settings = settings
         self._collection = collection or CollectionSettings()
         self._name = f"{path.parent.name}/{path.name}"
         store, recovered = open_replica(path, self._name, cache, memory)
         segments = SegmentFiles(store, self._name, cache, recovered.manifest.segment_next)
-        self._sealed_to_block = recovered.manifest.sealed_to_block
         self._maintained: PositionVector | None = None
-        self._seal: SealPlan | None = None
         self._tail = TailGrowth(settings, scratch, clock)
         self._acceptance = recovered.acceptance(collection_id)
         self.identities: Final = self._acceptance.identities
@@ -113,6 +109,14 @@ class Shard:
         self.partial_store = PartialStore(store, keyed)
         self.quarantine = Quarantine(self._replica, self._writer.records, self._writer.write_all)
         self.compaction = Compaction(self._replica, self._name, self._collection, settings, clock)
+        self.sealing = Sealing(
+            self._replica,
+            self._writer.deferred,
+            self._tail,
+            self.compaction,
+            self._collection,
+            settings,
+        )
         self.purging = Purging(
             self._replica,
             self._writer.write_all,
@@ -154,7 +158,9 @@ class Shard:
         The counter grows when unused data is removed from disk, and when the stored partials
         change.
         """
-        removals = self._replica.segments.removed + self._sealed_to_block + self.purging.rounds
+        removals = (
+            self._replica.segments.removed + self.sealing.freed_to_block + self.purging.rounds
+        )
         return removals + self.partial_store.version
 
     @property
@@ -217,7 +223,7 @@ class Shard:
         the seal will write their rows.
         """
         with self._replica.lock:
-            if self.failing or not (hold and self._seal_is_near):
+            if self.failing or not (hold and self.sealing.is_near):
                 self._writer.write_all()
             mark = self._replica.mark()
         self._replica.flush(mark)
@@ -227,7 +233,7 @@ class Shard:
         """False if :meth:`maintain` would do nothing. Never blocks."""
         return (
             self.view.positions is not self._maintained
-            or self._sealed_to_block != self._replica.manifest.sealed_to_block
+            or self.sealing.freed_to_block != self._replica.manifest.sealed_to_block
             or self._replica.unsynced
             or self._replica.segments.has_unused
         )
@@ -260,71 +266,13 @@ class Shard:
             manifest, segments = self._replica.manifest, self.view.segments
         return Scrub(self._replica.store, manifest, self._name, check, segments)
 
-    @property
-    def seal_due(self) -> bool:
-        """True if the live tail is large or old enough to seal, and no seal is running."""
-        return self._seal is None and self._tail.is_due(self.view, self._writer.deferred.due)
-
-    def begin_seal(self) -> SealPlan | None:
-        """Plans how to seal the live tail into one segment. Returns None if there is nothing to do.
-
-        A long live tail is sealed only in part.
-
-        A plan must be followed by :meth:`end_seal`, whether or not the segment was published.
-        """
-        with self._replica.lock:
-            view = self.view
-            if self._seal is not None or not view.tail_rows:
-                return None
-            tail, to_block = self._tail.begin_seal(view)
-            number, collection = self._replica.segments.new_number(), self._collection
-            self._seal = SealPlan(
-                number, to_block, tail, collection.cluster_by_paths, collection.indexes
-            )
-            return self._seal
-
-    def publish_seal(self, plan: SealPlan, sealed: SealedSegment) -> None:
-        """Stores a sealed segment, which replaces the live tail rows that it was built from.
-
-        The segment's blocks are written to disk first, and a single commit then makes the segment
-        visible. Raises AlderError(UNAVAILABLE) if the store can't be written.
-        """
-        self._replica.segments.write(plan.segment, sealed.blocks)
-        segment = self._replica.segments.open(plan.segment)
-        with self._replica.lock:
-            manifest = published(self._replica.manifest, plan, sealed)
-            batch = self._replica.store.batch()
-            batch.delete_range(
-                keyspace.TAIL,
-                keyspace.number_key(self._replica.manifest.sealed_to_block),
-                keyspace.number_key(plan.to_block),
-            )
-            self._writer.deferred.put_sealed(batch, plan.to_block)
-            segments = (*self.view.segments, segment)
-            view = replace(self.view, segments=segments, tail=self.view.tail[len(plan.tail) :])
-            self._replica.publish(batch, manifest, view)
-            self._writer.deferred.drop_sealed(plan.to_block)
-            self._seal = None
-            if not view.tail and any(chunk.file for chunk in plan.tail):
-                self.compaction.note_load_ended()
-
-    def end_seal(self, plan: SealPlan) -> None:
-        """Ends a seal. If its segment was not published, the rows stay in the live tail."""
-        with self._replica.lock:
-            if self._seal is plan:
-                self._seal = None
-                self._replica.segments.discard(plan.segment)
-
     def collect(self) -> None:
         """Frees the disk space of unused segments and of sealed live tail blocks.
 
         Raises AlderError(UNAVAILABLE) if the store can't be written; the next call retries.
         """
         self._replica.segments.collect()
-        if self._sealed_to_block != self._replica.manifest.sealed_to_block:
-            end = self._replica.manifest.sealed_to_block
-            remove_tail(self._replica.store, self._sealed_to_block, end)
-            self._sealed_to_block = end
+        self.sealing.free_sealed_blocks()
 
     def redrive(
         self,
@@ -451,15 +399,8 @@ class Shard:
             self._replica, self._writer, self.quarantine, lookup, self._patches, self._with_rows
         )
 
-    @property
-    def _seal_is_near(self) -> bool:
-        if self._seal is not None:
-            return bool(self._writer.deferred)
-        few = self.view.tail_rows < self._settings.seal_rows_min
-        return self._writer.deferred.large and not (few and self._writer.deferred.due)
-
     def _with_rows(self, write_set: WriteSet) -> ShardView:
-        return self._tail.with_rows(self.view, write_set, self._seal.to_block if self._seal else 0)
+        return self._tail.with_rows(self.view, write_set, self.sealing.planned_to_block)
 
     def _lookup(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return self._replica.store.get_many(keyspace.KEYS, keys)

@@ -14,7 +14,7 @@ from typing import Final
 
 from alder.contract.arrow_ipc import exceeds
 from leaf.settings import LeafSettings
-from leaf.shard.seal import tail_to_seal
+from leaf.shard.seal_plan import tail_to_seal
 from leaf.shard.write_set import WriteSet
 from leaf.snapshot.mapped_rows import MappedRows, mapped_tables
 from leaf.snapshot.memtable import MemtableChunk, appended

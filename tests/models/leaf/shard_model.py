@@ -89,12 +89,12 @@ def add(
 
 def seal_now(shard: Shard) -> bool:
     """Seals the live tail in this process; False if it is empty."""
-    plan = shard.begin_seal()
+    plan = shard.sealing.begin()
     if plan is None:
         return False
     tables = [chunk.table for chunk in plan.tail]
-    shard.publish_seal(plan, seal(tables, plan.cluster_by, plan.indexes))
-    shard.end_seal(plan)
+    shard.sealing.publish(plan, seal(tables, plan.cluster_by, plan.indexes))
+    shard.sealing.end(plan)
     return True
 
 

@@ -59,11 +59,11 @@ def test_deferred_rows_are_visible_and_reach_the_store_with_their_seal(tmp_path:
     lost = after_crash(tmp_path / "live")
     assert not lost.view.positions.offsets
     lost.close()
-    plan = shard.begin_seal()
+    plan = shard.sealing.begin()
     assert plan is not None
     put(shard, documents(6, 9), 6, 9)
-    shard.publish_seal(plan, seal([chunk.table for chunk in plan.tail]))
-    shard.end_seal(plan)
+    shard.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
+    shard.sealing.end(plan)
     kept = after_crash(tmp_path / "live")
     assert kept.view.positions["log", 0] == 6
     assert content(kept.view) == [row for row in content(shard.view) if row[1] < 6]
@@ -117,21 +117,21 @@ def test_a_load_that_ended_is_sealed_soon_and_not_written(tmp_path: Path) -> Non
     settings = LeafSettings(seal_rows_min=5)
     shard = Shard(tmp_path / "live", 1, False, settings, PageCache(1 << 20), clock=clock)
     put(shard, documents(0, 5), 0, 5)
-    assert not shard.seal_due
+    assert not shard.sealing.is_due
     clock.now_s = leaf.shard.deferred_writes.DEFERRED_S_MAX
-    assert shard.seal_due
+    assert shard.sealing.is_due
     shard.maintain()
     lost = after_crash(tmp_path / "live")
     assert not lost.view.positions.offsets
     lost.close()
-    plan = shard.begin_seal()
+    plan = shard.sealing.begin()
     assert plan is not None
     put(shard, documents(5, 9), 5, 9)
     clock.now_s = 2 * leaf.shard.deferred_writes.DEFERRED_S_MAX
     shard.maintain()
-    shard.publish_seal(plan, seal([chunk.table for chunk in plan.tail]))
-    shard.end_seal(plan)
-    assert not shard.seal_due, "too few rows"
+    shard.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
+    shard.sealing.end(plan)
+    assert not shard.sealing.is_due, "too few rows"
     shard.maintain()
     kept = after_crash(tmp_path / "live")
     assert content(kept.view) == content(shard.view)
@@ -144,12 +144,12 @@ def test_small_pushes_after_a_load_are_written_again(
 ) -> None:
     shard = shard_at(tmp_path / "live")
     put(shard, documents(0, 5), 0, 5)
-    plan = shard.begin_seal()
+    plan = shard.sealing.begin()
     assert plan is not None
     monkeypatch.setattr(leaf.shard.deferred_writes, "DEFERRED_BYTES_MIN", 1 << 20)
     put(shard, documents(5, 6), 5, 6)
-    shard.publish_seal(plan, seal([chunk.table for chunk in plan.tail]))
-    shard.end_seal(plan)
+    shard.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
+    shard.sealing.end(plan)
     shard.maintain()
     kept = after_crash(tmp_path / "live")
     assert content(kept.view) == content(shard.view)
@@ -175,12 +175,12 @@ def test_a_seal_takes_one_segments_worth_of_rows(tmp_path: Path) -> None:
     put(shard, documents(10, 14), 10, 14)
     put(shard, documents(14, 15), 14, 15)
     expected = content(shard.view)
-    plan = shard.begin_seal()
+    plan = shard.sealing.begin()
     assert plan is not None
     assert [chunk.rows for chunk in plan.tail] == [9]
     put(shard, documents(15, 19), 15, 19)
-    shard.publish_seal(plan, seal([chunk.table for chunk in plan.tail]))
-    shard.end_seal(plan)
+    shard.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
+    shard.sealing.end(plan)
     assert shard.view.tail_rows == 9
     assert content(shard.view)[:14] == expected
     kept = after_crash(tmp_path / "live")
@@ -218,11 +218,11 @@ def test_a_crash_at_any_moment_leaves_a_prefix(tmp_path: Path, seed: int) -> Non
             counters = live.view.counters
             prefixes.append((dict(position), counters.rows_born, counters.digest))
         elif step < 0.75 and plan is None:
-            plan = live.begin_seal()
+            plan = live.sealing.begin()
         elif step < 0.9 and plan is not None:
             if chance.random() < 0.8:
-                live.publish_seal(plan, seal([chunk.table for chunk in plan.tail]))
-            live.end_seal(plan)
+                live.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
+            live.sealing.end(plan)
             plan = None
         else:
             clock.now_s += chance.choice([0.1, 4.0])
@@ -230,7 +230,7 @@ def test_a_crash_at_any_moment_leaves_a_prefix(tmp_path: Path, seed: int) -> Non
         if chance.random() < 0.3:
             check_prefix(tmp_path, prefixes, set(model))
     if plan is not None:
-        live.end_seal(plan)
+        live.sealing.end(plan)
     live.close()
     whole = shard_at(tmp_path / "live")
     assert {(row[0], row[1]) for row in content(whole.view)} == set(model)

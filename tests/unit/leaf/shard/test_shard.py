@@ -132,13 +132,13 @@ def test_sealing_changes_no_result(tmp_path: Path) -> None:
 def test_pushes_continue_during_a_seal(tmp_path: Path) -> None:
     with opened(tmp_path) as shard:
         put(shard, documents(0, 5), 0, 5)
-        plan = shard.begin_seal()
+        plan = shard.sealing.begin()
         assert plan is not None
-        assert shard.begin_seal() is None
+        assert shard.sealing.begin() is None
         put(shard, documents(5, 9), 5, 9)
         before = content(shard.view)
-        shard.publish_seal(plan, seal([chunk.table for chunk in plan.tail]))
-        shard.end_seal(plan)
+        shard.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
+        shard.sealing.end(plan)
         assert content(shard.view) == before
         assert shard.view.tail_rows == 4
     with opened(tmp_path) as shard:
@@ -254,7 +254,7 @@ def test_a_failed_seal_does_not_affect_the_next(
 ) -> None:
     with opened(tmp_path) as shard:
         put(shard, documents(0, 9), 0, 9)
-        plan = shard.begin_seal()
+        plan = shard.sealing.begin()
         assert plan is not None
         sealed = seal([chunk.table for chunk in plan.tail])
         leftover = Block(keyspace.COLUMNS, b"left", b"over")
@@ -265,8 +265,8 @@ def test_a_failed_seal_does_not_affect_the_next(
         with monkeypatch.context() as patch:
             patch.setattr(Store, "flush", broken)
             with pytest.raises(AlderError):
-                shard.publish_seal(plan, replace(sealed, blocks=(*sealed.blocks, leftover)))
-        shard.end_seal(plan)
+                shard.sealing.publish(plan, replace(sealed, blocks=(*sealed.blocks, leftover)))
+        shard.sealing.end(plan)
         assert shard.view.tail_rows == 9
         assert seal_now(shard)
         assert shard.view.tail_rows == 0
@@ -327,28 +327,28 @@ def test_an_old_live_tail_is_sealed_if_it_has_enough_rows(tmp_path: Path) -> Non
     shard = Shard(path, 1, False, settings, PageCache(1 << 20), clock=lambda: now_s)
     put(shard, documents(0, 4), 0, 4)
     now_s = 61.0
-    assert not shard.seal_due, "too few rows"
+    assert not shard.sealing.is_due, "too few rows"
     put(shard, documents(4, 5), 4, 5)
-    assert shard.seal_due
+    assert shard.sealing.is_due
     now_s = 59.0
-    assert not shard.seal_due
+    assert not shard.sealing.is_due
     now_s = 61.0
-    plan = shard.begin_seal()
+    plan = shard.sealing.begin()
     assert plan is not None
     put(shard, documents(5, 15), 5, 15)
-    shard.publish_seal(plan, seal([chunk.table for chunk in plan.tail]))
-    shard.end_seal(plan)
+    shard.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
+    shard.sealing.end(plan)
     now_s = 120.0
-    assert not shard.seal_due, "what came during the seal is younger"
+    assert not shard.sealing.is_due, "what came during the seal is younger"
     now_s = 121.0
-    assert shard.seal_due
+    assert shard.sealing.is_due
     assert seal_now(shard)
     now_s = 500.0
-    assert not shard.seal_due
+    assert not shard.sealing.is_due
     put(shard, documents(15, 25), 15, 25)
-    assert not shard.seal_due, "the age is that of the oldest row"
+    assert not shard.sealing.is_due, "the age is that of the oldest row"
     now_s = 560.0
-    assert shard.seal_due
+    assert shard.sealing.is_due
     shard.close()
 
 

@@ -49,16 +49,16 @@ def push(shard, *sizes):
     for rows in sizes:
         begin = shard.view.counters.rows_born
         add(shard, documents(begin, begin + rows), begin)
-        if shard.seal_due:
+        if shard.sealing.is_due:
             seal_now(shard)
 
 
 def test_a_backlog_makes_large_segments_and_its_rest_is_sealed_when_it_ends(shard, clock):
     push(shard, *[10] * 5, *[LARGE] * 9)
     assert [one.rows for one in shard.view.segments] == [50, 700]
-    assert not shard.seal_due
+    assert not shard.sealing.is_due
     clock.now_s += tail_growth.BACKLOG_PAUSE_S
-    assert shard.seal_due
+    assert shard.sealing.is_due
 
 
 def test_segments_are_merged_as_soon_as_a_backlog_is_sealed(shard):

@@ -30,11 +30,11 @@ def made(path: Path) -> Shard:
         rows = {n: {"a": n % 5, "s": f"s{n % 3}"} for n in range(begin, begin + 20)}
         header = PushHeader(1, 1, "log", 0, "t", begin, begin + 20)
         assert shard.apply(header, 1, rows_bytes(rows), b"", False).accepted
-        plan = shard.begin_seal()
+        plan = shard.sealing.begin()
         assert plan is not None
         if begin < 40:
-            shard.publish_seal(plan, seal([chunk.table for chunk in plan.tail]))
-        shard.end_seal(plan)
+            shard.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
+        shard.sealing.end(plan)
     return shard
 
 
@@ -75,10 +75,10 @@ def test_it_reports_deleted_rows_and_clustering(tmp_path: Path) -> None:
     event_times = {n: 100_000_000 * (n >= 4) for n in rows}
     data = rows_bytes(rows, keys, log_times, event_times)
     assert shard.apply(header, 1, data, b"", False).accepted
-    plan = shard.begin_seal()
+    plan = shard.sealing.begin()
     assert plan is not None
     tables = [chunk.table for chunk in plan.tail]
-    shard.publish_seal(plan, seal(tables, plan.cluster_by))
+    shard.sealing.publish(plan, seal(tables, plan.cluster_by))
     shard.close()
     summary = inspect_store(tmp_path / "0")
     (segment,) = summary.segments

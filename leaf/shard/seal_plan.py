@@ -1,16 +1,8 @@
-"""Decides which live tail chunks are sealed into a segment, and what the seal commits.
-
-One commit adds the new segment to the manifest and deletes the live tail blocks that the segment
-replaces. If the leaf crashes before that commit, the segment's blocks (:mod:`leaf.segment.files`)
-are unreferenced, and are removed when the replica is next opened. After the commit, the disk space
-of the live tail blocks can be freed.
-"""
+"""Decides which live tail chunks are sealed into a segment, and what the seal commits."""
 
 from dataclasses import dataclass, replace
 
 from alder.catalog.index_settings import IndexSetting
-from alder.runtime.store.rocksdb import Store
-from leaf.format import keyspace
 from leaf.format.keyspace import Manifest, SegmentEntry
 from leaf.segment.builder import SealedSegment
 from leaf.snapshot.memtable import MemtableChunk
@@ -49,17 +41,6 @@ def tail_to_seal(
         rows += chunk.rows
         size_bytes += chunk.size_bytes
     return view.tail, view.counters.block_next
-
-
-def remove_tail(store: Store, begin: int, end: int) -> None:
-    """Frees the disk space of the deleted tail blocks ``[begin, end)``. Raises UNAVAILABLE.
-
-    Every column family is flushed, so that RocksDB can delete the write-ahead log, which contains
-    another copy of the blocks.
-    """
-    for family in keyspace.FAMILIES:
-        store.flush(family)
-    store.compact(keyspace.TAIL, keyspace.number_key(begin), keyspace.number_key(end))
 
 
 def published(manifest: Manifest, plan: SealPlan, sealed: SealedSegment) -> Manifest:
