@@ -130,11 +130,11 @@ class PredicateDigests:
         codes = encoded.indices.to_numpy() if len(encoded) else np.empty(0, dtype=np.int64)
         names = encoded.dictionary.to_pylist()
         numbers = {key: number for number, key in enumerate(self.view.streams)}
-        pairs, places = np.unique(
-            np.stack([codes, partitions.to_numpy()], axis=1), axis=0, return_inverse=True
-        )
-        streams = [numbers[names[code], partition] for code, partition in pairs.tolist()]
-        mine = np.asarray(streams, dtype=np.int64)[places.reshape(-1)] << PLACE_BITS
+        # One integer for each pair, because numpy sorts the rows of a matrix very slowly.
+        packed = partitions.to_numpy().astype(np.int64) * len(names) + codes
+        pairs, places = np.unique(packed, return_inverse=True)
+        streams = [numbers[names[pair % len(names)], pair // len(names)] for pair in pairs.tolist()]
+        mine = np.asarray(streams, dtype=np.int64)[places] << PLACE_BITS
         found: RowIds = mine | self.view.streams.first_places(offsets.to_numpy())
         return found
 
