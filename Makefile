@@ -19,8 +19,10 @@ PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadscope --no-loadscope-
 
 setup: $(VENV)/.installed
 
+# The pip that comes with Python 3.11 needs a minute longer to resolve the requirements.
 $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
+	$(INSTALL) 'pip>=26'
 
 $(VENV)/.installed: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 	$(INSTALL) -e '.[$(EXTRAS)]'
@@ -77,7 +79,7 @@ lint: setup
 	$(BIN)/ruff format --check .
 
 types: setup
-	$(BIN)/mypy
+	MYPY_NUM_WORKERS=2 $(BIN)/mypy
 
 imports: setup
 	$(BIN)/lint-imports

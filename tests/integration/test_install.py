@@ -73,6 +73,7 @@ def install(target, repository, folder, source, download):
     # Only this pip sees the environment of the tests, which has pip itself and the build backend.
     pip = target / "bin/python", "-m", "pip"
     tools = os.environ | {"PYTHONPATH": sysconfig.get_path("purelib")}
+    tools.pop("PIP_BUILD_CONSTRAINT", None)  # pip refuses it together with --no-build-isolation.
     location = f"git+file://{repository}" + (f"#subdirectory={folder}" if folder != "." else "")
     if source == "wheel":
         build = "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", target
