@@ -15,6 +15,7 @@ import duckdb
 import fork_server
 import pyarrow as pa
 import pytest
+import volume
 from deployment import cluster, standalone
 from forensics import SECRET, files_with
 from pyarrow import parquet
@@ -172,7 +173,7 @@ def test_the_job_survives_kills(server):
     server.ask("CREATE COLLECTION t WITH (shards = 2, key = 'id')")
     chance = random.Random(1)
     with ThreadPoolExecutor(1) as pool, closing(server.deployment.connect()) as other:
-        for number in range(1, 6):
+        for number in range(1, 1 + volume.size(3, 8)):
             server.append(people(range(number * 5_000, number * 5_000 + 5_000)))
             eventually(lambda: other.execute("SELECT 1"), "a connection", alder.Error)
             erasing = pool.submit(other.execute, ERASE)

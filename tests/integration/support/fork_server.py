@@ -109,6 +109,9 @@ def _preload() -> None:
     for name in _PRELOADED:
         import_module("alder.runtime.quick_import").quick_import(name)
     import_module("aggregator.statement.security").Catalog.of_engine()
+    # A fork that freed all this at its exit would first have to copy every page of it.
+    imported = [vars(module).copy() for module in list(sys.modules.values()) if module]
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(imported))
     gc.freeze()
 
 

@@ -208,6 +208,7 @@ def test_after_an_erasure_shards_equal_one_that_never_got_the_records(tmp_path, 
                 if chance.random() < 0.3:
                     one.compact()
         late = world.feed(world.empty(ALL), [2, 1, 0])
+        untouched = {slots: other.from_start(slots) for slots in (ALL, LOW)}
         for one in (
             world.child(ALL, low, high),
             world.child(LOW, late),
@@ -215,7 +216,7 @@ def test_after_an_erasure_shards_equal_one_that_never_got_the_records(tmp_path, 
             late,
             world.from_start(ALL),
         ):
-            expected, cut = other.from_start(one.slots), some_cut(chance, world.feed(one))
+            expected, cut = untouched[one.slots], some_cut(chance, world.feed(one))
             assert content(one.shard.view, cut) == content(expected.shard.view, cut)
             for _ in one.shard.purging.steps(tuple):
                 one.compact()
