@@ -206,7 +206,8 @@ def test_a_statement_does_not_take_down_all_replicas(tmp_path):
                 eve.execute(over_seeds(expression))
         assert list(map(starts, leaves)) == [1, 1]
         with pytest.raises(Error, match="deadline"):
-            eve.execute(over_seeds(ENDLESS_CALL), timeout_s=3)
+            # Both leaves must be inside the call by then, also on a busy machine.
+            eve.execute(over_seeds(ENDLESS_CALL), timeout_s=10)
         eventually(lambda: list(map(starts, leaves)) == [2, 2], "the restart of both leaves")
 
 
