@@ -1,10 +1,12 @@
 """Parses the URL of a file source, local or in S3, such as ``file:///dir/*.csv?delimiter=;``.
 
 ``?`` is also a wildcard in the pattern, so a ``?`` counts as the start of the options only if an
-option follows it.
+option follows it. A regular expression is full of characters that are special in URLs, so the
+option ``pattern`` may be written without percent-encoding. It then extends to the end of the URL.
 """
 
 import difflib
+import re
 from dataclasses import dataclass
 from typing import Final
 from urllib.parse import parse_qsl
@@ -13,8 +15,9 @@ from alder.common_errors import invalid
 
 OPTIONS: Final = (
     "format", "encoding", "delimiter", "header", "skip", "decimal", "thousands", "dates", "types",
-    "sheet",
+    "sheet", "pattern", "follow",
 )  # fmt: skip
+_PATTERN_OPTION: Final = re.compile("(?:^|[?&])pattern=")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,14 +30,18 @@ class FileUrl:
     @classmethod
     def parse(cls, url: str) -> "FileUrl":
         """Splits a URL into pattern and options."""
-        pattern, _, query = url.rpartition("?")
+        rest, expression = _split_expression(url)
+        pattern, _, query = rest.rpartition("?")
         names = _names(query)
-        return cls(pattern, query) if pattern and names and names <= {*OPTIONS} else cls(url)
+        has_options = pattern and names and names <= {*OPTIONS}
+        return cls(pattern, query + expression) if has_options else cls(url)
 
     @property
     def options(self) -> dict[str, str]:
         """The value of each option, by name."""
-        return dict(parse_qsl(self.query, keep_blank_values=True))
+        rest, expression = _split_expression(self.query)
+        options = dict(parse_qsl(rest, keep_blank_values=True))
+        return options | {"pattern": expression} if expression else options
 
     def __str__(self) -> str:
         return f"{self.pattern}?{self.query}" if self.query else self.pattern
@@ -42,7 +49,7 @@ class FileUrl:
 
 def check_options(url: str) -> None:
     """Raises AlderError(INVALID_ARGUMENT) if a URL appears to have a misspelled option."""
-    query = url.rpartition("?")[2]
+    query = _split_expression(url)[0].rpartition("?")[2]
     if FileUrl.parse(url).query or "/" in query:
         return
     names = _names(query)
@@ -51,6 +58,13 @@ def check_options(url: str) -> None:
         if near or names & {*OPTIONS}:
             hint = f"did you mean {near[0]}" if near else f"valid options are {', '.join(OPTIONS)}"
             raise invalid(f"{url!r} has an unknown file option {name!r}; {hint}")
+
+
+def _split_expression(url: str) -> tuple[str, str]:
+    """Splits off the value of the option ``pattern``, unless it is percent-encoded."""
+    found = _PATTERN_OPTION.search(url)
+    end = found.end() if found and "(?" in url[found.end() :] else len(url)
+    return url[:end], url[end:]
 
 
 def _names(query: str) -> set[str]:

@@ -9,10 +9,12 @@ from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from alder.catalog.date_formats import date_pattern
+from alder.catalog.line_pattern import line_pattern
 from alder.common_errors import invalid
 
+LOG_FORMATS: Final = ("access", "application", "cri", "logfmt", "syslog", "text")
 FORMATS: Final = (
-    "csv", "json", "jsonl", "xlsx", "parquet", "arrow", "orc", "avro",
+    "csv", "json", "jsonl", "xlsx", "parquet", "arrow", "orc", "avro", *LOG_FORMATS,
 )  # fmt: skip
 KINDS: Final = ("text", "number", "boolean", "date", "time")
 """The types that can be declared for a column."""
@@ -39,7 +41,8 @@ class ReadOptions:
     ``skip`` is the number of lines above the header. ``decimal`` and ``thousands`` are the
     separators in numbers (``thousands`` is empty for no separator). ``dates`` is ``day-first``,
     ``month-first`` or a strptime format. ``types`` maps columns to one of :data:`KINDS`. ``sheet``
-    is the name of a sheet, or its number counted from 1.
+    is the name of a sheet, or its number counted from 1. ``pattern`` is a regular expression for
+    the lines of a log. ``follow`` makes a source follow files that grow.
     """
 
     format: str | None = None
@@ -52,6 +55,8 @@ class ReadOptions:
     dates: str | None = None
     types: Mapping[str, str] = field(default_factory=dict)
     sheet: str | None = None
+    pattern: str | None = None
+    follow: bool = False
 
     @classmethod
     def parse(cls, texts: Mapping[str, str]) -> "ReadOptions":
@@ -75,7 +80,13 @@ class ReadOptions:
             dates=_dates(texts.get("dates")),
             types=_types(texts.get("types", "")),
             sheet=texts.get("sheet") or None,
+            pattern=texts.get("pattern") or None,
+            follow=bool(_one_of("follow", texts, _YES_NO)),
         )
+        if options.pattern:
+            line_pattern(options.pattern)
+            if options.format not in {None, "text"}:
+                raise invalid(f"a pattern can't be combined with format={options.format}; omit one")
         if options.decimal is not None and options.decimal == options.thousands:
             raise invalid(
                 "the options 'decimal' and 'thousands' can't be set to the same character"

@@ -1,0 +1,1 @@
+"""Text logs: detects their format, groups their lines into records, and parses the records."""

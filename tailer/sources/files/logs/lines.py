@@ -1,0 +1,43 @@
+"""Converts the lines of a log to strings, and matches patterns against them."""
+
+import codecs
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tailer.decode.model import Mask
+
+_AS_WINDOWS: Final = {
+    0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(0x80, 0x100)
+}
+
+
+def as_text(lines: pa.Array) -> pa.Array:
+    """Decodes binary lines as UTF-8, and any bytes that are invalid in it as Windows-1252.
+
+    Several programs may write to one log, so no encoding is assumed for the whole file.
+    """
+    try:
+        texts = lines.cast(pa.string())
+    except pa.ArrowInvalid:
+        is_wide = pc.match_substring_regex(lines, r"[\x80-\xff]")
+        repaired = [
+            codecs.decode(line, errors="surrogateescape").translate(_AS_WINDOWS).encode()
+            for line in lines.filter(is_wide).to_pylist()
+        ]
+        texts = pc.replace_with_mask(lines, is_wide, pa.array(repaired)).cast(pa.string())
+    # Concatenated files have byte-order marks inside, and truncation under a writer leaves zeros.
+    return pc.ascii_rtrim(pc.utf8_ltrim(texts, "\ufeff\0"), "\r")
+
+
+def matches(texts: pa.Array, *patterns: str) -> Mask:
+    """Which strings match any of the RE2 patterns."""
+    return np.array(pc.match_substring_regex(texts, "|".join(patterns)), np.bool_)
+
+
+def joined(texts: pa.Array, sizes: np.ndarray, separator: str) -> pa.Array:
+    """Joins each run of consecutive strings. ``sizes`` has the number of strings in each run."""
+    offsets = pa.array(np.concatenate([[0], np.cumsum(sizes)]), pa.int32())
+    return pc.binary_join(pa.ListArray.from_arrays(offsets, texts), separator)

@@ -1,0 +1,48 @@
+"""Converts logfmt lines, such as ``level=info msg="request done" ms=3``, to JSON documents."""
+
+from collections.abc import Collection
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tailer.sources.files.logs import json_values
+from tailer.sources.files.logs.lines import joined
+from tailer.sources.files.logs.patterns import LOGFMT_PAIR
+
+_HEX: Final = "[[:xdigit:]]"
+_JSON_STRING: Final = (
+    rf'^"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u(?i:[0-9a-cef]{_HEX}|d[0-7]){_HEX}{{2}}'
+    rf'|\\u(?i:d[89ab]){_HEX}{{2}}\\u(?i:d[c-f]){_HEX}{{2}})*"$'
+)
+
+
+def logfmt_documents(lines: pa.Array, text_fields: Collection[str]) -> pa.Array:
+    """Converts lines that match ``LOGFMT_LINE``. Of repeated keys, the last one wins.
+
+    Quoted values and the values of ``text_fields`` are always strings.
+    """
+    split = pc.split_pattern(pc.replace_substring_regex(lines, LOGFMT_PAIR, "\n\\1\n\\2"), "\n")
+    parts = pc.list_slice(split, 1)
+    rows = np.asarray(pc.list_parent_indices(parts))[::2]
+    texts = parts.flatten()
+    keys = texts[::2].dictionary_encode()
+    pairs = rows * len(keys.dictionary) + np.asarray(keys.indices)
+    kept = np.sort(len(pairs) - 1 - np.unique(pairs[::-1], return_index=True)[1])
+    names, values = texts.take(2 * kept), texts.take(2 * kept + 1)
+    is_text = pc.is_in(names, pa.array(text_fields, pa.string()))
+    members = pc.binary_join_element_wise(json_values.strings(names), _values(values, is_text), ":")
+    return pc.binary_join_element_wise("{", joined(members, np.bincount(rows[kept]), ","), "}", "")
+
+
+def _values(texts: pa.Array, is_text: pa.Array) -> pa.Array:
+    is_quoted = pc.starts_with(texts, '"')
+    quoted, bare = pc.if_else(is_quoted, texts, None), pc.if_else(is_quoted, None, texts)
+    return pc.coalesce(
+        pc.if_else(pc.match_substring_regex(quoted, _JSON_STRING), quoted, None),
+        # A value with other escapes than JSON's, such as a Windows path, is kept as written.
+        json_values.strings(pc.utf8_slice_codeunits(quoted, 1, -1)),
+        json_values.strings(pc.if_else(is_text, bare, None)),
+        json_values.inferred(bare),
+    )
