@@ -36,7 +36,7 @@ class Payload:
 
     @property
     def records(self) -> int:
-        """Number of records, at least 1."""
+        """Number of records. Only a connector's payload can have none."""
         count: int = self.table.num_rows
         return count
 
@@ -97,10 +97,13 @@ class Submission:
     producer: bytes = b""
     sequence: int = 0
     """The sequence number that the producer gave to the first record of the payload."""
+    connector_state: bytes | None = field(default=None, repr=False)
 
 
 def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payload]:
     """Splits the records of an append message into batches of about ``block_bytes_max`` bytes.
+
+    The message of a connector is not split, because its state describes all of its records.
 
     Raises AlderError: LIMIT for a message or a record that is too large, INVALID_ARGUMENT for bytes
     that are not an Arrow stream of records.
@@ -111,6 +114,9 @@ def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payl
             f"an append message has {len(data)} bytes, the limit is {settings.message_bytes_max}; "
             "send its records in several messages of one call"
         )
+    is_atomic = request.HasField("connector_state")
+    if is_atomic and not data:
+        return [Payload(log_records.SCHEMA.empty_table(), 1)]
     if not data:
         return []
     table = log_records.decode(data)
@@ -125,7 +131,7 @@ def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payl
             "document, or quarantine it: send only its first bytes, and set the field "
             "original_size_bytes"
         )
-    if len(data) <= settings.block_bytes_max:
+    if is_atomic or len(data) <= settings.block_bytes_max:
         return [Payload(table, len(data))]
     return list(_pieces(table, settings.block_bytes_max))
 

@@ -1,8 +1,10 @@
 """One group commit of the log: assigns offsets to the records in the group. Does no I/O."""
 
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
+from alder.common_errors import conflict
 from alder_log.appending import Payload, Submission
 from alder_log.history import Bounds, History
 from alder_log.place import PlacedBlock
@@ -41,6 +43,8 @@ class Group:
             return {partition.number: self._place(partition, payload)}
         changed = self.producers.get(key)
         producer = self._known.get(key) if changed is None else Producer.decode(changed)
+        if entry.connector_state is not None:
+            return self._add_with_state(entry, producer)
         stored = producer.stored(entry.sequence, payload.records)
         if stored < payload.records:
             new = Payload(payload.table.slice(stored), payload.size_bytes) if stored else payload
@@ -71,6 +75,19 @@ class Group:
         for partition, end in self.ends.items():
             partition.history = self.histories.get(partition, partition.history)
             partition.move(Bounds(partition.bounds.begin, end))
+
+    def _add_with_state(self, entry: Submission, before: Producer) -> Mapping[int, int]:
+        # Two tailers may briefly run one connector. Only one of them can continue from a state.
+        if entry.sequence != before.next_sequence:
+            raise conflict("another tailer has appended for this source; resuming from its state")
+        partition = entry.partition
+        if entry.payload.records:
+            self._place(partition, entry.payload)
+        end = self.ends.get(partition, partition.bounds.end)
+        after = before.advanced(1, partition.number, end, self._now_us)
+        after = replace(after, ends={partition.number: end}, state=entry.connector_state)
+        self.producers[entry.producer] = after.encode()
+        return after.ends
 
     def _place(self, partition: Partition, payload: Payload) -> int:
         if partition not in self.ends:

@@ -2,6 +2,8 @@
 
 A producer numbers its records from 0 in each topic. The producer's progress is written in the same
 atomic batch as its records, so progress and records agree after any crash.
+
+A connector is a producer that numbers its messages, and stores the state from which it resumes.
 """
 
 import struct
@@ -26,6 +28,11 @@ that time.
 _END: Final = struct.Struct(">Iq")
 _BEFORE_USER: Final = b"\xfe"
 """Separates a producer's name from its user in a key. UTF-8 never contains this byte."""
+_CONNECTOR: Final = b"\xfd"
+"""Precedes the name of a connector in a key. UTF-8 never contains this byte either."""
+_TOPIC_ID_BYTES: Final = 16
+CONNECTOR_FORMAT: Final = 2
+"""The format version of a connector's entry: the header, one partition's end, then the state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +42,7 @@ class Producer:
     ``ends`` maps each partition to the offset after the producer's last record there. The other
     fields describe the producer's newest batch of records. That batch has the sequence numbers
     ``[last_sequence, next_sequence)``. It was written to ``last_partition`` at the time
-    ``used_us``.
+    ``used_us``. Only a connector has a ``state``.
     """
 
     used_us: int = 0
@@ -43,6 +50,7 @@ class Producer:
     last_sequence: int = 0
     last_partition: int = 0
     ends: Mapping[int, int] = field(default_factory=dict)
+    state: bytes | None = None
 
     def stored(self, sequence: int, records: int) -> int:
         """Returns how many records at the start of a batch are already in the log.
@@ -82,10 +90,11 @@ class Producer:
 
     def encode(self) -> bytes:
         """Serializes the producer's entry for the store."""
+        version = META_FORMAT if self.state is None else CONNECTOR_FORMAT
         header = _HEADER.pack(
-            META_FORMAT, self.used_us, self.next_sequence, self.last_sequence, self.last_partition
+            version, self.used_us, self.next_sequence, self.last_sequence, self.last_partition
         )
-        return header + b"".join(_END.pack(*one) for one in self.ends.items())
+        return header + b"".join(_END.pack(*one) for one in self.ends.items()) + (self.state or b"")
 
     @classmethod
     def decode(cls, data: bytes) -> "Producer":
@@ -93,10 +102,15 @@ class Producer:
 
         Raises AlderError(UNSUPPORTED) for an unknown format version.
         """
-        check_format(data)
+        state = None
+        if data[0] == CONNECTOR_FORMAT:
+            size = _HEADER.size + _END.size
+            data, state = data[:size], data[size:]
+        else:
+            check_format(data)
         _, used_us, following, last, partition = _HEADER.unpack_from(data)
         ends = dict(_END.iter_unpack(data[_HEADER.size :]))
-        return cls(used_us, following, last, partition, ends)
+        return cls(used_us, following, last, partition, ends, state)
 
 
 def producer_key(topic_id: bytes, name: str, user: str = "") -> bytes:
@@ -109,6 +123,11 @@ def producer_key(topic_id: bytes, name: str, user: str = "") -> bytes:
             f"the producer name is too long; use at most {NAME_CHARACTERS_MAX} characters"
         )
     return topic_id + name.encode() + (_BEFORE_USER + user.encode() if user else b"")
+
+
+def connector_key(topic_id: bytes, source: str) -> bytes:
+    """The store key of a source's connector, which no user's producer can have."""
+    return producer_key(topic_id + _CONNECTOR, source)
 
 
 class Producers:
@@ -144,9 +163,12 @@ class Producers:
 
         A producer is forgotten if it was idle for too long. If there are more than
         ``PRODUCERS_MAX`` producers, the least recently used producers are also forgotten.
+        Connectors are never forgotten.
         """
         found: list[bytes] = []
         for key in self._entries:
+            if key.startswith(_CONNECTOR, _TOPIC_ID_BYTES):
+                continue
             is_surplus = len(self._entries) - len(found) > PRODUCERS_MAX
             if not is_surplus and self.get(key).used_us >= now_us - IDLE_US_MAX:
                 break

@@ -30,7 +30,7 @@ from alder_log.history import Bounds
 from alder_log.newest_blocks import NewestBlocks
 from alder_log.ownerless import check_resumes
 from alder_log.place import Place
-from alder_log.producers import producer_key
+from alder_log.producers import connector_key, producer_key
 from alder_log.reading import Reads
 from alder_log.registry import Topics
 from alder_log.settings import LogSettings
@@ -263,6 +263,8 @@ class EmbeddedLog:
         spec = self.topics.get(request.topic).spec
         key = producer_key(spec.key, request.producer, IDENTITY.get().user)
         ownerless, producers = producer_key(spec.key, request.producer), self._writes.producers
+        if request.connector:
+            key = ownerless = connector_key(spec.key, request.producer)
         found = producers.get(key if key in producers else ownerless)
         if request.forget and found.next_sequence:
             await self._change(self._writes.forget_own, key, ownerless)
@@ -270,6 +272,7 @@ class EmbeddedLog:
             next_sequence=found.next_sequence,
             token=token_of(found.ends),
             topic_id=str(spec.topic_id),
+            connector_state=found.state,
         )
 
     async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
@@ -321,6 +324,10 @@ class EmbeddedLog:
     async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
         if refusal := self._refusal(topic.spec.name):
             raise refusal.with_traceback(None)
+        if request.topic_id and request.topic_id != str(topic.spec.topic_id):
+            raise AlderError(
+                Reason.IDENTITY_CHANGED, f"{topic.spec.name} was dropped and created again"
+            )
         if request.partition == ANY_PARTITION:
             partition = topic.partition_for(len(request.records))
         else:
@@ -329,17 +336,20 @@ class EmbeddedLog:
             raise invalid("the sequence number must not be negative")
         batches = payloads(request, self.settings)
         producer = await self._producer_of(topic.spec, request, batches)
+        state = request.connector_state if request.HasField("connector_state") else None
         for payload in batches:
             await call.budget.take(payload.size_bytes)
             call.check()
             await self._pending.take(payload.size_bytes)
-            self._committer.submit(Submission(call, partition, payload, producer, sequence))
+            self._committer.submit(Submission(call, partition, payload, producer, sequence, state))
             sequence += payload.records
 
     async def _producer_of(
         self, spec: TopicSpec, request: log_pb2.AppendRequest, batches: list[Payload]
     ) -> bytes:
         """Returns the key of the calling user's producer; empty for an anonymous append."""
+        if request.HasField("connector_state"):
+            return connector_key(spec.key, request.producer)
         if not request.producer or not batches:
             return b""
         key = producer_key(spec.key, request.producer, IDENTITY.get().user)

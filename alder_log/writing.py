@@ -90,7 +90,7 @@ class Writes:
     async def write_group(self, group: Group) -> None:
         """Writes the records of one group commit durably."""
         blocks = group.blocks(self._timestamps.take)
-        if not blocks:
+        if not blocks and not group.producers:
             return
         histories = {partition.key: history for partition, history in group.histories.items()}
         for partition, end in group.ends.items():

@@ -20,7 +20,7 @@ from typing import Final, Protocol
 
 import pyarrow as pa
 
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.rendezvous import owner
@@ -30,6 +30,7 @@ from alder.contract.erasures import RecordSet
 from alder.contract.interfaces import (
     QUARANTINE_RECORDS_MAX,
     CatalogClient,
+    LogClient,
     LogReader,
     PushDirectory,
 )
@@ -37,8 +38,9 @@ from alder.contract.source_state import problems
 from alder.errors import AlderError, Reason
 from alder.runtime.machine import machine_if
 from alder.v1 import catalog_pb2, erasure_pb2, quarantine_pb2, tailer_pb2
+from tailer.connectors import Connectors
 from tailer.discovery.discoveries import Discoveries, DiscoveryId
-from tailer.discovery.end_offsets import EndOffsets, FollowedPartition
+from tailer.discovery.end_offsets import EndOffsets
 from tailer.discovery.reach import gaps_of
 from tailer.partition.audit import Audit
 from tailer.partition.driver import Feed
@@ -54,9 +56,8 @@ from tailer.partition.verdicts import PartitionVerdicts, VerdictStore
 from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
 from tailer.settings import TailerSettings
-from tailer.sources.kafka.clients import KafkaClients
+from tailer.sources.driver import Drivers, FollowedPartition, Opening
 from tailer.sources.model import PartitionSource
-from tailer.sources.open import open_partition
 
 logger = logging.getLogger(__name__)
 PartitionId = tuple[int, str, int]
@@ -84,24 +85,25 @@ class Tailer:
         log: LogReader,
         settings: TailerSettings | None = None,
         holds_lease: Callable[[], bool] = lambda: True,
-        open_source: Callable[..., PartitionSource] = open_partition,
+        drivers: Drivers | None = None,
         is_replay: bool = False,
+        appends: LogClient | None = None,
     ) -> None:
         """Creates the tailer.
 
         The function ``holds_lease`` returns whether this node's lease is valid; the default always
-        returns True. The function ``open_source`` creates the reader of a partition, and has the
-        signature of ``open_partition``. With ``is_replay``, the tailer stores no verdicts.
+        returns True. With ``is_replay``, the tailer stores no verdicts and looks for no new
+        partitions. Connectors run only if they have a log for their ``appends``.
         """
         self._node_id = node_id
         self._follower = follower
         self._directory = directory
-        self._log = log
         self._settings = settings or TailerSettings()
         self._holds_lease = holds_lease
-        self._open_source = open_source
-        self._kafka = KafkaClients(self._settings.kafka)
-        self._ends = EndOffsets(log, self._kafka, self._settings)
+        self._is_replay = is_replay
+        self._drivers = drivers or Drivers(self._settings, log)
+        self._connectors = Connectors(node_id, self._drivers, appends)
+        self._ends = EndOffsets(self._drivers, self._settings)
         self._executor = ThreadPoolExecutor(self._settings.worker_threads, "tailer")
         self._workload = Workload(self._settings)
         self._audit = Audit(directory, self._settings.ask_timeout_s)
@@ -114,7 +116,7 @@ class Tailer:
         self._partitions: dict[PartitionId, tuple[PartitionLanes, asyncio.Task[None]]] = {}
         self._paused: dict[PartitionId, tuple[PausedPartition, asyncio.Task[None]]] = {}
         self._unopened: dict[PartitionId, tailer_pb2.PartitionProgress] = {}
-        self._discoveries = Discoveries(catalog, self._kafka, self._settings, self._start)
+        self._discoveries = Discoveries(catalog, self._drivers, self._start)
         self._background: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -138,6 +140,7 @@ class Tailer:
         await self._ends.close()
         self._partitions.clear()
         await self._discoveries.close()
+        await self._connectors.close()
         await asyncio.to_thread(self._executor.shutdown)
 
     async def describe(
@@ -223,17 +226,31 @@ class Tailer:
             collection = replace(collection, sources=tuple(map(Source.from_proto, request.sources)))
         if resumes := bool(request.since.positions):
             collection = topics_since(collection, PositionVector.from_proto(request.since))
-        return await asyncio.to_thread(gaps_of, collection, self._kafka, resumes)
+        return await asyncio.to_thread(gaps_of, collection, self._drivers, resumes)
+
+    async def find_commit(
+        self, request: tailer_pb2.FindCommitRequest, timeout_s: float | None = None
+    ) -> tailer_pb2.FindCommitResponse:
+        """Waits briefly for a database's LSN. Raises AlderError(UNAVAILABLE) if it is not there."""
+        return await self._connectors.find_commit(request, min((timeout_s or 2.0) / 2, 1.0))
+
+    async def release_source(
+        self, request: tailer_pb2.ReleaseSourceRequest, timeout_s: float | None = None
+    ) -> tailer_pb2.ReleaseSourceResponse:
+        """Drops the replication slot of a source that is being removed. Raises AlderError."""
+        collection = Collection.from_proto(request.collection)
+        await self._connectors.release(collection, collection.source(request.source))
+        return tailer_pb2.ReleaseSourceResponse()
 
     def _with_other_errors(
         self, reports: Iterable[tailer_pb2.PartitionProgress]
     ) -> list[tailer_pb2.PartitionProgress]:
-        """Adds the errors of discovery tasks, and of partitions that can't be opened."""
+        """Adds connectors, and the errors of discovery and of partitions that can't be opened."""
         found: dict[Hashable, tailer_pb2.PartitionProgress] = {}
         for one in (*reports, *self._unopened.values(), *self._discoveries.reports()):
             known = found.setdefault((one.collection, one.source, one.partition), one)
             known.error = known.error or one.error
-        return list(found.values())
+        return [*found.values(), *self._connectors.reports()]
 
     def _known(self, name: str, collection_id: int) -> Collection:
         collection = self._follower.snapshot.collections.get(name)
@@ -268,16 +285,8 @@ class Tailer:
     def _open(
         self, collection: Collection, source: Source, partition: SourcePartition
     ) -> PartitionSource:
-        return self._open_source(
-            self._log,
-            collection.log_topic,
-            source,
-            partition,
-            self._settings,
-            self._executor,
-            lambda: len(self._workload.busy),
-            self._kafka,
-            collection,
+        return self._drivers.open(
+            Opening(collection, source, partition, self._executor, lambda: len(self._workload.busy))
         )
 
     async def _follow(self) -> None:
@@ -298,9 +307,10 @@ class Tailer:
         """Starts and stops tasks for the collections that have changed in the catalog."""
         self._audit.follow_nodes(snapshot.nodes)
         tailers = [n.node_id for n in snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)]
-        changed = self._changes.take(snapshot if self._holds_lease() else Snapshot())
-        if not changed:
+        leased = snapshot if self._holds_lease() else Snapshot()
+        if not (changed := self._changes.take(leased)):
             return
+        self._connectors.follow(leased, tailers)
         own: dict[PartitionId, tuple[Collection, Source, SourcePartition]] = {}
         ends: dict[Hashable, FollowedPartition] = {}
         listed: dict[DiscoveryId, tuple[Collection, Source]] = {}
@@ -308,7 +318,7 @@ class Tailer:
             number = collection.collection_id
             for source in collection.sources:
                 listing = f"{number}/{source.name}/discovery"
-                if source.url != LOG_SOURCE and owner(listing, tailers) == self._node_id:
+                if not self._is_replay and owner(listing, tailers) == self._node_id:
                     listed[number, source.name] = (collection, source)
                 for entry in partitions_of(self._node_id, number, source, tailers):
                     key = (number, source.name, entry.partition)

@@ -147,7 +147,11 @@ async def _topic_lags(
     """The largest lag of each shard over the collection's Kafka topics."""
     # A topic pattern counts as a topic until a matching topic is found.
     patterns = {source.found_by for source in collection.sources}
-    topics = [one for one in collection.sources if one.is_kafka and one.name not in patterns]
+    topics = [
+        one
+        for one in collection.sources
+        if one.kind.is_external_stream and one.name not in patterns
+    ]
     if not topics:
         return dict.fromkeys(positions, Lag())
     reports = await _reports(lag_sources, collection, timeout_s)

@@ -27,7 +27,7 @@ from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
-RULES_NEWEST: Final = 5
+RULES_NEWEST: Final = 6
 """The rules version that new collections get; see :attr:`Collection.rules`."""
 PROTOCOL: Final = 2
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
@@ -236,6 +236,11 @@ class Collection:
     def log_topic(self) -> str:
         """The topic of the embedded log that this collection reads."""
         return self.topic or self.name
+
+    @property
+    def has_external_sources(self) -> bool:
+        """True if the log alone is not enough to build the collection again."""
+        return any(one.kind.is_external for one in self.sources)
 
     @property
     def unused_shard(self) -> int:

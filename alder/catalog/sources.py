@@ -2,8 +2,9 @@
 
 from dataclasses import dataclass
 
-from alder.catalog.kafka_url import KAFKA_SCHEME, is_pattern, without_login
+from alder.catalog.kafka_url import KAFKA_SCHEME, is_pattern
 from alder.catalog.proto_fields import from_message, to_message
+from alder.catalog.source_kinds import SourceKind, kind_of
 from alder.v1 import catalog_pb2
 
 
@@ -58,9 +59,9 @@ class SourcePartition:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A source of documents: the embedded log, files or a Kafka topic.
+    """A source of documents: the embedded log, files, a Kafka topic or a database table.
 
-    - ``url``: ``log``, ``file://glob`` or ``kafka://host:port/topic``.
+    - ``url``: ``log``, or a URL that one of :data:`alder.catalog.source_kinds.KINDS` matches.
     - ``topic_id``: for a Kafka topic, empty until the topic is registered.
     - ``paused``: True if the source is not being read.
     - ``added_us``: when a Kafka source was added.
@@ -84,6 +85,11 @@ class Source:
     first_partitions: int = 0
 
     @property
+    def kind(self) -> SourceKind:
+        """What this source can do."""
+        return kind_of(self.url)
+
+    @property
     def is_kafka(self) -> bool:
         """True for a Kafka topic, and for a pattern of topics."""
         return self.url.startswith(KAFKA_SCHEME)
@@ -96,7 +102,7 @@ class Source:
     @property
     def shown_url(self) -> str:
         """The URL for display, without the credentials that an earlier release may have stored."""
-        return without_login(self.url) if self.is_kafka else self.url
+        return self.kind.shown_url(self.url)
 
     def is_sole(self, partition: int) -> bool:
         """True if this was the source's only partition when the collection began to read it.

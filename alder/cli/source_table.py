@@ -60,7 +60,7 @@ def source_rows(state: ClusterStatus, by_partition: bool) -> Mapping[str, list[R
             replaced.update((name, source.name, number) for number in numbers - current.keys())
             for number, skipped in current.items():
                 found = row(name, source.name, number)
-                found.is_topic = source.is_topic
+                found.is_topic = source.kind.is_external_stream
                 found.skipped += skipped
                 found.states.update([State.PAUSED] * source.paused)
     for lag in state.lags:

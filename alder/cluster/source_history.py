@@ -83,7 +83,7 @@ class SourceHistory:
             if missing := missing_in_log(collection, offsets, since, skipped):
                 return missing
         if not any(
-            source.is_topic if since.offsets else source.url != LOG_SOURCE
+            source.kind.is_external_stream if since.offsets else source.kind.is_external
             for source in collection.sources
         ):
             return ""
@@ -103,7 +103,7 @@ class SourceHistory:
         Raises AlderError if sources are unreachable.
         """
         ends = PositionVector()
-        if any(source.url != LOG_SOURCE for source in collection.sources):
+        if collection.has_external_sources:
             ends = await self._reach.ends(collection, ASK_TIMEOUT_S)
         if not (offsets := await self._offsets(collection)):
             return ends
@@ -147,7 +147,7 @@ def topics_since(collection: Collection, since: PositionVector) -> Collection:
     topics = (
         replace(source, partitions=tuple(rest(source.name, one) for one in source.partitions))
         for source in collection.sources
-        if source.is_topic
+        if source.kind.is_external_stream
     )
     return replace(collection, sources=tuple(topics))
 

@@ -9,6 +9,7 @@ from itertools import chain
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.cluster.connectors import connector_id, connector_owner
 from alder.cluster.membership import CatalogFollower
 from alder.common_errors import unavailable
 from alder.contract.interfaces import NodeDirectory
@@ -38,6 +39,13 @@ class TailersReach:
     async def begins(self, collection: Collection, timeout_s: float | None) -> PositionVector:
         """The first offset of each topic partition that has removed records of the collection."""
         return PositionVector.from_proto((await self._reach(collection, timeout_s, None)).begins)
+
+    async def release(self, collection: Collection, source: str, timeout_s: float) -> None:
+        """Frees what a database holds for a source that is being removed. Raises AlderError."""
+        tailers = self._follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
+        owner = connector_owner(connector_id(collection, source), [n.node_id for n in tailers])
+        request = tailer_pb2.ReleaseSourceRequest(collection=collection.to_proto(), source=source)
+        await self._directory.tailer(owner).release_source(request, timeout_s)
 
     async def _reach(
         self, collection: Collection, timeout_s: float | None, since: PositionVector | None

@@ -60,6 +60,11 @@ class DocumentColumns(Protocol):
         ...
 
     @property
+    def has_patch_modes(self) -> bool:
+        """True if the collection's rules include :mod:`alder.contract.patch_modes`."""
+        ...
+
+    @property
     def exact_changes(self) -> bool:
         """See :attr:`alder.catalog.model.Collection.exact_changes`."""
         ...
@@ -278,6 +283,14 @@ class TailerClient(Protocol):
         self, request: erasure_pb2.FindRecordsRequest, timeout_s: float | None = None
     ) -> erasure_pb2.FindRecordsResponse: ...
 
+    async def find_commit(
+        self, request: tailer_pb2.FindCommitRequest, timeout_s: float | None = None
+    ) -> tailer_pb2.FindCommitResponse: ...
+
+    async def release_source(
+        self, request: tailer_pb2.ReleaseSourceRequest, timeout_s: float | None = None
+    ) -> tailer_pb2.ReleaseSourceResponse: ...
+
 
 class SourceReach(Protocol):
     """Finds out which records a collection's topics and files still have."""
@@ -299,6 +312,10 @@ class SourceReach(Protocol):
 
     async def ends(self, collection: Collection, timeout_s: float) -> PositionVector:
         """The end offset of each partition whose end is known now."""
+        ...
+
+    async def release(self, collection: Collection, source: str, timeout_s: float) -> None:
+        """Frees what a database holds for a source that is being removed. Raises AlderError."""
         ...
 
 

@@ -553,7 +553,7 @@ class PartitionSeek(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., position: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ChangeSourcesRequest(_message.Message):
-    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources")
+    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources", "keep_slots")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCES_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
@@ -562,6 +562,7 @@ class ChangeSourcesRequest(_message.Message):
     ADD_URLS_FIELD_NUMBER: _ClassVar[int]
     LISTED_FIELD_NUMBER: _ClassVar[int]
     REMOVE_SOURCES_FIELD_NUMBER: _ClassVar[int]
+    KEEP_SLOTS_FIELD_NUMBER: _ClassVar[int]
     collection: str
     sources: _containers.RepeatedScalarFieldContainer[str]
     paused: bool
@@ -570,7 +571,8 @@ class ChangeSourcesRequest(_message.Message):
     add_urls: _containers.RepeatedScalarFieldContainer[str]
     listed: ListedTopics
     remove_sources: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ...) -> None: ...
+    keep_slots: bool
+    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., keep_slots: _Optional[bool] = ...) -> None: ...
 
 class ListedTopics(_message.Message):
     __slots__ = ("source", "topics")

@@ -36,18 +36,22 @@ class DeleteTopicResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("topic", "partition", "records", "producer", "sequence")
+    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    CONNECTOR_STATE_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     records: bytes
     producer: str
     sequence: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
+    connector_state: bytes
+    topic_id: str
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
     __slots__ = ("token", "records")
@@ -144,21 +148,25 @@ class OffsetsResponse(_message.Message):
     def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class ProducerRequest(_message.Message):
-    __slots__ = ("topic", "producer", "forget")
+    __slots__ = ("topic", "producer", "forget", "connector")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_FIELD_NUMBER: _ClassVar[int]
     FORGET_FIELD_NUMBER: _ClassVar[int]
+    CONNECTOR_FIELD_NUMBER: _ClassVar[int]
     topic: str
     producer: str
     forget: bool
-    def __init__(self, topic: _Optional[str] = ..., producer: _Optional[str] = ..., forget: _Optional[bool] = ...) -> None: ...
+    connector: bool
+    def __init__(self, topic: _Optional[str] = ..., producer: _Optional[str] = ..., forget: _Optional[bool] = ..., connector: _Optional[bool] = ...) -> None: ...
 
 class ProducerResponse(_message.Message):
-    __slots__ = ("next_sequence", "token", "topic_id")
+    __slots__ = ("next_sequence", "token", "topic_id", "connector_state")
     NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    CONNECTOR_STATE_FIELD_NUMBER: _ClassVar[int]
     next_sequence: int
     token: _common_pb2.PositionVector
     topic_id: str
-    def __init__(self, next_sequence: _Optional[int] = ..., token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., topic_id: _Optional[str] = ...) -> None: ...
+    connector_state: bytes
+    def __init__(self, next_sequence: _Optional[int] = ..., token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., topic_id: _Optional[str] = ..., connector_state: _Optional[bytes] = ...) -> None: ...

@@ -10,6 +10,42 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class FindCommitRequest(_message.Message):
+    __slots__ = ("topic_id", "source", "lsn", "next_offset", "earliest")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    LSN_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    EARLIEST_FIELD_NUMBER: _ClassVar[int]
+    topic_id: str
+    source: str
+    lsn: int
+    next_offset: int
+    earliest: bool
+    def __init__(self, topic_id: _Optional[str] = ..., source: _Optional[str] = ..., lsn: _Optional[int] = ..., next_offset: _Optional[int] = ..., earliest: _Optional[bool] = ...) -> None: ...
+
+class FindCommitResponse(_message.Message):
+    __slots__ = ("lsn", "next_offset", "server")
+    LSN_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    SERVER_FIELD_NUMBER: _ClassVar[int]
+    lsn: int
+    next_offset: int
+    server: str
+    def __init__(self, lsn: _Optional[int] = ..., next_offset: _Optional[int] = ..., server: _Optional[str] = ...) -> None: ...
+
+class ReleaseSourceRequest(_message.Message):
+    __slots__ = ("collection", "source")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    collection: _catalog_pb2.Collection
+    source: str
+    def __init__(self, collection: _Optional[_Union[_catalog_pb2.Collection, _Mapping]] = ..., source: _Optional[str] = ...) -> None: ...
+
+class ReleaseSourceResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class ReachRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "since", "sources")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
@@ -49,7 +85,7 @@ class EndSeen(_message.Message):
     def __init__(self, end_offset: _Optional[int] = ..., age_us: _Optional[int] = ...) -> None: ...
 
 class PartitionProgress(_message.Message):
-    __slots__ = ("collection", "source", "partition", "next_offset", "end_offset", "records", "quarantined", "error", "ends", "applied_log_time_us", "waiting_log_time_us", "paused", "held_bytes", "at_open_transaction", "begin_offset", "replica_error")
+    __slots__ = ("collection", "source", "partition", "next_offset", "end_offset", "records", "quarantined", "error", "ends", "applied_log_time_us", "waiting_log_time_us", "paused", "held_bytes", "at_open_transaction", "begin_offset", "replica_error", "backlog_bytes", "connector_lag_us", "activity")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -66,6 +102,9 @@ class PartitionProgress(_message.Message):
     AT_OPEN_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     BEGIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     REPLICA_ERROR_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CONNECTOR_LAG_US_FIELD_NUMBER: _ClassVar[int]
+    ACTIVITY_FIELD_NUMBER: _ClassVar[int]
     collection: str
     source: str
     partition: int
@@ -82,7 +121,10 @@ class PartitionProgress(_message.Message):
     at_open_transaction: bool
     begin_offset: int
     replica_error: str
-    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., records: _Optional[int] = ..., quarantined: _Optional[int] = ..., error: _Optional[str] = ..., ends: _Optional[_Iterable[_Union[EndSeen, _Mapping]]] = ..., applied_log_time_us: _Optional[int] = ..., waiting_log_time_us: _Optional[int] = ..., paused: _Optional[bool] = ..., held_bytes: _Optional[int] = ..., at_open_transaction: _Optional[bool] = ..., begin_offset: _Optional[int] = ..., replica_error: _Optional[str] = ...) -> None: ...
+    backlog_bytes: int
+    connector_lag_us: int
+    activity: str
+    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., records: _Optional[int] = ..., quarantined: _Optional[int] = ..., error: _Optional[str] = ..., ends: _Optional[_Iterable[_Union[EndSeen, _Mapping]]] = ..., applied_log_time_us: _Optional[int] = ..., waiting_log_time_us: _Optional[int] = ..., paused: _Optional[bool] = ..., held_bytes: _Optional[int] = ..., at_open_transaction: _Optional[bool] = ..., begin_offset: _Optional[int] = ..., replica_error: _Optional[str] = ..., backlog_bytes: _Optional[int] = ..., connector_lag_us: _Optional[int] = ..., activity: _Optional[str] = ...) -> None: ...
 
 class DescribeTailerResponse(_message.Message):
     __slots__ = ("node_id", "partitions", "machine")

@@ -120,4 +120,4 @@ def _relies_on_checkpoints(collection: Collection) -> bool:
 
 def _deletes_elsewhere(collection: Collection) -> bool:
     """True if a deletion in the log may be all that hides a row of a file or topic."""
-    return collection.has_deletions and len(collection.sources) > 1
+    return collection.has_deletions and collection.has_external_sources

@@ -32,7 +32,9 @@ async def tailer_node(stack: AsyncExitStack, config: NodeConfig, lease: Lease | 
     follower, directory = await join(stack, catalog, security)
     log = with_kafka(stack, config.log, log, follower)
     lease = lease or Lease()
-    tailer = Tailer(config.node_id, catalog, follower, directory, log, settings, lease.holds)
+    tailer = Tailer(
+        config.node_id, catalog, follower, directory, log, settings, lease.holds, appends=log
+    )
     await start(stack, tailer.start, tailer.close)
     await metrics(stack, config, tailer)
     services = security.services({TAILER: tailer})

@@ -162,7 +162,9 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         CLUSTER: parts.cluster,
         CHECKPOINTS: parts.checkpoints,
     }
-    address = await serve_users(stack, server.listen, server.listeners, services, security)
+    address = await serve_users(
+        stack, server.listen, server.listeners, services, security, parts.follower
+    )
     watch_process(server.limit_bytes, address, has_tailer=True)
     stack.push_async_callback(catalog.drain)
     return server.ready_line(address)
@@ -200,7 +202,9 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     node = Node(TAILER_ID, catalog_pb2.NODE_ROLE_TAILER, "")
     lease = Lease()
     near = InProcessLogReader(log)
-    tailer = Tailer(node.node_id, catalog, follower, directory, near, settings.tailer, lease.holds)
+    tailer = Tailer(
+        node.node_id, catalog, follower, directory, near, settings.tailer, lease.holds, appends=log
+    )
     directory.add_tailer(node.node_id, tailer)
     await start(stack, tailer.start, tailer.close)
     await follow(stack, catalog, node, lease)

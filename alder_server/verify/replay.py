@@ -14,16 +14,13 @@ from bisect import bisect_right
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import pyarrow as pa
 
-from alder.catalog.file_url import FileUrl
 from alder.catalog.model import LOG_SOURCE, Collection, Node, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
-from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import over_limit, unavailable
 from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.contract.interfaces import CatalogClient, LogReader, PushClient
@@ -39,8 +36,8 @@ from leaf.settings import LeafSettings
 from tailer.rows.patched_documents import merged_documents
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
+from tailer.sources.driver import Drivers, Opening
 from tailer.sources.model import PartitionSource, RawBatch, empty_batch
-from tailer.sources.open import open_partition
 
 KEEPING_LEAF: Final = "scratch"
 DISCARDING_LEAF: Final = "elsewhere"
@@ -67,8 +64,6 @@ Segments are not merged, and caches are small because no query is repeated.
 """
 Progress = Callable[[int], None]
 """Called with the number of offsets that have been built."""
-NO_FILES: Final = "file://"
-"""A URL that matches no file, so that the tailer does not look for new ones."""
 
 
 @asynccontextmanager
@@ -112,7 +107,7 @@ async def replayed(
         nodes,
         part,
         settings,
-        open_source=partial(_opened, ends),
+        drivers=_DriversUpTo(settings, part, ends),
         is_replay=True,
     )
     await leaf.start()
@@ -214,23 +209,20 @@ class _TopicUpTo:
         self._inner.close()
 
 
-def _opened(
-    ends: Mapping[PartitionKey, int],
-    log: LogReader,
-    topic: str,
-    source: Source,
-    partition: SourcePartition,
-    *rest: Any,
-) -> PartitionSource:
-    """Opens a source partition for the tailer that rebuilds the shards.
+class _DriversUpTo(Drivers):
+    """Opens external streams so that the tailer can't read past the offsets in ``ends``."""
 
-    ``ends`` maps each partition to an end offset. A Kafka partition is wrapped so that the tailer
-    can't read past that offset.
-    """
-    found = open_partition(log, topic, source, partition, *rest)
-    if not source.is_topic:
-        return found
-    return _TopicUpTo(found, ends[source.name, partition.partition])
+    def __init__(
+        self, settings: TailerSettings, log: LogReader, ends: Mapping[PartitionKey, int]
+    ) -> None:
+        super().__init__(settings, log)
+        self._ends = ends
+
+    def open(self, what: Opening) -> PartitionSource:
+        found = super().open(what)
+        if not what.source.kind.is_external_stream:
+            return found
+        return _TopicUpTo(found, self._ends[what.source.name, what.partition.partition])
 
 
 class _DiscardingLeaf:
@@ -317,7 +309,6 @@ def _placed(collection: Collection, coverage: Coverage) -> Collection:
         replace(
             source,
             paused=False,
-            url=_without_discovery(source),
             partitions=tuple(
                 replace(p, begin_offset=max(p.begin_offset, begins.get(key, 0)))
                 for p in source.partitions
@@ -328,16 +319,6 @@ def _placed(collection: Collection, coverage: Coverage) -> Collection:
         for source in collection.sources
     ]
     return replace(collection, shards=shards, sources=tuple(sources), replicas=1, in_transit=())
-
-
-def _without_discovery(source: Source) -> str:
-    """Returns a source's URL, changed so that the tailer does not look for new files.
-
-    URLs of the log and of Kafka topics are returned unchanged.
-    """
-    if source.url == LOG_SOURCE or source.is_topic:
-        return source.url
-    return str(replace(FileUrl.parse(source.url), pattern=NO_FILES))
 
 
 @dataclass(slots=True)

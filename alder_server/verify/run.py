@@ -11,7 +11,6 @@ from typing import Any, Final
 import grpc.aio
 
 from alder.catalog.field_types import quote
-from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import LOG_SOURCE, Collection, Shard, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.catalog.sources import Source
@@ -28,9 +27,8 @@ from alder_server.verify.coverage import Wanted, coverage_of
 from alder_server.verify.log_hold import holding_start
 from alder_server.verify.model import Coverage, Finding, Kind, Refusal, Report, ShardResult
 from alder_server.verify.replay import TAILER_SETTINGS, replayed, scratch_directory
-from tailer.discovery.reach import Reach, reach_of
 from tailer.settings import KafkaSettings
-from tailer.sources.kafka.clients import KafkaClients
+from tailer.sources.driver import Drivers, Gap
 
 ASK_S_MAX: Final = 30.0
 PROGRESS_S: Final = 2.0
@@ -79,7 +77,7 @@ class _Verification:
         self._tailer_settings = replace(
             TAILER_SETTINGS, kafka=KafkaSettings(settings.kafka_config_file)
         )
-        self._kafka = KafkaClients(self._tailer_settings.kafka)
+        self._drivers = Drivers(self._tailer_settings, self._log)
         self._begun_s = time.monotonic()
         self._down: set[str] = set()
         self._absent: list[Refusal] = []
@@ -157,37 +155,32 @@ class _Verification:
         """
         begins: dict[PartitionKey, int] = {}
         unreadable: dict[PartitionKey, str] = {}
-        for source in collection.sources:
-            if source.url != LOG_SOURCE:
-                for one in await asyncio.to_thread(self._reach, source):
-                    key = (source.name, one.partition)
-                    begins[key] = one.begin_offset
-                    if one.lost:
-                        unreadable[key] = one.lost
-                continue
-            if bounds.problem.state == State.WENT_BACK:
-                raise AlderError(Reason.IDENTITY_CHANGED, bounds.problem.message)
-            for bound in bounds.partitions:
-                key = (source.name, bound.partition)
-                lost = unaccepted_losses(collection, bound)
-                begins[key] = max([bound.begin_offset, *(one.end for one in lost)])
-                if bounds.topic_id != source.topic_id:
-                    unreadable[key] = f"the log of {collection.name} has been replaced"
+        if bounds.problem.state == State.WENT_BACK:
+            raise AlderError(Reason.IDENTITY_CHANGED, bounds.problem.message)
+        for bound in bounds.partitions:
+            key = (LOG_SOURCE, bound.partition)
+            lost = unaccepted_losses(collection, bound)
+            begins[key] = max([bound.begin_offset, *(one.end for one in lost)])
+            if bounds.topic_id != collection.source(LOG_SOURCE).topic_id:
+                unreadable[key] = f"the log of {collection.name} has been replaced"
+        for source in (one for one in collection.sources if one.kind.is_external):
+            begins |= {(source.name, one.partition): 0 for one in source.partitions}
+            for gap in await asyncio.to_thread(self._gaps, source):
+                if gap.begin_offset is None:
+                    unreadable[source.name, gap.partition] = gap.reason
+                else:
+                    begins[source.name, gap.partition] = gap.begin_offset
         return begins, unreadable
 
-    def _reach(self, source: Source) -> list[Reach]:
-        """Returns the offsets that are still available in each partition of a file or Kafka source.
-
-        If the source can't be reached or is a compacted topic, all its partitions are reported as
-        unreadable.
-        """
+    def _gaps(self, source: Source) -> list[Gap]:
+        """What a source has lost. All is unreadable if it can't be reached or replayed exactly."""
+        driver = self._drivers.of(source)
         try:
-            if not source.is_topic or not self._kafka.is_compacted(TopicUrl.parse(source.url)):
-                return list(reach_of(source, self._kafka))
-            why = "its topic is compacted, so older records may have been removed"
+            if not (why := driver.replay_problem(source)):
+                return list(driver.gaps(source))
         except AlderError as error:
             why = error.message
-        return [Reach(source.name, one.partition, lost=why) for one in source.partitions]
+        return [Gap(one.partition, why) for one in source.partitions]
 
     async def _compared(self, collection: Collection, coverage: Coverage) -> list[ShardResult]:
         settings = self._settings

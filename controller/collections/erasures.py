@@ -115,7 +115,9 @@ def _sources(collection: Collection, records: RecordSet) -> Iterator[str]:
         found = [
             one for one in source.partitions if (source.name, one.partition) in records.offsets
         ]
-        if found and source.is_kafka:
+        if source.kind.is_connector:
+            yield f"not checked: the originals in {source.shown_url}"
+        if found and source.kind.is_stream:
             yield f"Kafka topic {source.shown_url}"
             continue
         yield from (f"file {one.name}" for one in islice(found, _NAMED_MAX))

@@ -26,7 +26,7 @@ def registered(
     Raises AlderError(INVALID_ARGUMENT, IDENTITY_CHANGED, LIMIT).
     """
     found = [SourcePartition.from_proto(entry) for entry in request.found]
-    if source.is_topic:
+    if source.kind.is_stream:
         return registered_topic(source, request.topic_id, found, settings.files_max)
     if any(not 0 < len(entry.name) <= TEXT_CHARACTERS_MAX for entry in found):
         raise invalid(f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters")

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.contract.interfaces import LogClient, SourceReach
 from alder.contract.log_reach import expired_in, missing_in_log
@@ -44,7 +44,7 @@ async def checked_copy(
         since = rebuild.log_begins(offsets) if request.from_earliest else expired_in(offsets)
         rebuild.check_sources(request, missing_in_log(serving, offsets, since))
     begins = PositionVector()
-    if reach is not None and any(one.url != LOG_SOURCE for one in wanted.sources):
+    if reach is not None and wanted.has_external_sources:
         if request.from_earliest:
             begins = await reach.begins(wanted, timeout_s)
         wanted = rebuild.without_lost(wanted, offsets, begins)

@@ -2,15 +2,12 @@
 
 import difflib
 import itertools
-import re
 import time
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from alder.catalog import paths
-from alder.catalog.file_url import check_options
 from alder.catalog.index_settings import check_index_settings
-from alder.catalog.kafka_url import KAFKA_SCHEME, check_new
 from alder.catalog.model import (
     DEBEZIUM,
     LOG_SOURCE,
@@ -20,6 +17,7 @@ from alder.catalog.model import (
 )
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.catalog.slots import SLOTS
+from alder.catalog.source_kinds import kind_of
 from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
@@ -34,7 +32,6 @@ CLUSTER_BY_MAX: Final = 8
 INDEX_SETTINGS_MAX: Final = 1_000
 TEXT_CHARACTERS_MAX: Final = 4_096
 """The maximum length of a path, a source URL, a file name or a node address."""
-_FILE: Final = re.compile(r"file:///.|s3://[a-z0-9][a-z0-9.-]+/.")
 
 
 def check_create(
@@ -176,18 +173,9 @@ def check_urls(urls: Iterable[str]) -> None:
     """Raises AlderError(INVALID_ARGUMENT, LIMIT) unless the URLs are valid for new sources."""
     known: set[str] = set()
     for url in urls:
-        if url.startswith(KAFKA_SCHEME):
-            check_new(url)
-        elif not _FILE.match(url):
-            raise invalid(
-                f"{url!r} can't be a source; specify files as file:///directory/*.jsonl, with an "
-                "absolute path, or s3://bucket/prefix/*.jsonl, and a Kafka topic as "
-                "kafka://host:port/topic"
-            )
-        else:
-            check_options(url)
         if len(url) > TEXT_CHARACTERS_MAX:
             raise over_limit(f"a source URL may have at most {TEXT_CHARACTERS_MAX} characters")
+        kind_of(url).check_url(url)
         if url in known:
             raise invalid(f"the source {url!r} is given twice")
         known.add(url)
@@ -228,7 +216,7 @@ def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[So
         first_partitions=log_partitions,
     )
     found = [log]
-    for url in sorted(urls, key=lambda url: url.startswith(KAFKA_SCHEME)):
+    for url in sorted(urls, key=lambda url: kind_of(url).prefix):
         found.append(new_source(url, found))
     return tuple(found)
 
@@ -239,11 +227,11 @@ def new_source(url: str, others: Sequence[Source], removed: Sequence[str] = ()) 
     A Kafka source also stores the time at which it was added. With the option ``start=latest``,
     reading begins at that time.
     """
-    kind = "kafka" if url.startswith(KAFKA_SCHEME) else "file"
+    kind = kind_of(url)
     taken = {*removed, *(one.name for one in others)}
-    number = next(number for number in itertools.count(1) if f"{kind}{number}" not in taken)
-    added_us = time.time_ns() // 1_000 if kind == "kafka" else 0
-    return Source(f"{kind}{number}", url, added_us=added_us)
+    names = (f"{kind.prefix}{number}" for number in itertools.count(1))
+    added_us = time.time_ns() // 1_000 if kind.is_stream else 0
+    return Source(next(name for name in names if name not in taken), url, added_us=added_us)
 
 
 def already_exists(name: str) -> AlderError:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector, cut
 from alder.catalog.sources import Source
 from alder.cluster.jobs import Step
@@ -110,7 +110,7 @@ class StepDriver:
             return target
         # The unresponsive replica may be the only one with records that a source no longer has.
         collection = running.collection
-        logs = (one for one in collection.sources if one.is_topic or one.url == LOG_SOURCE)
+        logs = (one for one in collection.sources if one.kind.is_stream)
         read = replace(collection, sources=tuple(one for one in logs if not one.paused))
         return target.merged(await self._ends_of(read))
 

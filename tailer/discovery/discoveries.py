@@ -8,10 +8,7 @@ from alder.catalog.model import Collection
 from alder.catalog.sources import Source
 from alder.contract.interfaces import CatalogClient
 from alder.v1 import tailer_pb2
-from tailer.discovery.files import Discovery
-from tailer.discovery.topics import TopicDiscovery
-from tailer.settings import TailerSettings
-from tailer.sources.kafka.clients import KafkaClients
+from tailer.sources.driver import Drivers, PartitionDiscovery
 
 logger = logging.getLogger(__name__)
 DiscoveryId = tuple[int, str]
@@ -22,15 +19,12 @@ Start = Callable[[int, Coroutine[None, None, None]], asyncio.Task[None]]
 class Discoveries:
     """The running discovery tasks of a tailer, one per source. Use from one event loop."""
 
-    def __init__(
-        self, catalog: CatalogClient, kafka: KafkaClients, settings: TailerSettings, start: Start
-    ) -> None:
+    def __init__(self, catalog: CatalogClient, drivers: Drivers, start: Start) -> None:
         """``start(collection_id, coroutine)`` must run the coroutine as a new task."""
         self._catalog = catalog
-        self._kafka = kafka
-        self._settings = settings
+        self._drivers = drivers
         self._start = start
-        self._running: dict[DiscoveryId, tuple[Discovery | TopicDiscovery, asyncio.Task[None]]] = {}
+        self._running: dict[DiscoveryId, tuple[PartitionDiscovery, asyncio.Task[None]]] = {}
 
     def follow(
         self, changed: Container[int], wanted: Mapping[DiscoveryId, tuple[Collection, Source]]
@@ -51,10 +45,8 @@ class Discoveries:
         for key, (collection, source) in wanted.items():
             if key in self._running:
                 self._running[key][0].source = source
-                continue
-            given = self._catalog, collection.name, source, self._settings
-            made = TopicDiscovery(*given, self._kafka) if source.is_kafka else Discovery(*given)
-            self._running[key] = made, self._start(key[0], made.run())
+            elif made := self._drivers.of(source).discovery(self._catalog, collection.name, source):
+                self._running[key] = made, self._start(key[0], made.run())
 
     def reports(self) -> list[tailer_pb2.PartitionProgress]:
         """The current discovery errors, as progress reports."""

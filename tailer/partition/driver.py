@@ -112,7 +112,7 @@ class Lane:
             feed.workload.build_executor(owner.collection, feed.executor),
             feed.workload.log_wait_ms if self._reads_log else lambda: feed.settings.read_wait_ms,
             feed.workload.file_gate(owner.collection, shard_map.leaves),
-            None if feed.source.is_topic else feed.ends,
+            None if feed.source.kind.is_external_stream else feed.ends,
         )
         spread_max = RANGES_MAX * feed.settings.batch_rows_max
         self.state, effects = state_machine.start(shard_map, spread_max, released)

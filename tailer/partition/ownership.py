@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.model import Collection, Snapshot
 from alder.catalog.sources import Source, SourcePartition
 from alder.cluster.rendezvous import owner, owners
 from alder.v1 import catalog_pb2
@@ -21,7 +21,7 @@ def partitions_of(
         f"{collection_id}/{source.name}/{entry.partition}": entry
         for entry in source.current_partitions
     }
-    if source.is_topic or source.url == LOG_SOURCE:
+    if source.kind.is_stream:
         found = owners(things, tailers)
         return [entry for thing, entry in things.items() if found.get(thing) == node_id]
     return [entry for thing, entry in things.items() if owner(thing, tailers) == node_id]

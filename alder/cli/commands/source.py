@@ -189,15 +189,16 @@ def _first_offsets(connection: Connection, name: str, chosen: Source) -> dict[in
 
     The offset is 0 if it is not reported before the timeout. Files have no such offset.
     """
+    asks_tailers = chosen.kind.is_external_stream
     deadline = time.monotonic() + PAUSE_WAIT_S_MAX
     while True:
         state = connection.status()
         firsts = {
             one.partition: one.begin_offset
-            for one in (state.progress() if chosen.is_topic else state.lags)
+            for one in (state.progress() if asks_tailers else state.lags)
             if (one.collection, one.source) == (name, chosen.name)
         }
-        if not chosen.is_topic or None not in firsts.values() or time.monotonic() > deadline:
+        if not asks_tailers or None not in firsts.values() or time.monotonic() > deadline:
             return {number: first or 0 for number, first in firsts.items()}
         time.sleep(POLL_S)
 

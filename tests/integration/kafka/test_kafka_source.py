@@ -19,12 +19,12 @@ from waiting import WAIT_S_MAX, eventually
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
-from tailer.discovery.topic_start import begin_offsets
-from tailer.discovery.topics import TopicDiscovery
 from tailer.settings import KafkaSettings, TailerSettings
 from tailer.sources.kafka.clients import KafkaClients
+from tailer.sources.kafka.discovery import TopicDiscovery
 from tailer.sources.kafka.lost_offsets import Expired, Truncated, judged
 from tailer.sources.kafka.source import KafkaSource
+from tailer.sources.kafka.topic_start import begin_offsets
 from tailer.sources.model import RawBatch, ReadLimits
 
 LIMITS = ReadLimits(1 << 20, 50, 1 << 20, 100)

@@ -18,7 +18,7 @@ from alder_log import EmbeddedLog
 from alder_log.history import Bounds, History, next_generation
 from alder_log.offline.rewriting import cut
 from alder_log.offline.salvage import salvage
-from tailer.sources.log import LogSource
+from tailer.sources.log.source import LogSource
 from tailer.sources.model import ReadLimits
 
 NOW_US = 1_800_000_000_000_000

@@ -12,6 +12,8 @@ from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.cluster.source_history import SourceHistory
 from alder.cluster.source_reach import TailersReach
 from tailer.service import Tailer
+from tailer.settings import TailerSettings
+from tailer.sources.driver import Drivers
 
 
 @pytest.mark.parametrize(
@@ -25,8 +27,10 @@ def test_a_topic_that_begins_at_50(at: int, skipped: list[tuple[int, int]], reac
     collection = Collection("c", 1, sources=(topic, gone))
     tailer, follower, directory = Mock(), Mock(), Mock()
     tailer._known.return_value = collection
-    tailer._kafka.topic.return_value = Mock(topic_id="id", partitions=[0])
-    tailer._kafka.first_offsets.return_value = {0: 50}
+    tailer._drivers = Drivers(TailerSettings(), None)
+    kafka = tailer._drivers.of(topic).kafka = Mock()
+    kafka.topic.return_value = Mock(topic_id="id", partitions=[0])
+    kafka.first_offsets.return_value = {0: 50}
     follower.snapshot.live_nodes.return_value = [tailer]
     directory.tailer.return_value.reach = partial(Tailer.reach, tailer)
     history = SourceHistory(Mock(), TailersReach(follower, directory))

@@ -5,23 +5,21 @@ import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import cast
 
 import pytest
 from file_reading import LIMITS, read_all
 
+from alder.catalog.model import Collection
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source, SourcePartition
-from alder.contract.interfaces import LogClient
 from alder.runtime.file_identity import identity_of
 from tailer.settings import TailerSettings
+from tailer.sources.driver import Drivers, Opening
 from tailer.sources.files.formats import choose_format, holds_table
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.storage import LocalFile
 from tailer.sources.files.text_encoding import WINDOWS_NOTE, begins_as_windows
-from tailer.sources.kafka.clients import KafkaClients
-from tailer.sources.open import open_partition
 
 ROWS = [{"a": 1, "b": "x"}, {"a": 2, "b": "y"}]
 
@@ -113,10 +111,8 @@ def test_options_come_from_the_url_of_the_source(
     [(name, identity)] = list_files(url, 10).files.items()
     partition = SourcePartition(0, name, identity, rules=1)
     source = Source("file1", url, partitions=(partition,))
-    settings = TailerSettings()
-    kafka = KafkaClients(settings.kafka)
-    log = cast(LogClient, None)
-    reads = open_partition(log, "", source, partition, settings, executor, lambda: 1, kafka)
+    what = Opening(Collection("c", 1), source, partition, executor, lambda: 1)
+    reads = Drivers(TailerSettings(), None).open(what)
     batch = asyncio.run(reads.read(0, 0))
     assert batch.records.to_pylist() == [{"a,b": 1.5, "c": "007"}]
 

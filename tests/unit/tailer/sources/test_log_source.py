@@ -2,19 +2,16 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from typing import cast
 
 from log_records import Record, answered
 
-from alder.catalog.model import LOG_SOURCE
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.sources import Source, SourcePartition
-from alder.contract.interfaces import LogClient
 from alder.v1 import log_pb2
 from tailer.settings import LOG_READ_BYTES_MIN, RANGES_MAX, TailerSettings
-from tailer.sources.kafka.clients import KafkaClients
-from tailer.sources.log import to_batch
+from tailer.sources.driver import Drivers, Opening
+from tailer.sources.log.source import to_batch
 from tailer.sources.model import RawBatch, ReadLimits
-from tailer.sources.open import open_partition
 
 
 def batch_of(*records: Record, offset: int = 7, rows_max: int = 100) -> RawBatch:
@@ -43,16 +40,11 @@ def test_busy_partitions_share_one_read_ahead_limit() -> None:
     busy = [1]
     partition = SourcePartition(0)
     log = AskedLog()
-    reads = open_partition(
-        cast(LogClient, log),
-        "topic",
-        Source("log", LOG_SOURCE, "id", (partition,)),
-        partition,
-        settings,
-        ThreadPoolExecutor(1),
-        lambda: busy[0],
-        KafkaClients(settings.kafka),
+    source = Source("log", LOG_SOURCE, "id", (partition,))
+    what = Opening(
+        Collection("topic", 1), source, partition, ThreadPoolExecutor(1), lambda: busy[0]
     )
+    reads = Drivers(settings, log).open(what)
     for busy[0] in (0, 1, 4, 100, 1_000_000):
         asyncio.run(reads.read(0, 0))
         held_bytes = RANGES_MAX * busy[0] * log.asked_bytes[-1]

@@ -17,9 +17,9 @@ from waiting import until
 
 from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError
-from tailer.discovery.files import Discovery
-from tailer.discovery.reach import _file_problem
 from tailer.settings import TailerSettings
+from tailer.sources.files.discovery import Discovery
+from tailer.sources.files.driver import _file_problem
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.s3.identity import same_version

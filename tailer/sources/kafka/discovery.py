@@ -17,9 +17,9 @@ from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError, Reason
 from alder.kafka.brokers import TopicMissing, unreadable
 from alder.v1 import catalog_pb2
-from tailer.discovery.topic_start import begin_offsets
 from tailer.settings import TailerSettings
 from tailer.sources.kafka.clients import KafkaClients
+from tailer.sources.kafka.topic_start import begin_offsets
 
 
 @dataclass(eq=False)

@@ -1,0 +1,108 @@
+"""The kinds of sources, and what each can do.
+
+Other code asks for these properties, and never for a particular kind. A new kind is an entry in
+:data:`KINDS`, and the folder of the same name in ``tailer/sources``, which does its I/O.
+"""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Final
+
+from alder.catalog import kafka_url, postgres_url
+from alder.catalog.file_url import FileUrl, check_options
+from alder.catalog.read_options import ReadOptions
+from alder.common_errors import invalid
+
+_FILE: Final = re.compile(r"file:///.|s3://[a-z0-9][a-z0-9.-]+/.")
+
+
+def _refuse(url: str) -> None:
+    # An unknown scheme may be a misspelt one, with a password.
+    shown = re.sub(r"//.*@", "//***@", url[:1_000])
+    raise invalid(
+        f"{shown!r} can't be a source; specify files as file:///directory/*.jsonl, with an "
+        "absolute path, or s3://bucket/prefix/*.jsonl, a Kafka topic as kafka://host:port/topic, "
+        f"and a PostgreSQL table as {postgres_url.EXAMPLE}"
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class SourceKind:
+    """One kind of source."""
+
+    name: str
+    """Its folder in ``tailer/sources``."""
+    prefix: str
+    """Its sources are named by this prefix and a number."""
+    matches: Callable[[str], bool]
+    check_url: Callable[[str], object] = _refuse
+    """Raises AlderError unless a user may add a source with this URL."""
+    shown_url: Callable[[str], str] = str
+    is_stream: bool = False
+    """Its few partitions keep growing, and may lose old records. Others have a final end."""
+    is_external: bool = False
+    """Its records stay outside the log, so a replay needs the source and a tailer's credentials."""
+    is_connector: bool = False
+    """It can't be replayed, so a tailer appends its records to the log. It has no partitions."""
+    is_database: bool = False
+    """It sends the change events of a table, has LSNs, and must be released when it is removed."""
+
+    @property
+    def is_external_stream(self) -> bool:
+        """True if only tailers know the first offsets, end offsets and lag of its partitions."""
+        return self.is_stream and self.is_external
+
+
+def _is_file(url: str) -> bool:
+    return url.startswith(("file://", "s3://"))
+
+
+def _is_followed(url: str) -> bool:
+    return _is_file(url) and FileUrl.parse(url).options.get("follow") == "true"
+
+
+def _check_files(url: str) -> None:
+    if not _FILE.match(url):
+        _refuse(url)
+    check_options(url)
+
+
+def _check_followed(url: str) -> None:
+    _check_files(url)
+    ReadOptions.parse(FileUrl.parse(url).options)
+    if not url.startswith("file://"):
+        raise invalid("objects in S3 don't grow, and new ones are read anyway; leave follow out")
+
+
+KINDS: Final = (
+    SourceKind("log", "log", lambda url: url == "log", is_stream=True),
+    SourceKind("followed", "file", _is_followed, _check_followed, is_connector=True),
+    SourceKind("files", "file", _is_file, _check_files, is_external=True),
+    SourceKind(
+        "kafka",
+        "kafka",
+        lambda url: url.startswith(kafka_url.KAFKA_SCHEME),
+        kafka_url.check_new,
+        kafka_url.without_login,
+        is_stream=True,
+        is_external=True,
+    ),
+    SourceKind(
+        "postgres",
+        "postgres",
+        lambda url: url.startswith(postgres_url.POSTGRES_SCHEMES),
+        postgres_url.TableUrl.parse,
+        is_connector=True,
+        is_database=True,
+    ),
+)
+UNKNOWN: Final = SourceKind("", "source", lambda _: True, is_external=True)
+"""The kind of a URL that only a later release understands."""
+
+
+@lru_cache(maxsize=4_096)
+def kind_of(url: str) -> SourceKind:
+    """The first kind that matches a source's URL."""
+    return next((kind for kind in KINDS if kind.matches(url)), UNKNOWN)

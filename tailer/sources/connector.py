@@ -1,0 +1,89 @@
+"""Connectors copy a source that can't be replayed into the log of its collection.
+
+Each append stores the state from which the connector resumes, atomically with the records. The log
+refuses an append that does not follow the stored state. Records are therefore appended exactly
+once, whichever process is killed, and even if two tailers run the same connector for a moment.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
+from typing import Final
+
+import pyarrow as pa
+
+from alder.common_errors import unsupported
+from alder.contract.arrow_ipc import to_bytes
+from alder.contract.interfaces import LogClient
+from alder.v1 import log_pb2, tailer_pb2
+
+BATCH_BYTES: Final = 2 << 20
+"""The size that a connector's appends should stay near, because the log does not split them."""
+_TIMEOUT_S: Final = 30.0
+
+
+class ConnectorLog:
+    """The log, as one connector sees it. After an error, :meth:`load` must be called again."""
+
+    def __init__(self, log: LogClient, topic: str, topic_id: str, source: str) -> None:
+        self._log = log
+        self._topic = topic
+        self._topic_id = topic_id
+        self._source = source
+        self._sequence = 0
+        self.state = b""
+        """The state of the last append; empty before the first."""
+
+    async def load(self) -> None:
+        """Fetches the stored state. Raises AlderError."""
+        request = log_pb2.ProducerRequest(topic=self._topic, producer=self._source, connector=True)
+        stored = await self._log.producer(request, _TIMEOUT_S)
+        self._sequence, self.state = stored.next_sequence, stored.connector_state
+
+    async def append(self, records: pa.Table | None, state: bytes) -> int:
+        """Stores records and state durably, and returns the next offset of the log's partition 0.
+
+        ``records`` has the columns of :mod:`alder.contract.log_records`. Raises AlderError.
+        """
+
+        async def messages() -> AsyncIterator[log_pb2.AppendRequest]:
+            yield log_pb2.AppendRequest(
+                topic=self._topic,
+                topic_id=self._topic_id,
+                records=to_bytes(records) if records else b"",
+                producer=self._source,
+                sequence=self._sequence,
+                connector_state=state,
+            )
+
+        response = await self._log.append(messages(), _TIMEOUT_S)
+        self._sequence, self.state = self._sequence + 1, state
+        return response.token.positions[0].next_offset
+
+
+class Connector(ABC):
+    """The connector of one source. Its attributes appear in the status and the metrics."""
+
+    problem: str = ""
+    """Why it makes no progress. A failed run sets this, and a run clears it once it works."""
+    activity: str = ""
+    """Long work in progress, such as a snapshot."""
+    backlog_bytes: int | None = None
+    """What the source has to keep because it is not in the log yet."""
+    current_at_s: float | None = None
+    """The log has everything that the source had at this monotonic time."""
+
+    @abstractmethod
+    async def run(self, log: ConnectorLog) -> None:
+        """Appends from ``log.state`` on, until cancelled. After an error it is called again."""
+
+    async def measure(self) -> None:  # noqa: B027
+        """Updates ``backlog_bytes`` while the connector is paused or failing. Raises AlderError."""
+
+    async def release(self) -> None:  # noqa: B027
+        """Frees what the source holds for this stopped connector. Raises AlderError."""
+
+    async def find_commit(
+        self, request: tailer_pb2.FindCommitRequest
+    ) -> tailer_pb2.FindCommitResponse:
+        """Waits for a point between two transactions of a database."""
+        raise unsupported(f"the source {request.source} has no log sequence numbers")

@@ -1,0 +1,135 @@
+"""The interface between a tailer and one kind of source.
+
+Each kind has a class ``Driver`` in ``tailer/sources/KIND/driver.py``. A kind with partitions
+implements :meth:`SourceDriver.open`; any other implements :meth:`SourceDriver.connector`.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Executor
+from dataclasses import dataclass
+from importlib import import_module
+from typing import Protocol
+
+from alder.catalog.model import Collection
+from alder.catalog.sources import Source, SourcePartition
+from alder.common_errors import unsupported
+from alder.contract.interfaces import CatalogClient, LogReader
+from alder.contract.lag import EndsSeen
+from alder.errors import AlderError
+from tailer.settings import TailerSettings
+from tailer.sources.connector import Connector
+from tailer.sources.model import PartitionSource, ReadLimits
+from tailer.sources.skipped import WithoutSkipped
+
+
+@dataclass(frozen=True, slots=True)
+class Opening:
+    """A partition to read. ``busy_partitions`` counts those that share the read-ahead memory."""
+
+    collection: Collection
+    source: Source
+    partition: SourcePartition
+    executor: Executor
+    busy_partitions: Callable[[], int]
+
+
+@dataclass(frozen=True, slots=True)
+class FollowedPartition:
+    """A partition whose end offset is polled. ``topic`` is the collection's topic in the log."""
+
+    source: Source
+    partition: int
+    topic: str
+
+
+Polled = tuple[FollowedPartition, EndsSeen]
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """Records that a collection read from a partition, and that the source no longer has.
+
+    ``begin_offset`` is the first offset that is left, or None if the partition is unreadable.
+    """
+
+    partition: int
+    reason: str
+    begin_offset: int | None = None
+
+
+class PartitionDiscovery(Protocol):
+    """Finds and registers the new partitions of one source. ``errors`` is keyed by partition."""
+
+    collection: str
+    source: Source
+    errors: dict[int, str]
+
+    async def run(self) -> None:
+        """Runs until cancelled. An exception means a bug."""
+        ...
+
+
+class SourceDriver:
+    """What a tailer can do with the sources of one kind."""
+
+    def __init__(self, settings: TailerSettings, log: LogReader) -> None:
+        self.settings = settings
+        self.log = log
+        self.limits = ReadLimits(
+            settings.batch_size_bytes_max,
+            settings.batch_rows_max,
+            settings.decode.document_size_bytes_max,
+            settings.quarantine_prefix_bytes_max,
+        )
+
+    def open(self, what: Opening) -> PartitionSource:
+        """Creates the reader of a partition, without any I/O. Raises AlderError for a bad URL."""
+        raise _unsupported(what.source)
+
+    def connector(self, collection: Collection, source: Source) -> Connector:
+        """Creates the connector of a source, without any I/O."""
+        raise _unsupported(source)
+
+    def discovery(
+        self, catalog: CatalogClient, collection: str, source: Source
+    ) -> PartitionDiscovery | None:
+        """Creates the task that finds new partitions; None if they are fixed."""
+        return None
+
+    async def poll_ends(self, partitions: Sequence[Polled]) -> None:
+        """Notes the current end offsets, from which the lag is computed. Ignores failures."""
+
+    def gaps(self, source: Source) -> Iterable[Gap]:
+        """Checks what an external source has lost, by metadata. Blocks, and raises AlderError."""
+        return ()
+
+    def replay_problem(self, source: Source) -> str:
+        """Why a replay may differ even without gaps, if it may. Blocks, and raises AlderError."""
+        return ""
+
+
+class Drivers:
+    """The drivers of one tailer. A kind's libraries are imported when it is first used."""
+
+    def __init__(self, settings: TailerSettings, log: LogReader) -> None:
+        self._given = settings, log
+        self._by_kind = {"": SourceDriver(settings, log)}
+
+    def of(self, source: Source) -> SourceDriver:
+        """The driver of a source's kind."""
+        name = source.kind.name
+        if name not in self._by_kind:
+            made = import_module(f"tailer.sources.{name}.driver").Driver(*self._given)
+            self._by_kind.setdefault(name, made)
+        return self._by_kind[name]
+
+    def open(self, what: Opening) -> PartitionSource:
+        """Creates the reader of a partition, which omits the offsets that ``seek`` skipped."""
+        reads, skipped = self.of(what.source).open(what), what.partition.skipped
+        return WithoutSkipped(reads, skipped) if skipped else reads
+
+
+def _unsupported(source: Source) -> AlderError:
+    return unsupported(
+        f"source {source.name!r} has the unsupported URL {source.url!r}; upgrade this tailer"
+    )

@@ -1,0 +1,1 @@
+"""The collection's own log as a source."""
