@@ -104,8 +104,8 @@ class Distribution:
         others = other._sharding(tree.column(other_column))
         if own is None or others is None or own.types != others.types:
             return False
-        # Rules 4 and 5 changed nothing about slots.
-        same_hash = self.rules == other.rules or {self.rules, other.rules} <= {3, 4, 5}
+        # Rules 4 to 6 changed nothing about slots.
+        same_hash = self.rules == other.rules or {self.rules, other.rules} <= {3, 4, 5, 6}
         alike = same_hash and self.keyed == other.keyed
         return alike or own.types != ("string",)
 

@@ -4,13 +4,14 @@ Every input row is either in ``Decoded.kept`` or in ``Decoded.rejected``, so bad
 lost.
 """
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
 RowIndices = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
@@ -59,7 +60,8 @@ class Decoded:
     and sorted by name. A column is null where the document has no value of that type at that path.
     ``kept`` has the input index (int64, ascending) of each row of ``batch``. ``overflow`` is true
     if a path got no column because ``collection_fields_max`` was reached. ``first_seen`` has the
-    paths that the decoder saw for the first time, even if all their values are null.
+    paths that the decoder saw for the first time, even if all their values are null. ``repaired``
+    has the valid JSON of each document that had to be repaired, by input index.
     """
 
     batch: pa.Table
@@ -67,6 +69,15 @@ class Decoded:
     rejected: Rejected
     overflow: bool
     first_seen: tuple[NewPath, ...] = ()
+    repaired: Mapping[int, str] = field(default_factory=dict)
+
+    def texts(self, documents: pa.Array) -> pa.Array:
+        """The decoder's input, with the repaired documents in place of the original ones."""
+        if not self.repaired:
+            return documents
+        rows = sorted(self.repaired)
+        texts = pa.array([self.repaired[row] for row in rows], documents.type)
+        return pc.replace_with_mask(documents, np.isin(np.arange(len(documents)), rows), texts)
 
 
 def rejected_rows(reasons: dict[int, str]) -> Rejected:

@@ -4,6 +4,8 @@ The result depends only on the value. Typed times are used as they are; strings 
 parsed by the collection's rules. Any other value, or a time out of range, counts as missing.
 """
 
+import logging
+from functools import lru_cache
 from typing import Final
 
 import numpy as np
@@ -15,6 +17,8 @@ from tailer.decode.engine import Engine
 from tailer.rows.epochs import Times
 from tailer.rows.rules import Rules
 from tailer.sources.model import TimesUs
+
+logger = logging.getLogger(__name__)
 
 _DAY_US: Final = 86_400_000_000
 
@@ -34,6 +38,21 @@ def event_times(
             found, is_time = _times_of(tag, column, rules, engine)
             times[is_time] = found[is_time]
     return times
+
+
+def warn_if_missing(columns: pa.Table, time_path: str, collection: str) -> None:
+    """Logs a warning if no row has the time path, which may be misspelled."""
+    if all(split_column_name(name)[1] != time_path for name in columns.column_names):
+        _warn_once(time_path, collection)
+
+
+@lru_cache(1_024)
+def _warn_once(time_path: str, collection: str) -> None:
+    logger.warning(
+        "events of %s have no field %r, so their _time is the log time; check the --time path",
+        collection,
+        time_path,
+    )
 
 
 def _times_of(tag: str, column: pa.Array, rules: Rules, engine: Engine) -> Times:

@@ -40,10 +40,11 @@ def builder_of(
         kept.envelope,
         collection.rules,
         any(one.name == source and one.is_sole(partition) for one in collection.sources),
+        collection.name,
     )
     known = sorted(set(paths).difference(RECORD_FIELDS))
-    distinct_paths = rules_of(collection.rules).distinct_paths
-    decoder = JsonDecoder(settings.decode, known, distinct_paths=distinct_paths)
+    rules = rules_of(collection.rules)
+    decoder = JsonDecoder(settings.decode, known, distinct_paths=rules.distinct_paths)
     rows = RowBuilder(spec, settings, decoder)
     if not kept.transform_sql:
         return _of_source(collection, source, partition, rows)
@@ -55,12 +56,14 @@ def builder_of(
         settings.transform_replay_factor,
     )
     numbered = kept.ordinal_bits > 0
-    checker = JsonDecoder(settings.decode, distinct_paths=distinct_paths)
+    checker = JsonDecoder(settings.decode, distinct_paths=rules.distinct_paths)
     return _of_source(
         collection,
         source,
         partition,
-        TransformingBuilder(source, partition, transformation, settings, checker, rows, numbered),
+        TransformingBuilder(
+            source, partition, transformation, settings, checker, rows, numbered, rules.repairs_json
+        ),
     )
 
 

@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.model import Collection
 from alder.catalog.paths import RECORD_FIELDS
+from alder.contract import patch_modes
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
 from tailer.decode.json.sent_types import with_sent_types
@@ -41,6 +42,8 @@ class MergedDocuments:
         self._shard_by_path = collection.shard_by_path
         self._rules = rules_of(collection.rules, collection.settings.envelope)
         self.distinct_paths: Final = self._rules.distinct_paths
+        self.typed_changes: Final = self._rules.typed_changes
+        self.has_patch_modes: Final = collection.rules >= patch_modes.RULES_MIN
         known = set(known_paths).difference(RECORD_FIELDS)
         self._decoder = JsonDecoder(limits, known, distinct_paths=self.distinct_paths)
         self._engine = Engine()

@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.schema import FirstSeen
 from alder.catalog.slots import slots_of_offsets
+from alder.contract import patch_modes
 from alder.contract.arrow_ipc import exceeds
 from alder.contract.change_events import CHANGE
 from alder.contract.row_layout import LAYOUTS
@@ -26,7 +27,7 @@ from tailer.decode.typed.json_columns import has_json_columns
 from tailer.decode.typed.layouts import row_layouts
 from tailer.rows.debezium import no_version, unwrapped
 from tailer.rows.deletes import Split, split_deletes
-from tailer.rows.event_time import event_times
+from tailer.rows.event_time import event_times, warn_if_missing
 from tailer.rows.path_values import deletes_key, has_simple_value, json_texts, key_texts
 from tailer.rows.routing import EVERY_SLOT, Slots, slots_of_rows, take_rows
 from tailer.rows.rules import rules_of
@@ -64,6 +65,7 @@ class RowSpec:
     envelope: str = ""
     rules: int = 0
     is_sole: bool = False
+    collection: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +107,7 @@ class RowBuilder:
         self._tables = TableDecoder(decoder)
         self._engine = Engine()
         self._rules = rules_of(spec.rules, spec.envelope)
+        self._has_rows = False
 
     def build(self, raw: RawBatch) -> list[Rows]:
         """Decodes a batch and adds time, key and slot to each row."""
@@ -154,7 +157,8 @@ class RowBuilder:
     def _decode(self, raw: RawBatch) -> tuple[Decoded, pa.Array]:
         if isinstance(raw.records, pa.Table):
             return self._decode_typed(raw.records)
-        decoded, docs = self._decoder.decode(raw.records), raw.records
+        decoded = self._decoder.decode(raw.records, repairs=self._rules.repairs_json)
+        docs = decoded.texts(raw.records)
         if len(decoded.kept) < len(docs):
             docs = docs.take(pa.array(decoded.kept))
         docs = docs.cast(pa.string())
@@ -201,6 +205,9 @@ class RowBuilder:
         spec, columns = self._spec, decoded.batch
         offsets, log_times = raw.offsets[decoded.kept], raw.log_times_us[decoded.kept]
         times = event_times(columns, spec.time_path, log_times, self._rules, self._engine)
+        if spec.time_path and len(times) and not self._has_rows and not spec.merge:
+            self._has_rows = True
+            warn_if_missing(columns, spec.time_path, spec.collection)
         system: dict[str, pa.Array] = {
             "_offset": pa.array(offsets),
             "_time": _timestamps(times),
@@ -284,13 +291,14 @@ class RowBuilder:
             return {}
         rows = np.asarray([one.row for one in decoded.first_seen], dtype=np.int64)
         stored = np.isin(raw.offsets[rows], table.column("_offset").to_numpy())
+        has_modes = self._spec.merge and self._spec.rules >= patch_modes.RULES_MIN
         origin = self._spec.source, self._spec.partition
         return {
             one.path: FirstSeen(
                 int(raw.log_times_us[one.row]), *origin, int(raw.offsets[one.row]), one.place
             )
             for one, is_stored in zip(decoded.first_seen, stored.tolist(), strict=True)
-            if is_stored
+            if is_stored and not (has_modes and one.path == patch_modes.MEMBER)
         }
 
     def _slots(self, table: pa.Table, shard_by: pa.Array | None) -> Slots:

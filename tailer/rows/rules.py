@@ -43,7 +43,9 @@ class Rules:
     infinite times become times, and truncate events, MongoDB's events and snapshots without a
     version are read. If ``distinct_paths`` is set, the limit on a document's keys counts each path
     once, however often it repeats in a list. If ``row_layouts`` is set, typed rows are sent without
-    their text, which changes their digests.
+    their text, which changes their digests. If ``repairs_json`` is set, NaN and infinities become
+    null and the last value of a repeated key wins; otherwise such documents go to quarantine. If
+    ``typed_changes`` is set, change events keep the types that their log record declares.
     """
 
     text_at: Read
@@ -58,6 +60,8 @@ class Rules:
     exact_changes: bool = False
     distinct_paths: bool = False
     row_layouts: bool = False
+    repairs_json: bool = False
+    typed_changes: bool = False
 
 
 def rules_of(version: int, envelope: str = "") -> Rules:
@@ -120,4 +124,5 @@ _RULES_2: Final = replace(_RULES_1, strict_record_keys=True)
 _RULES_3: Final = replace(_RULES_2, text_versions=ordered_versions, exact_changes=True)
 _RULES_4: Final = replace(_RULES_3, distinct_paths=True)
 _RULES_5: Final = replace(_RULES_4, row_layouts=True)
-_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4, _RULES_5)
+_RULES_6: Final = replace(_RULES_5, repairs_json=True, typed_changes=True)
+_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4, _RULES_5, _RULES_6)

@@ -38,11 +38,12 @@ class TransformingBuilder:
         checker: JsonDecoder,
         then: Builder,
         numbered: bool = False,
+        repairs: bool = False,
     ) -> None:
         """Set the flag ``numbered`` if one record may produce several documents.
 
         Each row then gets an ``_ordinal``, its index among the rows of the same record. Records
-        that ``checker`` rejects are not transformed.
+        that ``checker`` rejects are not transformed; ``repairs`` is passed to it.
         """
         self._origin = source, partition
         self._transformation = transformation
@@ -50,6 +51,7 @@ class TransformingBuilder:
         self._then = then
         self._numbered = numbered
         self._checker = checker
+        self._repairs = repairs
         self._tables = TableDecoder()
 
     def build(self, raw: RawBatch) -> list[Rows]:
@@ -61,14 +63,16 @@ class TransformingBuilder:
         is_valid = isinstance(records, pa.Table) and not has_json_columns(records)
         if isinstance(records, pa.Table):
             records = self._tables.documents(records).combine_chunks().cast(pa.binary())
-        good = np.arange(len(records)) if is_valid else self._checker.decode(records).kept
-        raw = replace(raw, records=records)
+        raw, good = replace(raw, records=records), np.arange(len(records))
+        if not is_valid:
+            checked = self._checker.decode(records, repairs=self._repairs)
+            records, good = checked.texts(records), checked.kept
         if not len(good):
             return [self._finished(rows, raw, good) for rows in self._then.build(raw)]
         found: list[Rows] = []
         begin = raw.begin
         try:
-            for made in self._transformation.apply(self._input(raw, good)):
+            for made in self._transformation.apply(self._input(raw, records, good)):
                 is_last = made.end == len(good)
                 end = raw.end if is_last else int(raw.offsets[good[made.end]])
                 for rows in self._then.build(self._transformed(raw, good, made, begin, end)):
@@ -82,11 +86,11 @@ class TransformingBuilder:
                 raise
         return found
 
-    def _input(self, raw: RawBatch, good: NDArray[np.int64]) -> pa.Table:
+    def _input(self, raw: RawBatch, texts: pa.Array, good: NDArray[np.int64]) -> pa.Table:
         source, partition = self._origin
         return pa.table(
             [
-                raw.records.take(pa.array(good)).cast(pa.string()),
+                texts.take(pa.array(good)).cast(pa.string()),
                 pa.repeat(source, len(good)),
                 pa.repeat(pa.scalar(partition, pa.int32()), len(good)),
                 pa.array(raw.offsets[good]),

@@ -33,6 +33,7 @@ from tailer.decode.json.strict_parser import (
     EMPTY_REASON,
     Members,
     RefusedError,
+    RepairableError,
     StrictParser,
     deep_reason,
     fields_reason,
@@ -59,13 +60,15 @@ class RoundResult:
 
     ``part`` has the accepted rows, and ``reasons`` has the reason for each rejected row.
     ``strict_count`` is the number of rows that fell back to the slow row-by-row parser.
-    ``first_seen`` lists the paths that occurred for the first time.
+    ``first_seen`` lists the paths that occurred for the first time. ``repaired`` has the new text
+    of each row that was repaired.
     """
 
     part: Part
     reasons: dict[int, str]
     strict_count: int
     first_seen: list[NewPath] = field(default_factory=list)
+    repaired: dict[int, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +113,7 @@ class Round:
         # events of many shapes it takes 8 ms, and batch matching takes 17 ms.
         self._shapes = Shapes(structure, self._engine, self._fast_rows_min * 3 // 2)
 
-    def decode(self, values: pa.Array) -> RoundResult:
+    def decode(self, values: pa.Array, repairs: bool) -> RoundResult:
         """Decodes a binary column of JSON documents. Result indices refer to ``values``."""
         reasons = _unreadable(values, self._limits)
         readable = _without(len(values), reasons)
@@ -123,6 +126,7 @@ class Round:
         todo = _without(len(others), refused)
         parts: list[Part] = []
         first_seen: list[NewPath] = []
+        repaired: dict[int, str] = {}
         strict_count = 0
         tries = 0
         while len(todo):
@@ -134,17 +138,20 @@ class Round:
             left = np.count_nonzero(texts.fast[todo]) - _LEARN_ROWS
             may_learn = tries < _LEARN_TRIES and left >= self._fast_rows_min
             now = todo[: _LEARN_ROWS if may_learn else len(todo)]
-            parts.append(self._strict(texts, now, refused, first_seen))
+            parts.append(
+                self._strict(texts, now, refused, first_seen, repaired if repairs else None)
+            )
             self._structure.observe(len(now) + done_count)
             strict_count += len(now)
             todo = todo[len(now) :]
             tries += 1
         part = interleave(parts)
-        self._shapes.learn(rest, part.rows)
+        self._shapes.learn(rest, np.setdiff1d(part.rows, list(repaired)) if repaired else part.rows)
         reasons.update((int(others[row]), reason) for row, reason in refused.items())
         part = interleave([shaped, Part(others[part.rows], part.columns)])
         first_seen = [one._replace(row=int(others[one.row])) for one in first_seen]
-        return RoundResult(part, reasons, strict_count, first_seen)
+        repaired = {int(others[row]): text for row, text in repaired.items()}
+        return RoundResult(part, reasons, strict_count, first_seen, repaired)
 
     def _shaped(self, values: pa.Array, readable: RowIndices) -> Part:
         """Decodes the rows that match a known text template (shape).
@@ -245,6 +252,7 @@ class Round:
         rows: RowIndices,
         refused: dict[int, str],
         first_seen: list[NewPath],
+        repaired: dict[int, str] | None,
     ) -> Part:
         """Parses rows one by one and returns their columns. Adds invalid rows to ``refused``.
 
@@ -256,7 +264,7 @@ class Round:
         documents = texts.original.take(rows).cast(_text_type(texts.original)).to_pylist()
         for row, document in zip(rows.tolist(), documents, strict=True):
             try:
-                members = self._parser.parse(document)
+                members = self._parse(document, row, repaired)
             except RefusedError as error:
                 refused[row] = str(error)
                 continue
@@ -266,6 +274,16 @@ class Round:
                 first_seen.extend(NewPath(path, row, at) for at, path in places if path in new)
             good.append(row)
         return self._columns_of(np.asarray(good, dtype=np.int64), found, refused)
+
+    def _parse(self, document: str, row: int, repaired: dict[int, str] | None) -> Members:
+        try:
+            return self._parser.parse(document)
+        except RepairableError:
+            if repaired is None:
+                raise
+        members = self._parser.repair(document)
+        repaired[row] = text_of(members)
+        return members
 
     def _walk(self, parent: Node, members: Members, place: int, found: "_Cells") -> set[str]:
         """Adds the values of a JSON object to ``found``, and returns the paths that are new."""

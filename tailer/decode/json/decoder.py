@@ -56,19 +56,22 @@ class JsonDecoder:
         self._round = Round(limits, self._structure, fast_rows_min, distinct_paths)
         self._round_rows = _ROUND_ROWS_MIN
 
-    def decode(self, values: pa.Array | pa.ChunkedArray) -> Decoded:
+    def decode(self, values: pa.Array | pa.ChunkedArray, *, repairs: bool = False) -> Decoded:
         """Decodes a binary or string column with one JSON document per row.
 
         A bad document raises no error, but is listed in the result's ``rejected``. Raises TypeError
-        for a column of another type.
+        for a column of another type. With ``repairs``, documents with NaN or a repeated key are
+        accepted, and the caller must use their new texts (:meth:`Decoded.texts`).
         """
         self._structure.overflow = False
         parts: list[Part] = []
         reasons: dict[int, str] = {}
         first_seen: list[NewPath] = []
+        repaired: dict[int, str] = {}
         start = 0
         for texts in self._pieces(_binary_chunks(values)):
-            result = self._round.decode(texts)
+            result = self._round.decode(texts, repairs)
+            repaired.update((row + start, text) for row, text in result.repaired.items())
             parts.append(Part(result.part.rows + start, result.part.columns))
             reasons.update((row + start, reason) for row, reason in result.reasons.items())
             first_seen += [one._replace(row=one.row + start) for one in result.first_seen]
@@ -80,7 +83,7 @@ class JsonDecoder:
             start += len(texts)
         kept, table = join_parts(parts)
         overflow = self._structure.overflow
-        return Decoded(table, kept, rejected_rows(reasons), overflow, tuple(first_seen))
+        return Decoded(table, kept, rejected_rows(reasons), overflow, tuple(first_seen), repaired)
 
     def _pieces(self, chunks: list[pa.Array]) -> Iterator[pa.Array]:
         """Slices the input into pieces that are small enough to decode at once."""

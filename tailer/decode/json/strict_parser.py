@@ -43,6 +43,10 @@ class RefusedError(Exception):
     """The document goes to quarantine; the message is the reason."""
 
 
+class RepairableError(RefusedError):
+    """The document has NaN, an infinity or a repeated key; see :meth:`StrictParser.repair`."""
+
+
 class StrictParser:
     """Parses JSON documents and enforces the decode limits. Keeps no state between documents."""
 
@@ -56,14 +60,27 @@ class StrictParser:
             parse_float=Number,
             parse_constant=_refuse_constant,
         )
+        self._repairing = json.JSONDecoder(
+            object_pairs_hook=lambda pairs: self._members(list(dict(pairs).items())),
+            parse_int=Number,
+            parse_float=Number,
+            parse_constant=lambda _: None,
+        )
 
     def parse(self, text: str) -> Members:
         """Parses one document into its members. Raises RefusedError if it must be quarantined."""
+        return self._parse(text, self._decoder)
+
+    def repair(self, text: str) -> Members:
+        """Like :meth:`parse`, but NaN and infinities are null, and a key's last value wins."""
+        return self._parse(text, self._repairing)
+
+    def _parse(self, text: str, decoder: json.JSONDecoder) -> Members:
         if not text.strip(_SPACE):
             raise RefusedError(EMPTY_REASON)
         self._keys = 0
         try:
-            value: Json = self._decoder.decode(text)
+            value: Json = decoder.decode(text)
         except json.JSONDecodeError as error:
             raise RefusedError(f"not valid JSON: {_lower_first(str(error))}") from None
         except RecursionError:
@@ -124,7 +141,7 @@ def _lower_first(message: str) -> str:
 
 
 def _refuse_constant(name: str) -> Json:
-    raise RefusedError(f"{name} is not JSON")
+    raise RepairableError(f"{name} is not JSON")
 
 
 def _refuse_lone_surrogates(value: Json) -> None:
@@ -141,7 +158,7 @@ def _refuse_duplicates(members: Members) -> None:
         seen: set[str] = set()
         for key, _ in members:
             if key in seen:
-                raise RefusedError(f"duplicate key {key!r}")
+                raise RepairableError(f"duplicate key {key!r}")
             seen.add(key)
     for _, value in members:
         if isinstance(value, Members):

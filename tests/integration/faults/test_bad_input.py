@@ -22,12 +22,9 @@ BAD: dict[str, tuple[bytes, str]] = {
     "a list": (b"[1, 2]", "not a JSON object"),
     "a string": (b'"text"', "not a JSON object"),
     "invalid UTF-8": (b'{"a": "\xff\xfe"}', "UTF-8"),
-    "NaN": (b'{"a": NaN}', "NaN"),
-    "Infinity": (b'{"a": -Infinity}', "Infinity"),
     "NUL": (b'{"a": "\x00"}', "not valid JSON"),
     "deep": (b'{"a":' * 10_000 + b"1" + b"}" * 10_000, "nested deeper"),
     "trailing comma": (b'{"a": 1,}', "not valid JSON"),
-    "duplicate key": (b'{"a": 1, "a": 2}', "duplicate key"),
     "lone surrogate": (b'{"a": "\\ud800"}', ""),
 }
 ODD: dict[str, tuple[str, str, object]] = {
@@ -36,6 +33,8 @@ ODD: dict[str, tuple[str, str, object]] = {
         "big",
         123456789012345678901234567890,
     ),
+    "NaN": ('{"k": "nan", "ratio": NaN}', "_doc ->> 'ratio'", None),
+    "repeated key": ('{"k": "twice", "twice": 1, "twice": 2}', "twice", 2),
     "empty key": ('{"k": "empty", "": 5}', '"\\e"', 5),
     "dotted key": ('{"k": "dotted", "a.b": 6}', '"a\\.b"', 6),
     "SQL word": ('{"k": "word", "select": 7}', '"select"', 7),

@@ -174,3 +174,44 @@ def test_patched_documents_have_the_same_limit_on_keys() -> None:
         document_text(POINTS, old)
     with pytest.raises(ValueError, match="4001 fields"):
         document_text(DISTINCT_KEYS, new)
+
+
+ALMOST_JSON = {
+    b'{"k": 0, "x": 1.50, "k": 1}': '{"k":1,"x":1.50}',
+    b'{"k": 2, "x": NaN, "s": "NaN"}': '{"k":2,"x":null,"s":"NaN"}',
+    b'{"k": 3, "l": [Infinity, -Infinity]}': '{"k":3,"l":[null,null]}',
+    b'{"k": 4, "o": {"a": 1}, "o": {"b": 1, "\\u0062": 2}}': '{"k":4,"o":{"b":2}}',
+}
+
+
+def test_nan_and_repeated_keys_are_quarantined_before_rules_6() -> None:
+    rows = built(Collection("c", 1, "k", rules=5), *ALMOST_JSON)
+    assert rows.quarantine.column("reason").to_pylist() == [
+        "duplicate key 'k'", "NaN is not JSON", "Infinity is not JSON", "duplicate key 'o'",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("copies", [1, 250])
+def test_a_repaired_document_gives_the_row_of_its_valid_form(copies: int) -> None:
+    collection = Collection("c", 1, "k", rules=6)
+    others = [b'{"k": 5, "x": 2, "s": "a"}', b'{"k": NaN,}', b'{"k": NaN}']
+    rows = built(collection, *[*others, *ALMOST_JSON] * copies)
+    expected = built(collection, *[*others, *map(str.encode, ALMOST_JSON.values())] * copies)
+    assert rows.table.equals(expected.table)
+    assert rows.first_seen == expected.first_seen
+    assert column(rows, "_key") == ["5", "1", "2", "3", "4"] * copies
+    assert len(rows.quarantine) == 2 * copies
+
+
+@pytest.mark.slow
+def test_a_transformation_sees_the_repaired_document() -> None:
+    settings = CollectionSettings(transform_sql="SELECT (_doc ->> 'k')::INT AS k FROM _input")
+    rows = built(Collection("c", 1, settings=settings, rules=6), *ALMOST_JSON)
+    assert column(rows, "int:k") == [1, 2, 3, 4]
+
+
+def test_a_time_path_that_the_events_lack_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    for path in ("at", "ta", "ta"):
+        built(Collection("misspelled", 1, time_path=path), {"at": 1})
+    [message] = caplog.messages
+    assert "misspelled have no field 'ta'" in message
