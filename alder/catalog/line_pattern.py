@@ -29,6 +29,8 @@ def line_pattern(text: str) -> str:
     """
     if len(text) > _LENGTH_MAX:
         raise invalid(f"the pattern has {len(text):,} characters; the limit is {_LENGTH_MAX:,}")
+    if r"\C" in _TOKEN.findall(text):
+        raise invalid(r"the pattern has \C, which can split a character; use a dot instead")
     inner = _TOKEN.sub(lambda token: _OPENINGS.get(token[0], token[0]), text)
     pattern = f"^(?:{inner})"
     try:

@@ -19,6 +19,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from alder.catalog.field_types import quote
+from alder.catalog.model import Collection
 from alder.catalog.read_options import ReadOptions
 from alder.cli.connecting import connect
 from alder.cli.errors import CommandError, one_line
@@ -29,6 +30,7 @@ from alder.common_errors import ignoring
 from alder.errors import AlderError, Reason
 from alder_server.ingest import preview
 from alder_server.ingest.document_input import DamagedInputError, DocumentInput
+from alder_server.ingest.event_times import TimeCheck
 from alder_server.ingest.file_options import file_options
 from alder_server.ingest.resuming import Uploads
 from alder_server.ingest.sent_records import Before, SentFile, count_refused
@@ -72,8 +74,9 @@ def ingest(
     """Append the documents of each FILE to the collection NAME; - is stdin.
 
     A file holds JSON documents, or is a table whose rows become documents: CSV, a spreadsheet,
-    Parquet, Arrow, ORC or Avro. It may be compressed (gzip, zstd). Documents that can't be decoded
-    go to quarantine; the others are kept.
+    Parquet, Arrow, ORC or Avro. It may also be a text log, such as an access log or syslog, and it
+    may be compressed (gzip, zstd). Documents that can't be decoded go to quarantine; the others are
+    kept. JSON, logs and CSV from a pipe are sent as they arrive.
 
     If a run is interrupted, run it again: it resumes where it stopped in each FILE that has not
     changed. After a completed run, the next run appends everything again.
@@ -89,8 +92,10 @@ def ingest(
             _print_notes(source)
         return
     with connect(server) as connection:
-        _ensure_collection(connection, name, create)
-        send_files(connection, name, inputs, timeout_s if wait else 0, start_over=start_over)
+        existing = _ensure_collection(connection, name, create)
+        times = TimeCheck(existing) if existing else None
+        wait_s = timeout_s if wait else 0
+        send_files(connection, name, inputs, wait_s, start_over=start_over, times=times)
 
 
 def send_files(
@@ -101,6 +106,7 @@ def send_files(
     *,
     start_over: bool = False,
     resumable: bool = True,
+    times: TimeCheck | None = None,
 ) -> None:
     """Appends the documents of files to a collection, with progress and a summary on stderr.
 
@@ -113,7 +119,7 @@ def send_files(
             uploads.start_over(inputs)
         display = _Display(sum(source.size_bytes for source in inputs))
         with _reporting_progress(uploads) if resumable else nullcontext(), display.progress:
-            token, sent, failures = _append_all(uploads, name, inputs, display)
+            token, sent, failures = _append_all(uploads, name, inputs, display, times)
             if before is not None:
                 _wait_until_visible(connection, name, token, wait_s, display)
                 count_refused(connection, name, before, sent)
@@ -130,21 +136,26 @@ def send_files(
         raise CommandError("; ".join(failures))
 
 
-def _ensure_collection(connection: Connection, name: str, create: bool) -> None:
-    known = [collection.name for collection in connection.collections()]
+def _ensure_collection(connection: Connection, name: str, create: bool) -> Collection | None:
+    """Returns the collection, or None if it had to be created."""
+    known = {collection.name: collection for collection in connection.collections()}
     if name in known:
-        return
+        return known[name]
     if create:
         with ignoring(Reason.ALREADY_EXISTS):
             connection.create_collection(name)
-        return
+        return None
     near = difflib.get_close_matches(name, known, n=1)
     meant = f" (did you mean {near[0]}?)" if near else ""
     raise CommandError(f"there is no collection {name}{meant}; create it first, or add --create")
 
 
 def _append_all(
-    uploads: Uploads, name: str, inputs: Sequence[DocumentInput], display: "_Display"
+    uploads: Uploads,
+    name: str,
+    inputs: Sequence[DocumentInput],
+    display: "_Display",
+    times: TimeCheck | None,
 ) -> tuple[Token, list[SentFile], list[str]]:
     """Appends the documents of all files to the collection.
 
@@ -162,7 +173,11 @@ def _append_all(
         sent.append(SentFile(source.name, earlier=upload.stored))
         try:
             for batch in source.batches():
+                for note in source.new_notes() if source.is_growing else ():
+                    display.say(f"{source.name}: {note}")
                 if documents := upload.missing(batch.documents):
+                    if times and not sent[-1].records and (warning := times.warning(documents)):
+                        display.say(f"warning: {source.name}: {warning}")
                     appended = upload.append(documents)
                     sent[-1].add(documents, appended.positions[name])
                     token |= appended
@@ -175,7 +190,7 @@ def _append_all(
 
 
 def _print_notes(source: DocumentInput) -> None:
-    for note in source.notes:
+    for note in source.new_notes():
         click.echo(f"{source.name}: {one_line(note)}", err=True)
 
 

@@ -1,14 +1,12 @@
 """Reads documents in batches from a file or stdin, using the same readers as file sources.
 
-JSON text is passed on unchanged, and table rows become JSON documents. If a file is partly
-unreadable, all its readable documents are returned first, and then an error is raised.
+JSON text is passed on unchanged, and table rows and log records become JSON documents. If a file is
+partly unreadable, all its readable documents are returned first, and then an error is raised.
 """
 
 import io
 import os
-import shutil
 import sys
-import tempfile
 from collections.abc import Iterator
 from dataclasses import astuple, dataclass, replace
 from pathlib import Path
@@ -28,10 +26,13 @@ from alder.client.documents import (
 )
 from alder.contract.sent_types import types_of
 from alder.runtime.file_identity import identity_of
+from alder_server.ingest.local_file import LocalFile
+from alder_server.ingest.pipe import Pipe
+from alder_server.ingest.piped_records import PipedRecords
 from tailer.decode.typed.tables import TableDecoder
 from tailer.sources.files.damage import BEFORE_IS_KEPT
-from tailer.sources.files.formats import NO_OPTIONS, FileFormat, choose_format, is_plain_lines
-from tailer.sources.files.json.json_lines import JsonLines
+from tailer.sources.files.formats import NO_OPTIONS, FileFormat, choose_format
+from tailer.sources.files.storage import time_us_of
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 
 STDIN: Final = "-"
@@ -41,7 +42,6 @@ _LIMITS: Final = ReadLimits(
     record_size_bytes_max=DOCUMENT_BYTES_MAX,
     prefix_bytes_max=PREFIX_BYTES,
 )
-_FIRST_BYTES: Final = 1 << 20
 _DAMAGES_NAMED: Final = 3
 _SAMPLES: Final = 64
 _SAMPLE_BYTES: Final = 1 << 20
@@ -63,7 +63,8 @@ class DocumentInput:
     """Reads the documents of one file, or of stdin if the name is ``-``.
 
     ``size_bytes`` is the file's size, or 0 for stdin. The attribute ``refused`` is the error
-    message for the first invalid record, or empty if all records were valid.
+    message for the first invalid record, or empty if all records were valid. ``is_growing`` is true
+    while the input is a pipe that is still open.
     """
 
     def __init__(self, name: str, options: ReadOptions = NO_OPTIONS) -> None:
@@ -73,6 +74,8 @@ class DocumentInput:
         self.size_bytes = 0 if name == STDIN else Path(name).stat().st_size
         self.name = "stdin" if name == STDIN else name
         self.refused = ""
+        self.is_growing = False
+        self._shown: set[str] = set()
         self._path = name
         self._options = options
         self._format: FileFormat | None = None
@@ -82,6 +85,21 @@ class DocumentInput:
     def notes(self) -> tuple[str, ...]:
         """Messages that explain to the user how ambiguous input was interpreted."""
         return () if self._format is None else self._format.notes
+
+    def new_notes(self) -> list[str]:
+        """The notes that no earlier call has returned.
+
+        The details after a note's first semicolon may be counts, so a change in them makes the
+        note new only at the end of the input.
+        """
+        topics = {note.partition(";")[0] for note in self._shown if self.is_growing}
+        new = [
+            note
+            for note in self.notes
+            if note not in self._shown and note.partition(";")[0] not in topics
+        ]
+        self._shown.update(new)
+        return new
 
     def fingerprint(self) -> str | None:
         """Returns a hash of the file and its parsing options, to recognize the file in a later run.
@@ -115,6 +133,8 @@ class DocumentInput:
             if documents := self._documents(batch, decoder):
                 yield Batch(documents, position_bytes)
                 taken = "everything before that was ingested"
+            elif self.is_growing:
+                yield Batch([], position_bytes)
         if self._damages:
             more = len(self._damages) - _DAMAGES_NAMED
             named = "; ".join(self._damages[:_DAMAGES_NAMED])
@@ -123,33 +143,24 @@ class DocumentInput:
 
     def records(self) -> Iterator[tuple[RawBatch, int]]:
         """Yields batches of undecoded records, each with the number of bytes read so far."""
-        if self._path != STDIN:
-            yield from self._read(_LocalFile(self._path, self._path))
-            return
-        pipe = cast("io.BufferedReader", sys.stdin.buffer)
-        first = b""
-        while b"\n" not in first and len(first) < _FIRST_BYTES:
-            block = pipe.read1(_FIRST_BYTES)
-            first += block
-            if not block:
-                break
-        if self._options.format in {None, "jsonl"} and is_plain_lines(first):
-            self._format = JsonLines(
-                _Pipe(self.name, first, pipe), 0, _LIMITS, self._options.encoding
-            )
-            yield from ((batch, 0) for batch in self._format.batches(0))
-            return
-        # Other formats need several passes or random access, so stdin is copied to a file.
-        with tempfile.NamedTemporaryFile() as copy:
-            copy.write(first)
-            shutil.copyfileobj(pipe, copy)
-            copy.flush()
-            yield from self._read(_LocalFile(self.name, copy.name))
+        if self._path == STDIN:
+            yield from self._piped(cast("io.BufferedReader", sys.stdin.buffer))
+        elif Path(self._path).is_fifo():
+            with Path(self._path).open("rb") as stream:
+                yield from self._piped(stream)
+        else:
+            file = LocalFile(self._path, self._path)
+            self._format = choose_format(file, time_us_of(file.identity()), _LIMITS, self._options)
+            for batch in self._format.batches(0):
+                yield batch, file.position_bytes
 
-    def _read(self, file: "_LocalFile") -> Iterator[tuple[RawBatch, int]]:
-        self._format = choose_format(file, 0, _LIMITS, self._options)
+    def _piped(self, stream: io.BufferedReader) -> Iterator[tuple[RawBatch, int]]:
+        pipe = Pipe(self.name, stream)
+        self._format = PipedRecords(pipe, _LIMITS, self._options)
         for batch in self._format.batches(0):
-            yield batch, file.position_bytes
+            self.is_growing = pipe.is_live and not pipe.has_ended
+            yield batch, 0
+        self.is_growing = False
 
     def _documents(self, batch: RawBatch, decoder: TableDecoder) -> list[Document]:
         """Returns a batch's records in file order, including invalid records for the quarantine."""
@@ -190,65 +201,3 @@ def _rows(table: pa.Table, decoder: TableDecoder) -> list[Document]:
         types = types_of(batch.schema.names, batch.columns, "binary")
         documents += texts if types is None else [TypedDocument(text, types) for text in texts]
     return documents
-
-
-class _LocalFile:
-    """A local file with a display name for messages. Implements StoredFile."""
-
-    def __init__(self, name: str, path: str) -> None:
-        self.name = name
-        self._path = path
-        self._opened: pa.NativeFile | None = None
-
-    @property
-    def position_bytes(self) -> int:
-        """How far the file has been read."""
-        if self._opened is None or self._opened.closed:
-            return os.stat(self._path).st_size
-        position: int = self._opened.tell()
-        return position
-
-    def identity(self) -> str:
-        """Identifies the file's current version, as ``size:mtime_ns``."""
-        return identity_of(os.stat(self._path))
-
-    def open(self) -> pa.NativeFile:
-        """Opens the file for reading. Raises OSError."""
-        self._opened = pa.OSFile(self._path)
-        return self._opened
-
-
-class _Pipe:
-    """Presents a pipe as a file that can be opened once. Implements StoredFile.
-
-    :meth:`read` returns the data that is available, even if that is less than requested. More data
-    may take a long time to arrive.
-    """
-
-    def __init__(self, name: str, first: bytes, pipe: io.BufferedReader) -> None:
-        self.name = name
-        self._first = first
-        self._pipe = pipe
-        self._position = 0
-
-    def identity(self) -> str:
-        """Returns a constant, because a pipe has no versions."""
-        return self.name
-
-    def open(self) -> "_Pipe":
-        """Returns this object, because the pipe is already open."""
-        return self
-
-    def read(self, size: int) -> bytes:
-        """Reads at most ``size`` bytes. Returns no bytes at the end of the input."""
-        data = self._first[self._position : self._position + size]
-        data = data or self._pipe.read1(size)
-        self._position += len(data)
-        return data
-
-    def seek(self, position: int) -> None:
-        """Moves the read position. Works only within the buffered first bytes of the pipe."""
-        self._position = position
-
-    def close(self) -> None:
-        """Does nothing: the pipe stays open."""

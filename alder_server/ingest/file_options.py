@@ -23,6 +23,7 @@ _FLAGS: Final = {
         "How to read dates like 01/02/2024: day-first, month-first, or a format such as %d.%m.%Y.",
     ),
     "sheet": ("SHEET", "Name or number of the spreadsheet sheet to read."),
+    "pattern": ("REGEX", "Regular expression for the lines of a log; named groups become fields."),
 }
 
 

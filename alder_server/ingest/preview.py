@@ -37,7 +37,9 @@ def show(file: DocumentInput) -> None:
 
 def _print(name: str, records: pa.Array | pa.Table, refused: list[str]) -> None:
     is_table = isinstance(records, pa.Table)
-    decoded = TableDecoder().decode(records) if is_table else JsonDecoder().decode(records)
+    decoded = (
+        TableDecoder().decode(records) if is_table else JsonDecoder().decode(records, repairs=True)
+    )
     click.echo(f"{name}:")
     print_table(["column", "type"], _types(decoded, records.column_names if is_table else []))
     click.echo("\nThe first documents:")

@@ -22,8 +22,8 @@ from alder.errors import AlderError, Reason
 _BACKLOG_WAIT_S_MAX: Final = 10.0
 _BRACES: Final = (ord("{"), ord("}"))
 _FORMATS: Final = (
-    "a file must contain JSON documents or a table; use --dry-run to see how it is read, and "
-    "--format to set its format"
+    "a file must contain JSON documents, a table or a log; use --dry-run to see how it is read, "
+    "and --format to set its format"
 )
 
 

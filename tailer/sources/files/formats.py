@@ -5,20 +5,29 @@ change them. So the reading rules have versions (:data:`RULES`), and each file i
 the version under which it was registered.
 """
 
+import codecs
 import re
 from collections.abc import Iterator
 from functools import partial
 from typing import Final, Protocol
 
-from alder.catalog.read_options import ReadOptions
+from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from tailer.sources.files.archives import ZIP, ArchivedFile, ArchiveError, is_spreadsheet, only_file
 from tailer.sources.files.json.json_documents import JsonDocuments, comments_above, holds_documents
 from tailer.sources.files.json.json_lines import JsonLines
+from tailer.sources.files.logs.detection import detect
+from tailer.sources.files.logs.model import LogFormat
+from tailer.sources.files.logs.reader import LogFile
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream, format_suffix, is_compressed
 from tailer.sources.files.text.csv import CsvRows
 from tailer.sources.files.text.spreadsheets import SpreadsheetRows
-from tailer.sources.files.text_encoding import WINDOWS, WINDOWS_NOTE, begins_as_windows
+from tailer.sources.files.text_encoding import (
+    WINDOWS,
+    WINDOWS_NOTE,
+    begins_as_windows,
+    marked_encoding,
+)
 from tailer.sources.files.typed.arrow import arrow_runs
 from tailer.sources.files.typed.avro import avro_runs
 from tailer.sources.files.typed.orc import orc_runs
@@ -27,14 +36,16 @@ from tailer.sources.files.typed.typed_files import Runs, TableRows
 from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
-RULES: Final = 3
+RULES: Final = 4
 """The version of the reading rules for newly registered files.
 
 Version 0 reads all JSON line by line, and only plain machine-written CSV. Before version 2, ORC and
 Avro reading stops at a time that is out of range, and NaN in an Avro union becomes null. Before
-version 3, the JSON columns of Parquet and Arrow files are strings.
+version 3, the JSON columns of Parquet and Arrow files are strings. Before version 4, logs and plain
+text are not detected.
 """
 _JSON_COLUMNS_SINCE: Final = 3
+_LOGS_SINCE: Final = 4
 _HEAD_BYTES: Final = 1 << 16
 _RUNS: Final[dict[str, Runs]] = {
     "parquet": parquet_runs,
@@ -75,6 +86,7 @@ _MAGIC: Final = {
     b"Obj\x01": "avro",
     b"\xd0\xcf\x11\xe0": "xlsx",
 }
+_LINE_FORMATS: Final = {"csv", "jsonl"}
 NO_OPTIONS: Final = ReadOptions()
 _DELIMITERS: Final = (b",", b";", b"\t", b"|")
 _QUOTED: Final = re.compile(rb'"[^"]*"')
@@ -118,7 +130,8 @@ def choose_format(
     rules: int = RULES,
 ) -> FileFormat:
     """The reader of a file. Raises OSError."""
-    chosen = options.format or _SUFFIXES.get(format_suffix(file.name), "")
+    is_log = options.pattern or options.format in LOG_FORMATS
+    chosen = "" if is_log else options.format or _SUFFIXES.get(format_suffix(file.name), "")
     head = b""
     if rules and (not chosen or format_suffix(file.name) == ".zip"):
         head = _head(file, options.encoding)
@@ -129,6 +142,9 @@ def choose_format(
                 return choose_format(only_file(file), log_time_us, limits, options, rules)
             except ArchiveError as error:
                 return Unreadable(f"{file.name} can't be read: {error}")
+        may_be_log = is_log or (rules >= _LOGS_SINCE and not chosen)
+        if may_be_log and (log := _log_reader(file, log_time_us, limits, options, head)):
+            return log
         chosen = chosen or _found_format(head)
     if chosen in _RUNS:
         since, earlier = _EARLIER_RUNS.get(chosen, (0, _RUNS[chosen]))
@@ -138,10 +154,21 @@ def choose_format(
         return SpreadsheetRows(file, log_time_us, limits, options)
     if chosen == "csv":
         return CsvRows(file, log_time_us, limits, options, rules)
-    return _json(file, log_time_us, limits, options.encoding, head, chosen == "json")
+    return json_reader(file, log_time_us, limits, options.encoding, head, chosen == "json")
 
 
-def _json(
+def _log_reader(
+    file: StoredFile, log_time_us: int, limits: ReadLimits, options: ReadOptions, head: bytes
+) -> LogFile | None:
+    encoding = options.encoding
+    if b"\0" in head and not encoding and _found_format(head) in _LINE_FORMATS:
+        encoding = marked_encoding(file)
+        head = _head(file, encoding)
+    log = _found_log(head, options, file.name)
+    return log and LogFile(file, log_time_us, limits, log, encoding, _ends_lines_with_cr(head))
+
+
+def json_reader(
     file: StoredFile,
     log_time_us: int,
     limits: ReadLimits,
@@ -163,10 +190,22 @@ def _json(
     return JsonDocuments(file, log_time_us, limits, encoding, above, tuple(notes))
 
 
-def is_plain_lines(head: bytes) -> bool:
-    """Whether a file that starts with these bytes is plain JSON Lines, which can be streamed."""
-    is_text = not is_compressed(head) and b"\0" not in head
-    return is_text and _found_format(head) == "jsonl"
+def streamed_format(head: bytes, options: ReadOptions) -> LogFormat | str:
+    """The format of input that starts with these bytes; empty if it must be converted first."""
+    if is_compressed(head) or b"\0" in head or _ends_lines_with_cr(head):
+        return ""
+    head = head.removeprefix(codecs.BOM_UTF8)[:_HEAD_BYTES]
+    return _found_log(head, options, "") or options.format or _found_format(head)
+
+
+def _found_log(head: bytes, options: ReadOptions, name: str) -> LogFormat | None:
+    found = _found_format(head)
+    may_be_log = found in _LINE_FORMATS or options.format or options.pattern
+    return detect(head, options, name, is_table=found == "csv") if may_be_log else None
+
+
+def _ends_lines_with_cr(head: bytes) -> bool:
+    return b"\r" in head and b"\n" not in head
 
 
 def _found_format(head: bytes) -> str:

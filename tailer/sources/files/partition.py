@@ -8,6 +8,7 @@ error. Otherwise the rows that shards already have would no longer match the fil
 
 import asyncio
 import errno
+import logging
 import threading
 from collections.abc import Iterator
 from concurrent.futures import Executor
@@ -19,8 +20,11 @@ from alder.catalog.read_options import ReadOptions
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from tailer.sources.files.formats import NO_OPTIONS, RULES, FileFormat, choose_format
+from tailer.sources.files.logs.reader import LogFile
 from tailer.sources.files.storage import stored_file, time_us_of
 from tailer.sources.model import PartitionSource, RawBatch, ReadLimits, empty_batch
+
+logger = logging.getLogger(__name__)
 
 
 class FileSource(PartitionSource):
@@ -81,6 +85,8 @@ class FileSource(PartitionSource):
             self._format = choose_format(
                 self._file, time_us, self._limits, self._options, self._rules
             )
+            if isinstance(self._format, LogFile) and not offset:
+                logger.info("%s is %s", self._file.name, self._format.log.note)
         if self._batches is None or self._position != offset:
             self._batches = self._format.batches(offset)
             self._position = 0

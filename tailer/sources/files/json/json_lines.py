@@ -42,7 +42,7 @@ class JsonLines:
         In blocks that end before ``offset``, lines are only counted, which is much faster.
         """
         with ByteStream(self.file) as stream:
-            splitter = _Splitter(self.file.name, self.limits)
+            splitter = LineSplitter(self.file.name, self.limits)
             for block in utf8_blocks(stream, self.limits.size_bytes_max, self.encoding):
                 if splitter.passed(block, offset):
                     continue
@@ -71,7 +71,7 @@ class JsonLines:
         )
 
 
-class _Splitter:
+class LineSplitter:
     """Splits blocks into lines, and buffers the unfinished last line."""
 
     def __init__(self, name: str, limits: ReadLimits) -> None:

@@ -15,7 +15,9 @@ from tailer.sources.files.logs.patterns import EVIDENCE, TIMED_LINE
 HEAD_BYTES: Final = 1 << 16
 _CONTROL: Final = re.compile(rb"[\x00-\x06\x0e-\x19\x1c-\x1f]")
 _CONTROL_SHARE_MAX: Final = 0.02
-_JSON_START: Final = r'^\s*(?:\{|\[\s*(?:[\[{"\]]|$)|\[[-\d.]+(?:,.*)?\]$)'
+_JSON_START: Final = r'^\s*(?:\{|\[\s*(?:[\[{"\]]|$)|\[[-\d.]+(?:,|\]$))'
+_NO_MESSAGE: Final = r"^(?:[-\d.]+$|<[?!]?[A-Za-z]|%PDF)"
+"""How lists of numbers, XML, HTML and PDF begin. Their lines are no events, so they are refused."""
 _JSON_NAME: Final = re.compile(r"\.(?:nd|geo)?jsonl?(?:\.gz|\.zst)?$", re.IGNORECASE)
 _LOG_NAME: Final = re.compile(r"\.log(?:[-.]\d+)*(?:\.gz|\.zst)?$", re.IGNORECASE)
 _QUOTED: Final = re.compile(rb'"[^"]*"')
@@ -64,8 +66,8 @@ def _format_name(head: bytes, name: str, is_table: bool) -> str | None:
 
 
 def _is_json(lines: pa.Array, json_lines: int, name: str) -> bool:
-    """Whether a text is meant as JSON, so that its other lines are damage and not messages."""
-    is_first = matches(lines[:1], _JSON_START)[0]
+    """Whether a text is read as JSON, so that its other lines go to quarantine."""
+    is_first = matches(lines[:1], _JSON_START, _NO_MESSAGE)[0]
     return bool(is_first or 4 * json_lines >= len(lines) or _JSON_NAME.search(name))
 
 

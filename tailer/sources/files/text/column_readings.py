@@ -49,10 +49,14 @@ def forms_for(column: str, options: ReadOptions) -> list[Form]:
 
 @dataclass(frozen=True, slots=True)
 class Readings:
-    """The format of each column (None for text), and notes about defaults that were applied."""
+    """The format of each column (None for text), and notes about defaults that were applied.
+
+    ``ambiguous`` has the columns whose date order or decimal sign is such a default.
+    """
 
     forms: Mapping[str, Form | None]
     notes: tuple[str, ...]
+    ambiguous: tuple[str, ...]
 
 
 def choose(
@@ -77,7 +81,7 @@ def choose(
         for is_text in (False, True)
     }
     chosen: dict[str, Form | None] = dict.fromkeys(columns)
-    notes = []
+    notes, ambiguous = [], []
     for name, forms in readings.items():
         column = columns[name]
         form, note = facts[name in texts].choose(forms, column.example) if forms else (None, "")
@@ -85,10 +89,11 @@ def choose(
             note = _note_on_text(name, column, form, bool(note))
         else:
             chosen[name] = form
+            ambiguous += [name] if note else []
             note = note or _note_on_values(name, column, form, options.types.get(name, "text"))
         if note:
             notes.append(f"column {name!r}: {note}")
-    return Readings(chosen, tuple(notes))
+    return Readings(chosen, tuple(notes), tuple(ambiguous))
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,6 +35,7 @@ class CsvRows:
     The first pass infers the layout and column types (:mod:`csv_survey`), and the second returns
     the rows. ``rules`` is the version of the reading rules (:data:`formats.RULES`). If the CSV was
     converted from a spreadsheet, ``texts`` has the names of the columns with text cells.
+    ``surveyed`` is the result of the first pass, if that is already known.
     """
 
     file: StoredFile
@@ -43,25 +44,25 @@ class CsvRows:
     options: ReadOptions = field(default_factory=ReadOptions)
     rules: int = 1
     texts: Collection[str] | None = None
-    _survey: Survey | None = field(default=None, init=False)
+    surveyed: Survey | None = None
 
     @property
     def notes(self) -> tuple[str, ...]:
         """Warnings about guesses that were made; available once reading has begun."""
-        return self._survey.notes if self._survey is not None else ()
+        return self.surveyed.notes if self.surveyed is not None else ()
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
         """Yields consecutive batches for the whole file, including those before ``offset``."""
         numbers = RowNumbers()
         held: pa.Table | None = None
         try:
-            if self._survey is None:
-                self._survey = (
+            if self.surveyed is None:
+                self.surveyed = (
                     survey(self.file, self.limits, self.options, self.texts)
                     if self.rules
                     else survey_by_first_rules(self.file, self.limits)
                 )
-            found = self._survey
+            found = self.surveyed
             with Utf8Stream(self.file, found.encoding, found.layout.escapes_quotes) as stream:
                 blocks = read_cells(
                     stream, found.layout, self.limits.record_size_bytes_max, numbers
@@ -72,8 +73,8 @@ class CsvRows:
                     held = cells
                 broken = stream.broken
         except pa.ArrowException as error:
-            if held is not None and self._survey is not None:
-                yield self._batch(numbers, held, self._survey)
+            if held is not None and self.surveyed is not None:
+                yield self._batch(numbers, held, self.surveyed)
             yield damaged_rest(self.file.name, numbers.next_row, str(error))
             return
         yield from self._last(numbers, held, found, broken)

@@ -76,7 +76,7 @@ def _survey(
 
     The second result is true if the file turned out to be Windows-1252 instead.
     """
-    layout = _layout(file, encoding, options)
+    layout = layout_of(file, encoding, options)
     columns = {name: ColumnForms(forms_for(name, options)) for name in layout.names}
     with Utf8Stream(file, encoding, layout.escapes_quotes) as stream:
         rows, last = read_columns(stream, layout, limits, columns)
@@ -120,7 +120,8 @@ def _readable(blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
         yield from blocks
 
 
-def _layout(file: StoredFile, encoding: str | None, options: ReadOptions) -> Layout:
+def layout_of(file: StoredFile, encoding: str | None, options: ReadOptions) -> Layout:
+    """Finds the layout from the start of a file. Raises pa.ArrowInvalid if it has no header."""
     head, is_whole = _head(file, encoding, False)
     is_escaped = escapes_quotes(head)
     if is_escaped:

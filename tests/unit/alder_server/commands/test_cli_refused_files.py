@@ -13,7 +13,7 @@ from alder.errors import AlderError, Reason
 
 NOT_TAKEN = {
     "numbers.json": (b"[1,\n 2]\n", 2, "--dry-run"),
-    "notes.txt": (b"no table,\nand no JSON\n", 2, "--format"),
+    "page.txt": (b"<html>\nno table, and no JSON</html>\n", 2, "--format"),
     "long.json": (b'{"a": "' + b"x" * DOCUMENT_BYTES_MAX + b'"}', 1, "exceeds the limit"),
 }
 

@@ -1,0 +1,58 @@
+"""Warns if documents have no time at the collection's time path, which may be misspelled."""
+
+import difflib
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.field_types import split_column_name
+from alder.catalog.model import RULES_NEWEST, Collection
+from alder.client.documents import Document, TypedDocument
+from tailer.decode import JsonDecoder
+from tailer.decode.engine import Engine
+from tailer.rows.event_time import event_times
+from tailer.rows.rules import rules_of
+
+_SAMPLE_ROWS: Final = 100
+_PATHS_NAMED: Final = 8
+_NO_TIME: Final = np.iinfo(np.int64).min
+
+
+class TimeCheck:
+    """Checks the first documents of each file that is sent to a collection."""
+
+    def __init__(self, collection: Collection) -> None:
+        settings = collection.settings
+        # With these settings, the path refers to another document than the one that is sent.
+        is_indirect = settings.transform_sql or settings.envelope or settings.merge
+        self._path = "" if is_indirect else collection.time_path
+        self._rules = rules_of(min(collection.rules, RULES_NEWEST))
+        self._decoder = JsonDecoder()
+        self._engine = Engine()
+
+    def warning(self, documents: Sequence[Document]) -> str:
+        """The warning for a file that begins with these documents; empty if any has a time."""
+        if not self._path:
+            return ""
+        sample = (
+            one.text if isinstance(one, TypedDocument) else one for one in documents[:_SAMPLE_ROWS]
+        )
+        texts = pa.array([one for one in sample if isinstance(one, bytes | str)], pa.binary())
+        columns = self._decoder.decode(texts, repairs=self._rules.repairs_json).batch
+        missing = np.full(len(columns), _NO_TIME)
+        times = event_times(columns, self._path, missing, self._rules, self._engine)
+        if not len(times) or (times != _NO_TIME).any():
+            return ""
+        paths = {split_column_name(name)[1]: name for name in columns.column_names}
+        if self._path in paths:
+            found = f"it has values like {columns[paths[self._path]].drop_null()[0].as_py()!r:.60}"
+        else:
+            nearest = difflib.get_close_matches(self._path, paths, _PATHS_NAMED, cutoff=0)
+            found = f"their fields include {', '.join(nearest) or 'none'}"
+        return (
+            f"the first events have no time at the collection's --time path {self._path!r} "
+            f"({found}), so their _time is the time of ingest; if the path is wrong, create the "
+            "collection again"
+        )
