@@ -13,7 +13,7 @@ RESULTS: Final = Path(__file__).parent / "results"
 ROWS: Final = (
     *(f"B{number}" for number in range(1, 12)),
     *(f"A{number}" for number in range(1, 8)),
-    *(f"T{number}" for number in range(1, 9)),
+    *(f"T{number}" for number in range(1, 11)),
     *(f"L{number}" for number in (*range(1, 7), 9, 10)),
     *(f"S{number}" for number in range(1, 10)),
 )
@@ -36,7 +36,7 @@ class Options:
         -1, "query processes of each Alder server; -1 uses the default of `alder serve`"
     )
     load_rounds: int = _size(
-        2, "loads by Alder and chdb in B1 (other peers load once), and rounds of T1 and T5"
+        2, "loads by Alder and chdb in B1 (other peers load once), and rounds of T1, T5, T9, T10"
     )
     peer_load_s: float = _size(
         180.0,

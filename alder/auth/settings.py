@@ -1,5 +1,6 @@
 """The table ``[auth]`` of a settings file."""
 
+import re
 from dataclasses import dataclass
 from typing import Final
 
@@ -43,6 +44,8 @@ class AuthSettings:
     - ``audit_file``: the file for the audit log. By default, audit entries go to the server log.
     - ``metrics_token_file``: the file with the token that Prometheus sends. That token gives access
       only to metrics.
+    - ``allowed_hosts``: more names, separated by commas, under which the HTTP port may be reached
+      while authentication is off.
     """
 
     mode: str = "off"
@@ -51,10 +54,16 @@ class AuthSettings:
     audit_file: str = ""
     metrics_token_file: str = ""
     jwt: JwtSettings = JwtSettings()
+    allowed_hosts: str = ""
 
     def __post_init__(self) -> None:
         if self.mode not in MODES:
             raise invalid(f"auth.mode must be {' or '.join(MODES)}, not {self.mode!r}")
+        if not re.fullmatch(r"[A-Za-z0-9._:, -]*", self.allowed_hosts):
+            raise invalid(
+                f"auth.allowed_hosts must be host names such as alder,logs.example.com, not "
+                f"{self.allowed_hosts!r}"
+            )
 
     @property
     def required(self) -> bool:

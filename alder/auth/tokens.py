@@ -3,6 +3,7 @@
 Tokens are too long to guess, so a fast hash is enough to store them safely.
 """
 
+import base64
 import hashlib
 import hmac
 import re
@@ -14,6 +15,8 @@ from alder.v1.access_pb2 import TokenHashes
 SCRAM_ITERATIONS: Final = 4_096
 """The minimum iteration count that RFC 7677 allows."""
 _TOKEN: Final = re.compile(r"alder_([0-9a-f]{12})_[0-9a-f]{64}")
+_PREFIXES: Final = "alder_", "eyJ"
+"""How an access token and a JWT begin."""
 
 
 def new_token() -> str:
@@ -25,6 +28,24 @@ def id_of(token: str) -> str:
     """Returns the id inside an Alder access token, or "" for any other text. The id is public."""
     match = _TOKEN.fullmatch(token)
     return match[1] if match else ""
+
+
+def in_header(authorization: str) -> str:
+    """Returns the token in an Authorization header, or "".
+
+    Basic and Elasticsearch's ApiKey have the token as the password, with any user name. Any other
+    password is ignored: it may be meant for a proxy, which has a client certificate.
+    """
+    scheme, _, value = authorization.partition(" ")
+    scheme, value = scheme.lower(), value.strip()
+    if scheme == "bearer" or (scheme == "apikey" and value.startswith(_PREFIXES)):
+        return value
+    try:
+        user, _, password = base64.b64decode(value, validate=True).decode().partition(":")
+    except ValueError:
+        return ""
+    token = password or user
+    return token if scheme in ("basic", "apikey") and token.startswith(_PREFIXES) else ""
 
 
 def digest_of(secret: str) -> bytes:

@@ -110,6 +110,12 @@ def security_options(function: Function) -> Function:
             "auth_metrics_token_file",
             help="File with the token that Prometheus must send.",
         ),
+        click.option(
+            "--allowed-hosts",
+            "auth_allowed_hosts",
+            metavar="NAMES",
+            help="More host names, separated by commas, that HTTP clients may use without --auth.",
+        ),
         file("--tls-cert", help="The server's certificate; turns TLS on."),
         file("--tls-key", help="The private key of the server's certificate."),
         file("--tls-ca", help="The CA certificates that the server trusts."),

@@ -6,7 +6,7 @@ its traceback, and the client gets an INTERNAL error without the exception's mes
 
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
@@ -22,6 +22,7 @@ from grpc_health.v1 import health_pb2
 from grpc_health.v1.health import aio as health_aio
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
+from alder.auth import tokens
 from alder.auth.model import TOKEN_CHARACTERS_MAX, Credentials
 from alder.common_errors import invalid, unavailable
 from alder.errors import DETAILS_KEY, AlderError, Reason
@@ -104,6 +105,27 @@ class Server:
         generic = grpc.method_handlers_generic_handler(service.full_name, others)
         self._server.add_generic_rpc_handlers((generic,))
         self._server.add_registered_method_handlers(service.full_name, works)
+
+    def add_unparsed(
+        self, path: str, call: Callable[[bytes, Mapping[str, Any]], Awaitable[Message]]
+    ) -> None:
+        """Serves a unary method whose implementation gets the request's bytes and headers."""
+        _, service, name = path.split("/")
+        # As a stream, the request is read only after the caller is authenticated.
+        method = Method(name, path, Message, Message, True, False)
+
+        async def answer(requests: Any, context: Context) -> Message:
+            try:
+                data = await anext(await self._admit(method, requests, context), None)
+                if data is None:
+                    raise invalid(f"the call of {path} has no request")
+                return await call(data, dict(context.invocation_metadata() or ()))
+            except Exception as error:
+                await _abort(context, method, error)
+                raise
+
+        handler: Any = grpc.stream_unary_rpc_method_handler(answer, None, _SERIALIZE)
+        self._server.add_registered_method_handlers(service, {name: handler})
 
     async def start(self, address: str) -> int:
         """Listens on ``host:port`` (port 0: any free one) and returns the port.
@@ -251,10 +273,9 @@ def _connections_max() -> int:
 
 def _credentials(context: Context, mutual: bool) -> Credentials:
     headers: dict[str, Any] = dict(context.invocation_metadata() or ())
-    scheme, _, token = headers.get(AUTHORIZATION, "").partition(" ")
     names = context.auth_context().get("x509_common_name", ()) if mutual else ()
     return Credentials(
-        token.strip() if scheme.lower() == "bearer" else "",
+        tokens.in_header(headers.get(AUTHORIZATION, "")),
         next(iter(names), b"").decode(errors="replace"),
         on_behalf_of=headers.get(ON_BEHALF_KEY, b""),
     )

@@ -4,12 +4,19 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, ParamSpec, Protocol, TypeVar
 
 from alder.auth.model import Identity, ScramVerifier
+from alder.cluster.membership import CatalogFollower
 from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient, QueryService
 from alder.v1.log_pb2 import AppendRequest
+
+P = ParamSpec("P")
+T = TypeVar("T")
+TIMEOUT_S: Final = 30.0
+"""The timeout for all service calls other than queries."""
+_INLINE_BYTES_MAX: Final = 4 << 10
 
 
 class Login(Protocol):
@@ -44,16 +51,19 @@ class Backend:
     ``CALLER`` and ``CREDENTIALS``. ``login`` is None if authentication is off. ``tls`` returns the
     SSL context with the newest certificate. ``unguarded_query`` is the query service without
     privilege checks. It is for PostgreSQL cancel requests, which carry a session's secret key but
-    no credentials.
+    no credentials, and for waiting until an append is visible. ``follower`` has the unfiltered
+    catalog. ``allowed_hosts`` is the setting of that name in ``[auth]``.
     """
 
     query: QueryService
     log: LogClient
     catalog: CatalogClient
     cluster: ClusterClient
+    follower: CatalogFollower
     login: Login | None = None
     tls: Callable[[], ssl.SSLContext] | None = None
     unguarded_query: QueryService | None = None
+    allowed_hosts: str = ""
 
 
 def common_name(transport: asyncio.BaseTransport) -> str:
@@ -65,3 +75,10 @@ def common_name(transport: asyncio.BaseTransport) -> str:
 async def as_stream(request: AppendRequest) -> AsyncIterator[AppendRequest]:
     """Wraps one request in an async iterator, because the log's ``append`` expects a stream."""
     yield request
+
+
+async def sized_work(size_bytes: int, work: Callable[P, T], *args: P.args, **named: P.kwargs) -> T:
+    """Runs ``work`` on a thread, unless its input is so small that switching would cost more."""
+    if size_bytes <= _INLINE_BYTES_MAX:
+        return work(*args, **named)
+    return await asyncio.to_thread(work, *args, **named)

@@ -49,11 +49,19 @@ def _needs(*rights: Right) -> Check:
 
 def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None:
     caller.require(APPEND, name)
+    if request.HasField("connector_state"):
+        _node()
     # The log accepts only uncompressed records, so a deletion record can't hide its marker.
     if MARKER in request.records:
         caller.require(Right.DELETE, name)
     if ERASURE in request.records:
         raise forbidden("only the server may append erasure records; use ERASE")
+
+
+def _producer(caller: Identity, name: str, request: log_pb2.ProducerRequest) -> None:
+    caller.require(APPEND, name)
+    if request.connector:
+        _node()
 
 
 def _offsets(caller: Identity, name: str, request: log_pb2.OffsetsRequest) -> None:
@@ -146,7 +154,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Query.RedriveQuarantine": Rule(_RECORDS, "collection", is_change=True),
     "Query.DropQuarantined": Rule(_needs(OPERATE), "collection", is_change=True),
     "Log.Append": Rule(_append, "topic"),
-    "Log.Producer": Rule(_needs(APPEND), "topic"),
+    "Log.Producer": Rule(_producer, "topic"),
     "Log.Offsets": Rule(_offsets, "topic"),
     "Log.Read": Rule(_RECORDS, "topic"),
     "Log.CreateTopic": NODES_ONLY,
@@ -202,4 +210,6 @@ RULES: Final[Mapping[str, Rule]] = {
     "Tailer.Redrive": NODES_ONLY,
     "Tailer.Reach": NODES_ONLY,
     "Tailer.FindRecords": NODES_ONLY,
+    "Tailer.FindCommit": NODES_ONLY,
+    "Tailer.ReleaseSource": NODES_ONLY,
 }

@@ -87,7 +87,7 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         CLUSTER: cluster,
         CHECKPOINTS: CheckpointRouter(directory.checkpoints),
     }
-    address = await serve_users(stack, config.listen, listeners, services, security)
+    address = await serve_users(stack, config.listen, listeners, services, security, follower)
     watch_process(process_limit_bytes([], settings, ingests=False), address)
     await announce(
         stack,

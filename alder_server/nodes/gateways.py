@@ -22,6 +22,7 @@ from alder.rpc.ports import listening_socket
 from alder.sql.postgres_dialect import DATABASE
 from alder.v1 import query_pb2
 from alder_server.gateways.backend import Backend
+from alder_server.gateways.otlp import export as otlp
 from alder_server.nodes.controller_states import ControllerStates
 from alder_server.nodes.parts import CATALOG, CLUSTER, LOG, QUERY, serve
 from alder_server.nodes.security import UNPROTECTED, Security, Services
@@ -92,6 +93,7 @@ async def serve_users(
     listeners: Listeners,
     services: Services,
     security: Security,
+    follower: CatalogFollower,
     shared_port: bool = False,
 ) -> str:
     """Serves ``services`` over gRPC and the enabled gateways, with access control if configured.
@@ -105,6 +107,8 @@ async def serve_users(
         log=guarded[LOG],
         catalog=guarded[CATALOG],
         cluster=guarded[CLUSTER],
+        follower=follower,
+        allowed_hosts=security.allowed_hosts,
         unguarded_query=cast(QueryService, services[QUERY]),
         login=security.guard,
         tls=tls.server_context if tls else None,
@@ -114,7 +118,9 @@ async def serve_users(
             await import_module(f"alder_server.gateways.{name}.server").serve(
                 stack, backend, listener
             )
-    return await serve(stack, listen, guarded, security.server(shared_port))
+    server = security.server(shared_port)
+    otlp.add_services(server, backend)
+    return await serve(stack, listen, guarded, server)
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,7 @@ class Security:
 
     channels: ChannelSecurity
     guard: Guard | None
+    allowed_hosts: str = ""
 
     def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
         """Sets the catalog follower from which users and their access tokens are read.
@@ -85,7 +86,7 @@ async def secure(
     if guard:
         await guard.start()
         stack.push_async_callback(guard.close)
-    return Security(ChannelSecurity(next(iter(secrets), ""), files), guard)
+    return Security(ChannelSecurity(next(iter(secrets), ""), files), guard, auth.allowed_hosts)
 
 
 async def secure_node(stack: AsyncExitStack, config: NodeConfig) -> Security:

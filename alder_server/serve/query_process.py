@@ -129,7 +129,9 @@ async def query_process(
         CHECKPOINTS: clients.checkpoint_client(bulk),
     }
     watch_process(process_limit_bytes([settings.leaf], settings.aggregator, ingests=False))
-    await serve_users(stack, server.listen, server.listeners, services, security, shared_port=True)
+    await serve_users(
+        stack, server.listen, server.listeners, services, security, follower, shared_port=True
+    )
     return name
 
 

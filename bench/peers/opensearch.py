@@ -42,19 +42,23 @@ class OpenSearch:
         self._folder = folder / "opensearch"
         self._folder.mkdir()
         self._local = threading.local()
-        self._port, transport = _free_port(), _free_port()
+        self.port, transport = _free_port(), _free_port()
         library = _fetched(folder)
         command = ["java", "-Xms2g", "-Xmx2g", "-cp", f"{library}/*", _LAUNCHER / "Launcher.java"]
-        command += [self._folder / "node", str(self._port), str(transport)]
+        command += [self._folder / "node", str(self.port), str(transport)]
         with (self._folder / "output").open("w") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=log, stderr=subprocess.STDOUT
             )
         self._await_start()
-        for index, properties in (("bluesky", _EVENTS), ("stream", {})):
-            mappings = {"dynamic_templates": _KEYWORDS, "properties": properties}
-            settings = {"number_of_shards": 1, "number_of_replicas": 0, "refresh_interval": -1}
-            self._call("PUT", f"/{index}", {"settings": settings, "mappings": mappings})
+        self.create("bluesky", _EVENTS)
+        self.create("stream", {})
+
+    def create(self, index: str, properties: dict[str, object]) -> None:
+        """Creates an index that refreshes only on request."""
+        mappings = {"dynamic_templates": _KEYWORDS, "properties": properties}
+        settings = {"number_of_shards": 1, "number_of_replicas": 0, "refresh_interval": -1}
+        self._call("PUT", f"/{index}", {"settings": settings, "mappings": mappings})
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
         """Loads with two concurrent bulk requests, and refreshes only at the end."""
@@ -114,7 +118,7 @@ class OpenSearch:
         data = body if isinstance(body, bytes) or body is None else orjson.dumps(body)
         if not hasattr(self._local, "http"):
             self._local.http = http.client.HTTPConnection(
-                "127.0.0.1", self._port, timeout=_CALL_S_MAX
+                "127.0.0.1", self.port, timeout=_CALL_S_MAX
             )
         headers = {"Content-Type": "application/x-ndjson" if data is body else "application/json"}
         self._local.http.request(method, path, data, headers)

@@ -29,6 +29,7 @@ import pyarrow.compute as pc
 from alder.common_errors import corrupt
 from alder.contract.interfaces import DocumentColumns
 from alder.contract.key_count import key_count
+from alder.contract.patch_modes import CREATE, MODES, REPLACE, UPDATE
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
 
@@ -185,6 +186,15 @@ class KeyDocument:
         if patch is None:
             self.number, self.text, self._document = number, None, None
             return None
+        if patch.startswith(MODES) and limits.has_patch_modes:
+            mode = next(filter(patch.startswith, MODES))
+            patch = "{" + patch.removeprefix(mode)
+            if mode == (UPDATE if self.text is None else CREATE):
+                self.number = number
+                return self.text
+            if mode in (REPLACE, CREATE):
+                self.number, self.text, self._document = number, patch.encode(), None
+                return self.text
         if self._document is None and self.text is not None:
             self._document = parsed_json(self.text.decode())
         document, self._document = merged(self._document, parsed_json(patch)), None

@@ -8,20 +8,23 @@ from starlette.datastructures import MutableHeaders
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route, Router
+from starlette.routing import Match, Route, Router
 from starlette.types import Message, Receive, Scope, Send
 
+from alder.auth import tokens
 from alder.auth.model import UNRESTRICTED, Credentials, Identity
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import CALLER, CREDENTIALS
 from alder.runtime.logs.queries import QUERY_ID
 from alder_server.gateways.backend import Backend
-from alder_server.gateways.http.call import Body, Call
+from alder_server.gateways.http import otlp
+from alder_server.gateways.http.call import Body, Call, Endpoint
 from alder_server.gateways.http.connections import HEAD_BYTES_MAX, Connection
+from alder_server.gateways.http.elasticsearch import routes as elasticsearch
 from alder_server.gateways.http.errors import error_response
 from alder_server.gateways.http.origins import check_host, check_origin
-from alder_server.gateways.http.routes import API, Endpoint, public_routes
+from alder_server.gateways.http.routes import API, public_routes
 
 logger = logging.getLogger(__name__)
 SEND_S: Final = 60.0
@@ -44,8 +47,16 @@ class App:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        api = [Route(one.path, _Guarded(backend, one), methods=[one.method]) for one in API]
-        self._router = Router([*api, *public_routes()], redirect_slashes=False)
+
+        def routes(*endpoints: Endpoint) -> list[Route]:
+            return [
+                Route(one.path, _Guarded(backend, one), methods=[one.method]) for one in endpoints
+            ]
+
+        # An index can have nearly any name, so Elasticsearch's routes get only the other paths.
+        self._elasticsearch = routes(elasticsearch.HANDSHAKE, *elasticsearch.ROUTES)
+        own = [*routes(*API, *otlp.ROUTES), *public_routes()]
+        self._router = Router(own, redirect_slashes=False, default=self._to_elasticsearch)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         connection: Connection = scope["state"]["connection"]
@@ -67,13 +78,24 @@ class App:
         # With this key set, the router raises its errors instead of sending plain text.
         scope["app"] = self
         try:
-            self._check(Request(scope))
-            await self._router(scope, receive, sending)
+            request = Request(scope)
+            self._check(request)
+            is_handshake = scope["path"] == "/" and elasticsearch.is_handshake(request.headers)
+            await (self._to_elasticsearch if is_handshake else self._router)(
+                scope, receive, sending
+            )
         except (AlderError, HTTPException) as error:
             if has_begun:
                 await connection.abort()
             else:
                 await _response_of(error)(scope, receive, sending)
+
+    async def _to_elasticsearch(self, scope: Scope, receive: Receive, send: Send) -> None:
+        for route in self._elasticsearch:
+            match, found = route.matches(scope)
+            if match is Match.FULL:
+                return await route.handle({**scope, **found}, receive, send)
+        raise HTTPException(404)
 
     def _check(self, request: Request) -> None:
         headers = request.headers
@@ -82,10 +104,10 @@ class App:
             raise invalid(f"request headers are too large; the limit is {HEAD_BYTES_MAX >> 10} KiB")
         host = headers.get("host", "")
         if self._backend.login is None:
-            check_host(host)
-        # A browser sends its client certificate for any page, so only an access token proves who
-        # made the request.
-        if self._backend.login is None or not _token(request):
+            check_host(host, self._backend.allowed_hosts)
+        # A browser sends its client certificate and a remembered password for any page, so only a
+        # bearer token proves who made the request.
+        if self._backend.login is None or not _has_bearer_token(request):
             check_origin(headers.get("origin"), host)
 
 
@@ -102,6 +124,14 @@ class _Guarded:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope)
+        try:
+            await self._serve(request, receive, send)
+        except AlderError as error:
+            if self._endpoint.error_response is None:
+                raise
+            await self._endpoint.error_response(error, request)(scope, receive, send)
+
+    async def _serve(self, request: Request, receive: Receive, send: Send) -> None:
         connection: Connection = request.state.connection
         identity = await self._log_in(request, connection)
         if not set(request.query_params) <= set(self._endpoint.parameters):
@@ -141,13 +171,14 @@ class _Guarded:
         CALLER.set(f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}")
         if self._backend.login is None:
             return UNRESTRICTED
-        CREDENTIALS.set(Credentials(_token(request), connection.certificate))
+        token = tokens.in_header(request.headers.get("authorization", ""))
+        CREDENTIALS.set(Credentials(token, connection.certificate))
         return await self._backend.login.authenticate(self._action)
 
 
-def _token(request: Request) -> str:
+def _has_bearer_token(request: Request) -> bool:
     scheme, _, token = request.headers.get("authorization", "").partition(" ")
-    return token.strip() if scheme.lower() == "bearer" else ""
+    return scheme.lower() == "bearer" and bool(token.strip())
 
 
 def _response_of(error: AlderError | HTTPException) -> Response:

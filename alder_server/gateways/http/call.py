@@ -2,15 +2,18 @@
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+import pyarrow as pa
 from starlette.requests import Request
+from starlette.responses import Response
 from starlette.types import Receive, Send
 
 from alder.auth.model import Identity
 from alder.common_errors import invalid, over_limit, unsupported
+from alder.errors import AlderError
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.errors import json_response
@@ -18,8 +21,10 @@ from alder_server.gateways.silence import Silence
 
 BODY_BYTES_MAX: Final = 2 << 20
 BODY_S: Final = 60.0
-TIMEOUT_S: Final = 30.0
-"""The timeout for all service calls other than queries."""
+EXPANDED_BYTES_MAX: Final = 100 << 20
+_PIECE_BYTES: Final = 1 << 20
+_CODECS: Final = {"gzip": "gzip", "x-gzip": "gzip", "deflate": "gzip", "zstd": "zstd"}
+"""Arrow's codec for each Content-Encoding. That for gzip also reads the zlib format."""
 _PIECES_MAX: Final = 8
 _KINDS: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
@@ -70,14 +75,12 @@ class Call:
         """The collection name in the URL path."""
         return str(self.request.path_params["name"])
 
-    def content_type(self) -> str:
-        """Returns the body's media type. Raises AlderError(UNSUPPORTED) for a compressed body."""
-        headers = self.request.headers
-        if headers.get("content-encoding", "identity").lower() != "identity":
-            raise unsupported(
-                "compressed bodies are not supported; send the body without a Content-Encoding"
-            )
-        return headers.get("content-type", "").partition(";")[0].strip().lower()
+    def option(self, name: str, *values: str) -> str:
+        """A URL parameter that must have one of ``values``. The first is the default."""
+        value = self.request.query_params.get(name, values[0])
+        if value not in values:
+            raise invalid(f"the URL parameter {name} must be {' or '.join(filter(None, values))}")
+        return value
 
     def hold(self, size_bytes: int) -> None:
         """Counts ``size_bytes`` of this request's body against the memory limit for large bodies.
@@ -85,33 +88,51 @@ class Call:
         Raises AlderError(OVERLOADED) if the bodies of all requests together would exceed the limit.
         """
         connection: Connection = self.request.state.connection
-        connection.owner.hold(connection.task, size_bytes)
+        connection.owner.bodies.hold(connection.task, size_bytes)
 
-    async def text(self, size_bytes_max: int = BODY_BYTES_MAX) -> str:
-        """Reads the whole body as text. Raises AlderError(LIMIT, OVERLOADED, INVALID_ARGUMENT)."""
-        too_long = over_limit(
-            f"the request body exceeds {size_bytes_max >> 20} MiB; only documents sent as "
-            "application/x-ndjson have no size limit"
-        )
-        if int(self.request.headers.get("content-length", 0)) > size_bytes_max:
-            raise too_long
-        data = bytearray()
+    async def data(self, size_bytes_max: int = BODY_BYTES_MAX) -> bytes:
+        """Reads and decompresses the whole body. The limit applies before and after that.
+
+        Raises AlderError(LIMIT, OVERLOADED, INVALID_ARGUMENT, UNSUPPORTED).
+        """
+        codec = self._codec()
+        _check_size(int(self.request.headers.get("content-length", 0)), size_bytes_max)
         try:
             async with asyncio.timeout(BODY_S):
-                async for piece in self.body:
-                    data += piece
-                    if len(data) > size_bytes_max:
-                        raise too_long
-                    self.hold(len(data))
-            return data.decode("utf-8-sig")
+                data = await self._joined(aiter(self.body), size_bytes_max)
         except TimeoutError:
             raise invalid(f"the request body did not arrive within {BODY_S:g} s") from None
+        if codec and data:
+            return await self._joined(_expanded(data, codec), size_bytes_max, len(data))
+        return data
+
+    async def text(self, size_bytes_max: int = BODY_BYTES_MAX) -> str:
+        """Returns :meth:`data` as text."""
+        try:
+            return (await self.data(size_bytes_max)).decode("utf-8-sig")
         except UnicodeDecodeError as error:
             raise invalid(f"the body is not valid UTF-8 at byte {error.start}") from None
 
+    async def pieces(self) -> AsyncIterator[tuple[bytes, int]]:
+        """Yields the body in chunks, each with the number of bytes that are buffered here.
+
+        A compressed body is read completely first, because its checksum is at its end.
+        """
+        if self._codec():
+            data = await self.data(EXPANDED_BYTES_MAX)
+            for begin in range(0, len(data), _PIECE_BYTES):
+                yield data[begin : begin + _PIECE_BYTES], len(data)
+        else:
+            async for piece in self.body:
+                yield piece, 0
+
     async def reply(self, value: object, status: int = 200) -> None:
         """Sends a JSON response."""
-        await json_response(value, status)(self.request.scope, self.request.receive, self.send)
+        await self.respond(json_response(value, status))
+
+    async def respond(self, response: Response) -> None:
+        """Sends a complete response."""
+        await response(self.request.scope, self.request.receive, self.send)
 
     async def stream(self, pieces: AsyncIterator[bytes], media_type: str) -> None:
         """Streams a response body to the client.
@@ -126,6 +147,60 @@ class Call:
         async for piece in pieces:
             await self.send({"type": "http.response.body", "body": piece, "more_body": True})
         await self.send({"type": "http.response.body"})
+
+    def _codec(self) -> str | None:
+        encoding = self.request.headers.get("content-encoding", "").lower()
+        if encoding not in ("", "identity", *_CODECS):
+            raise unsupported("unsupported Content-Encoding; use gzip, deflate or zstd")
+        return _CODECS.get(encoding)
+
+    async def _joined(
+        self, pieces: AsyncIterator[bytes], size_bytes_max: int, held_bytes: int = 0
+    ) -> bytes:
+        data = bytearray()
+        async for piece in pieces:
+            data += piece
+            _check_size(len(data), size_bytes_max)
+            self.hold(held_bytes + len(data))
+        return bytes(data)
+
+
+Answer = Callable[[Call], Coroutine[None, None, None]]
+
+
+class Endpoint(NamedTuple):
+    """A route that requires authentication. ``parameters`` lists its allowed URL parameters.
+
+    ``error_response`` is for the routes of a protocol that has its own format for errors.
+    """
+
+    method: str
+    path: str
+    answer: Answer
+    parameters: tuple[str, ...] = ()
+    error_response: Callable[[AlderError, Request], Response] | None = None
+
+
+def media_type(request: Request) -> str:
+    """The media type of the body, without parameters."""
+    return request.headers.get("content-type", "").partition(";")[0].strip().lower()
+
+
+def _check_size(size_bytes: int, size_bytes_max: int) -> None:
+    if size_bytes > size_bytes_max:
+        raise over_limit(
+            f"the request body exceeds {size_bytes_max >> 20} MiB; only uncompressed documents "
+            "sent to /v1/collections as application/x-ndjson have no size limit"
+        )
+
+
+async def _expanded(data: bytes, codec: str) -> AsyncIterator[bytes]:
+    stream = pa.CompressedInputStream(pa.BufferReader(data), codec)
+    try:
+        while piece := await asyncio.to_thread(stream.read, _PIECE_BYTES):
+            yield piece
+    except (OSError, pa.ArrowException) as error:
+        raise invalid(f"the body does not match its Content-Encoding: {error}") from None
 
 
 def members(text: str, kinds: Mapping[str, str]) -> dict[str, Any]:

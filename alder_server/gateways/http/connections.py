@@ -22,6 +22,7 @@ from uvicorn.server import ServerState
 
 from alder.errors import AlderError, Reason
 from alder_server.gateways.backend import common_name
+from alder_server.gateways.held_bodies import HeldBodies
 from alder_server.gateways.http.errors import raw_response
 from alder_server.gateways.silence import Silence, to_evict
 
@@ -34,12 +35,6 @@ Above this limit the oldest idle connection is closed, so idle clients can't blo
 """
 WORKING_MAX: Final = 256
 HEAD_BYTES_MAX: Final = 32 << 10
-LARGE_BYTES: Final = 1 << 20
-HELD_BYTES_MAX: Final = 256 << 20
-"""The memory limit for all buffered request bodies and lines larger than ``LARGE_BYTES``.
-
-Smaller bodies and lines are always accepted.
-"""
 GRACE_S: Final = 2.0
 _ACCEPT_RETRY_S: Final = 0.5
 _TLS_HANDSHAKE: Final = b"\x16"
@@ -73,7 +68,7 @@ class Connections:
         self._open: set[asyncio.Task[None]] = set()
         self._idle: dict[asyncio.Task[None], asyncio.TimerHandle] = {}
         self._working: dict[asyncio.Task[None], tuple[str, Silence]] = {}
-        self._held: dict[asyncio.Task[None], int] = {}
+        self.bodies = HeldBodies()
         listener.setblocking(False)
         self._accepting = asyncio.create_task(self._accept(listener), name="http-accept")
 
@@ -100,7 +95,7 @@ class Connections:
         try:
             yield
         finally:
-            self.hold(task, 0)
+            self.bodies.hold(task, 0)
             # With pipelining, the next request may have begun.
             if self._working.get(task) is request:
                 del self._working[task]
@@ -115,19 +110,6 @@ class Connections:
             )
         del self._working[task]
         task.cancel()
-
-    def hold(self, task: asyncio.Task[None], size_bytes: int) -> None:
-        """Counts ``size_bytes`` of a request's body against the memory limit for large bodies.
-
-        Raises AlderError(OVERLOADED) if the bodies of all requests together would exceed the limit.
-        """
-        self._held.pop(task, None)
-        if size_bytes > LARGE_BYTES:
-            if size_bytes + sum(self._held.values()) > HELD_BYTES_MAX:
-                raise AlderError(
-                    Reason.OVERLOADED, "too many large requests are in progress; retry shortly", 1.0
-                )
-            self._held[task] = size_bytes
 
     def _begin_idle(self, task: asyncio.Task[None]) -> None:
         self._idle[task] = task.get_loop().call_later(IDLE_S, task.cancel)

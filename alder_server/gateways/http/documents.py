@@ -1,92 +1,55 @@
 """Appends the documents in a request body to the log while the body is still arriving."""
 
-import asyncio
-import codecs
 import hashlib
-import json
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
-from alder.auth.model import Right
+from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
-from alder.client.documents import (
-    DOCUMENT_BYTES_MAX,
-    PREFIX_BYTES,
-    Document,
-    Target,
-    TruncatedDocument,
-    batches,
-    message,
-)
+from alder.client.documents import DOCUMENT_BYTES_MAX, Target, batches, message
 from alder.client.token import Token
 from alder.common_errors import conflict, invalid, unsupported
-from alder.contract.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError
-from alder.v1 import log_pb2
-from alder_server.gateways.backend import as_stream
-from alder_server.gateways.http.call import TIMEOUT_S, Call
+from alder.v1 import catalog_pb2, log_pb2
+from alder_server.gateways.backend import TIMEOUT_S, sized_work
+from alder_server.gateways.http.call import Call, media_type
 from alder_server.gateways.http.errors import JSON
+from alder_server.gateways.http.layouts import AnyLayout, Record, json_documents
+from alder_server.gateways.intake import collections
+from alder_server.gateways.intake.checks import TOO_LARGE, Checks
 
 KEY_CHARACTERS_MAX: Final = 255
-_LINES: Final = re.compile(r"|text/plain|application/(.*json.*|octet-stream|x-www-form-urlencoded)")
-"""Media types that are read as JSON lines, including the defaults of curl and HTTP libraries."""
-_BLANKS: Final = re.compile(r"[ \t\r\n]*")
-_BETWEEN_ELEMENTS: Final = re.compile(r"[ \t\r\n,]*")
+REASONS_MAX: Final = 10
+_FORM: Final = "application/x-www-form-urlencoded"
+_MEDIA_TYPES: Final = re.compile(rf"|text/plain|.*json.*|application/octet-stream|{_FORM}")
+"""Includes the defaults of curl and of HTTP libraries."""
 _Messages = list[tuple[log_pb2.AppendRequest, int]]
 
 
-class Lines:
-    """Splits a stream of byte chunks into lines. A line that is too long is truncated."""
+class _Packer:
+    """Packs documents into messages, and notes which of them will go to quarantine."""
 
-    def __init__(self) -> None:
-        self._open = bytearray()
-        self._open_bytes = 0
+    def __init__(self, collection: Collection, target: Target) -> None:
+        self.checks = Checks(collection)
+        self._target = target
+        self._count = 0
+        self.quarantined = 0
+        self.reasons: list[str] = []
 
-    @property
-    def held_bytes(self) -> int:
-        """The number of buffered bytes of the current, unfinished line."""
-        return len(self._open)
-
-    def feed(self, piece: bytes) -> list[Document]:
-        """Adds a chunk of bytes, and returns the non-blank lines that are now complete."""
-        first, *others = piece.split(b"\n")
-        self._open_bytes += len(first)
-        self._open += first
-        is_cut = self._open_bytes > DOCUMENT_BYTES_MAX
-        if is_cut:
-            del self._open[PREFIX_BYTES:]
-        if not others:
-            return []
-        ended, rest = bytes(self._open), others.pop()
-        cut = [TruncatedDocument(ended, self._open_bytes)] if is_cut else []
-        whole = others if is_cut else [ended, *others]
-        self._open, self._open_bytes = bytearray(rest), len(rest)
-        return [*cut, *filter(None, (one.removeprefix(codecs.BOM_UTF8).strip() for one in whole))]
-
-
-def json_documents(text: str) -> list[Document]:
-    """Splits text into one string per JSON value. A top-level array is split into its elements."""
-    decoder = json.JSONDecoder(parse_constant=_refuse_constant)
-
-    def values(part: str, between: re.Pattern[str]) -> list[str]:
-        found, end = [], 0
-        while (gap := between.match(part, end)) and gap.end() < len(part):
-            end = decoder.raw_decode(part, gap.end())[1]
-            found.append(part[gap.end() : end])
-        return found
-
-    documents: list[Document] = []
-    try:
-        for value in values(text, _BLANKS):
-            documents += values(value[1:-1], _BETWEEN_ELEMENTS) if value[0] == "[" else [value]
-    except (ValueError, RecursionError) as error:
-        raise invalid(f"the body is not valid JSON: {error}") from None
-    return documents
-
-
-def _refuse_constant(name: str) -> None:
-    raise ValueError(f"{name} is not a valid JSON value")
+    def pack(self, records: Sequence[Record]) -> _Messages:
+        """Returns the messages, each with its number of documents."""
+        for number, record in enumerate(records, self._count + 1):
+            try:
+                if not isinstance(record, bytes):
+                    raise invalid(TOO_LARGE)
+                self.checks.check(record)
+            except AlderError as error:
+                self.quarantined += 1
+                if len(self.reasons) < REASONS_MAX:
+                    self.reasons.append(f"document {number}: {error.message}")
+        self._count += len(records)
+        return [(message(self._target, batch), len(batch.values)) for batch in batches(records)]
 
 
 async def append(call: Call) -> None:
@@ -95,19 +58,25 @@ async def append(call: Call) -> None:
     Each batch is a separate call to the log, and each call is authenticated again. Revoking the
     access token therefore also stops an upload that is in progress.
     """
-    log, producer = call.backend.log, _producer(call)
+    backend, producer, target = call.backend, _producer(call), _target(call)
+    if not _MEDIA_TYPES.fullmatch(media_type(call.request)):
+        raise unsupported(
+            "unsupported Content-Type; send application/x-ndjson or application/json, or use "
+            "`alder ingest` for other formats"
+        )
+    wanted = catalog_pb2.CreateCollectionRequest(name=call.name)
+    creates = call.option("create", "true", "false") == "true"
+    packer = _Packer(await collections.opened(backend, call.identity, wanted, creates), target)
     before = count = 0
-    # This call refuses a user who may not append, without waiting for the body.
-    if producer or not call.identity.may(Right.APPEND, call.name):
+    if producer:
         asked = log_pb2.ProducerRequest(topic=call.name, producer=producer)
-        before = (await log.producer(asked, TIMEOUT_S)).next_sequence
+        before = (await backend.log.producer(asked, TIMEOUT_S)).next_sequence
     ends = PositionVector()
     try:
-        async for messages in _messages(call):
+        async for messages in _messages(call, packer):
             for request, documents in messages:
                 request.producer, request.sequence = producer, count
-                response = await log.append(as_stream(request), TIMEOUT_S)
-                ends = ends.merged(PositionVector.from_proto(response.token))
+                ends = ends.merged(await collections.append(backend, request))
                 count += documents
     except AlderError as error:
         details = {**error.metadata, "documents": str(count)}
@@ -120,7 +89,10 @@ async def append(call: Call) -> None:
             "request, which had more documents; use a new key"
         )
     positions = str(Token({call.name: ends}))
-    await call.reply({"documents": count, "repeated": before, "positions": positions})
+    result = {"documents": count, "repeated": before, "positions": positions}
+    if packer.quarantined:
+        result |= {"quarantined": packer.quarantined, "reasons": packer.reasons}
+    await call.reply(result)
 
 
 def _producer(call: Call) -> str:
@@ -137,31 +109,28 @@ def _producer(call: Call) -> str:
     return "http-" + hashlib.sha256(f"{call.identity.user}\n{key}".encode()).hexdigest()
 
 
-async def _messages(call: Call) -> AsyncIterator[_Messages]:
-    """Converts the body into ``append`` requests, and yields each with its number of documents."""
+def _target(call: Call) -> Target:
     partition = call.request.query_params.get("partition")
     if partition is not None and not re.fullmatch(r"[0-9]{1,9}", partition):
         raise invalid("the URL parameter partition must be a non-negative integer")
-    target = Target(call.name, None if partition is None else int(partition))
-    lines = Lines()
+    return Target(call.name, None if partition is None else int(partition))
 
-    def packed(documents: list[Document]) -> _Messages:
-        return [(message(target, batch), len(batch.values)) for batch in batches(documents)]
+
+async def _messages(call: Call, packer: _Packer) -> AsyncIterator[_Messages]:
+    kind = media_type(call.request)
+    layout = AnyLayout(is_lines="ndjson" in kind or "jsonl" in kind, may_be_form=kind == _FORM)
+
+    def of_text(text: str) -> _Messages:
+        return packer.pack([one.encode() for one in json_documents(text, packer.checks.allows_nan)])
 
     def of_piece(piece: bytes) -> _Messages:
-        return packed(lines.feed(piece))
+        return packer.pack(layout.feed(piece))
 
-    if call.content_type() == JSON:
+    if kind == JSON:
         text = await call.text(DOCUMENT_BYTES_MAX)
-        yield await asyncio.to_thread(lambda: packed(json_documents(text)))
-    elif _LINES.fullmatch(call.content_type()):
-        async for piece in call.body:
-            is_small = len(piece) <= SMALL_BYTES
-            yield of_piece(piece) if is_small else await asyncio.to_thread(of_piece, piece)
-            call.hold(lines.held_bytes)
-        yield of_piece(b"\n")
-    else:
-        raise unsupported(
-            "unsupported Content-Type; send application/x-ndjson or application/json, or use "
-            "`alder ingest` for other formats"
-        )
+        yield await sized_work(len(text), of_text, text)
+        return
+    async for piece, held_bytes in call.pieces():
+        yield await sized_work(len(piece) + layout.held_bytes, of_piece, piece)
+        call.hold(held_bytes + layout.held_bytes)
+    yield await sized_work(layout.held_bytes, lambda: packer.pack(layout.end()))

@@ -43,17 +43,26 @@ def error_response(error: AlderError) -> Response:
     """Builds the HTTP response for a failed request."""
     status, remedy = OUTCOMES[error.reason]
     body = {"reason": error.reason, "message": error.message, "cure": remedy}
-    response = json_response({"error": {**body, "details": error.metadata}}, status)
+    return json_response(
+        {"error": {**body, "details": error.metadata}}, status, error_headers(error)
+    )
+
+
+def error_headers(error: AlderError) -> dict[str, str]:
+    """The headers that tell a client when to retry and how to authenticate."""
+    headers = {}
     if error.retry_s is not None:
-        response.headers["retry-after"] = str(math.ceil(error.retry_s))
+        headers["retry-after"] = str(math.ceil(error.retry_s))
     if error.reason is Reason.UNAUTHENTICATED:
-        response.headers["www-authenticate"] = "Bearer"
-    return response
+        headers["www-authenticate"] = "Bearer"
+    return headers
 
 
-def json_response(value: object, status: int = 200) -> Response:
+def json_response(
+    value: object, status: int = 200, headers: Mapping[str, str] | None = None
+) -> Response:
     """Builds a JSON response. It ends with a newline, so a shell prompt starts on a new line."""
-    return Response(orjson.dumps(value) + b"\n", status, media_type=JSON)
+    return Response(orjson.dumps(value) + b"\n", status, headers, JSON)
 
 
 def raw_response(message: str) -> bytes:

@@ -10,23 +10,22 @@ from alder.common_errors import forbidden
 _HOST: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9._-]+))(?::[0-9]{1,5})?")
 
 
-def check_host(host: str) -> None:
+def check_host(host: str, allowed: str = "") -> None:
     """Protects against DNS rebinding by refusing requests with an unknown Host header.
 
-    An attacker can point any domain name at this machine. Therefore only two names are accepted:
-    localhost and this machine's host name. IP addresses are accepted too, because they involve no
-    DNS lookup.
+    An attacker can point any domain name at this machine. Therefore only these names are accepted:
+    localhost, this machine's host name, and those in the comma-separated list ``allowed``. IP
+    addresses are accepted too, because they involve no DNS lookup.
     """
-    found = _HOST.fullmatch(host.lower())
-    name = (found[1] or found[2]) if found else ""
-    if name in ("localhost", socket.gethostname().lower()):
+    name = _name_of(host)
+    if name and name in map(_name_of, ("localhost", socket.gethostname(), *allowed.split(","))):
         return
     try:
         ipaddress.ip_address(name)
     except ValueError:
         raise forbidden(
             "the Host header must be localhost, an IP address or the server's host name; "
-            "to allow other host names, start the server with --auth required"
+            "to allow another name, start the server with --allowed-hosts NAME or --auth required"
         ) from None
 
 
@@ -37,3 +36,8 @@ def check_origin(origin: str | None, host: str) -> None:
             "requests from another Origin are refused; use the server's own web page, or a "
             "client that is not a browser"
         )
+
+
+def _name_of(host: str) -> str:
+    found = _HOST.fullmatch(host.strip().lower())
+    return (found[1] or found[2]) if found else ""

@@ -15,7 +15,8 @@ from alder.cluster.jobs import Job
 from alder.common_errors import unavailable
 from alder.sql import vocabulary
 from alder.v1 import catalog_pb2, cluster_pb2, quarantine_pb2, query_pb2
-from alder_server.gateways.http.call import TIMEOUT_S, Call, members
+from alder_server.gateways.backend import TIMEOUT_S
+from alder_server.gateways.http.call import Call, members
 
 QUARANTINE_PAGE: Final = 100
 COLLECTION_MEMBERS: Final = {"key_path": "string", "time_path": "string", "shards": "integer"}

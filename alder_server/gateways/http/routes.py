@@ -1,8 +1,7 @@
-"""The table of all HTTP routes. A test checks that ``openapi.json`` matches this table."""
+"""The table of Alder's own HTTP routes. A test checks that ``openapi.json`` matches it."""
 
-from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import xxhash
 from starlette.requests import Request
@@ -10,24 +9,14 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from alder_server.gateways.http import documents, query, resources
-from alder_server.gateways.http.call import Call
+from alder_server.gateways.http.call import Endpoint
 from alder_server.gateways.http.errors import JSON
-
-
-class Endpoint(NamedTuple):
-    """A route that requires authentication. ``parameters`` lists its allowed URL parameters."""
-
-    method: str
-    path: str
-    answer: Callable[[Call], Coroutine[None, None, None]]
-    parameters: tuple[str, ...] = ()
-
 
 _COLLECTION: Final = "/v1/collections/{name}"
 API: Final = (
     Endpoint("POST", "/v1/query", query.answer, ("format",)),
     Endpoint("PUT", _COLLECTION, resources.create_collection),
-    Endpoint("POST", f"{_COLLECTION}/documents", documents.append, ("partition",)),
+    Endpoint("POST", f"{_COLLECTION}/documents", documents.append, ("partition", "create")),
     Endpoint("GET", f"{_COLLECTION}/quarantine", resources.quarantine, ("after", "only")),
     Endpoint("POST", f"{_COLLECTION}/quarantine/redrive", resources.redrive, ("after", "only")),
     Endpoint("GET", "/v1/session", resources.session),

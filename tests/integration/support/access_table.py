@@ -58,7 +58,7 @@ _RPCS = {
         "ListQuarantine RedriveQuarantine": RECORDS,
         "DropQuarantined": OPERATE,
     },
-    "Tailer": {"Describe Redrive Reach FindRecords": NODES},
+    "Tailer": {"Describe Redrive Reach FindRecords FindCommit ReleaseSource": NODES},
 }
 RPCS = {
     f"{service}/{rpc}": users

@@ -13,6 +13,8 @@ from waiting import WAIT_S_MAX
 
 OPENAPI = json.loads((files("alder_server.gateways.http") / "openapi.json").read_text())
 ENDLESS = "SELECT sum(hash(range)) FROM range(1000000000000)"
+_FOREIGN = re.compile(r"/v1/(logs|traces)|/(?!v1/|console/).*")
+"""The paths of OTLP and of Elasticsearch, which have their own formats."""
 
 
 @dataclass
@@ -57,6 +59,8 @@ class Http:
 
 
 def _compare(method: str, path: str, answer: Answer) -> None:
+    if _FOREIGN.fullmatch(path):
+        return
     if answer.status >= 400:
         declared = OPENAPI["components"]["responses"]["Error"]
     elif path.startswith("/v1/") and path != "/v1/openapi.json":

@@ -17,9 +17,12 @@ from http_client import ENDLESS, OPENAPI, Http
 from listening_server import listening
 from waiting import WAIT_S_MAX, eventually
 
+from alder.auth.settings import AuthSettings
 from alder.errors import Reason
+from alder_server.gateways import held_bodies
 from alder_server.gateways.http import app, call, connections, query, resources
 from alder_server.gateways.http.routes import API
+from alder_server.serve.standalone import StandaloneSettings
 
 MANUAL = (Path(__file__).parents[4] / "docs/http.md").read_text()
 LARGE = "SELECT range, repeat('x', 1000) FROM range(40000)"
@@ -28,7 +31,8 @@ LARGE = "SELECT range, repeat('x', 1000) FROM range(40000)"
 
 @pytest.fixture(scope="module")
 def http(tmp_path_factory):
-    with listening(tmp_path_factory.mktemp("http"), postgres=False) as server:
+    settings = StandaloneSettings(auth=AuthSettings(allowed_hosts="alder"))
+    with listening(tmp_path_factory.mktemp("http"), postgres=False, settings=settings) as server:
         yield Http(server.http_port)
 
 
@@ -234,14 +238,14 @@ def test_documents_keep_their_text_and_bad_ones_are_quarantined(http) -> None:
     assert http("POST", path, "{}", content_encoding="gzip").status == 400
     assert http("POST", path, "[{},", content_type="application/json").status == 400
     assert http("POST", path, "\n").status == 400
-    assert http("POST", "/v1/collections/none/documents", "{}").status == 404
+    assert http("POST", "/v1/collections/none/documents?create=false", "{}").status == 404
     assert http("PUT", "/v1/collections/mixed").status == 409
 
 
 def test_large_bodies_and_lines_share_a_limit(http, monkeypatch) -> None:
     path, body = created(http, "roomy"), "{}".ljust(700)
-    monkeypatch.setattr(connections, "LARGE_BYTES", 500)
-    monkeypatch.setattr(connections, "HELD_BYTES_MAX", 1000)
+    monkeypatch.setattr(held_bodies, "LARGE_BYTES", 500)
+    monkeypatch.setattr(held_bodies, "HELD_BYTES_MAX", 1000)
 
     def status(text: str) -> int:
         return http("POST", path, text, content_type="application/json").status
@@ -253,11 +257,21 @@ def test_large_bodies_and_lines_share_a_limit(http, monkeypatch) -> None:
     eventually(lambda: status(body) == 200, "room")
 
 
-def test_pages_of_other_sites_are_refused(http) -> None:
-    def status(**headers):
-        return http("POST", "/v1/query", "SELECT 1", **headers).status
+@pytest.mark.parametrize("kind", ["text/plain", "text/json", "application/cloudevents-batch+json"])
+def test_an_array_may_have_any_json_media_type(http, kind) -> None:
+    answer = http("POST", "/v1/collections/new/documents", "[{\n},\n{}]", content_type=kind)
+    assert (answer["documents"], b"quarantined" in answer.body) == (2, False)
 
-    for host in ("localhost:1", "[::1]:1", "192.0.2.1"):
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [("/v1/query", "SELECT 1"), ("/new/_bulk", '{"index":{}}\n{}'), ("/v1/logs", {})],
+)
+def test_pages_of_other_sites_are_refused(http, path, body) -> None:
+    def status(**headers):
+        return http("POST", path, body, **headers).status
+
+    for host in ("localhost:1", "[::1]:1", "192.0.2.1", "alder:8080"):
         assert status(host=host, origin=f"http://{host}") == 200
     for host in ("other.example", "localhost.example", "127.0.0.1.example:1", "a@localhost", ""):
         assert status(host=host) == 403

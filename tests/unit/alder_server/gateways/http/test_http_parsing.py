@@ -14,7 +14,7 @@ from aggregator.functions.allowed import OWN
 from alder.client.documents import DOCUMENT_BYTES_MAX, PREFIX_BYTES, TruncatedDocument
 from alder.errors import AlderError
 from alder.sql.vocabulary import OWN_FUNCTIONS
-from alder_server.gateways.http.documents import Lines, json_documents
+from alder_server.gateways.http.layouts import AnyLayout, Lines, json_documents
 from alder_server.gateways.http.origins import check_host
 from alder_server.gateways.http.query import format_of
 
@@ -79,3 +79,30 @@ def test_completion_knows_all_functions_of_alder() -> None:
 def test_nan_is_not_valid_json() -> None:
     with pytest.raises(AlderError, match="NaN is not a valid JSON value"):
         json_documents('[{"a": NaN}]')
+
+
+@pytest.mark.parametrize(
+    ("body", "documents"),
+    [
+        (b'\xef\xbb\xbf\n [{"a":1},\n{}]\n', [b'{"a":1}', b"{}"]),
+        (b'{\r\n"a": {}\n}\n{\n}', [b'{\r\n"a": {}\n}', b"{\n}"]),
+        (b'{"a":"b=c"}', [b'{"a":"b=c"}']),
+        (b'{"cut\n{}', [b'{"cut', b"{}"]),
+        (b"[1,2]\n{}", [b"[1,2]", b"{}"]),
+        (b"a=1\n{}", [b"a=1", b"{}"]),
+        (b"a=1&b=x+%26&a=\n", [b'{"a":["1",""],"b":"x &"}']),
+        (b"payload=%7B%22a%22:1%7D", [b'{"a":1}']),
+    ],
+)
+def test_the_layout_is_detected_whatever_the_chunks(body, documents) -> None:
+    for seed in range(20):
+        layout = AnyLayout(may_be_form=True)
+        found = [one for piece in pieces(body, seed) for one in layout.feed(piece)]
+        assert found + layout.end() == documents
+
+
+def test_only_whole_allowed_host_names_pass() -> None:
+    check_host("Alder:8080", "other, alder:80")
+    for host in ("alder.example", "lder", "", "a@alder"):
+        with pytest.raises(AlderError, match="--allowed-hosts"):
+            check_host(host, "other,alder,")

@@ -1,0 +1,1 @@
+"""The part of Elasticsearch's API that shippers need to write documents. There is no search."""

@@ -1,0 +1,127 @@
+"""Converts actions to the log records that have the same effect on a collection."""
+
+import json
+import secrets
+from collections.abc import Sequence
+from typing import Any, Final
+
+import orjson
+
+from alder.catalog import paths
+from alder.catalog.model import Collection
+from alder.common_errors import invalid, unsupported
+from alder.contract import patch_modes
+from alder.errors import AlderError
+from alder.v1.catalog_pb2 import CreateCollectionRequest
+from alder_server.gateways.http.elasticsearch.actions import Action
+from alder_server.gateways.intake.checks import Checks, parsed, value_at
+
+ID_PATH: Final = paths.join(["_id"])
+TIME_PATH: Final = "@timestamp"
+_UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", "detect_noop"})
+_PATCH: Final = "{"
+_EXACT: Final = json.JSONDecoder(
+    parse_int=orjson.Fragment, parse_float=orjson.Fragment, parse_constant=orjson.Fragment
+)
+
+
+def new_collection(name: str, has_ids: bool, sample: bytes) -> CreateCollectionRequest:
+    """The collection for a new index. Logs have no ids, and are far cheaper without a key."""
+    request = CreateCollectionRequest(name=name)
+    if has_ids:
+        request.key_path, request.settings.merge = ID_PATH, True
+    if orjson.dumps(TIME_PATH) in sample:
+        request.time_path = TIME_PATH
+    return request
+
+
+class Records:
+    """The records for one collection. ``items`` has the number of each record's item."""
+
+    def __init__(self, collection: Collection) -> None:
+        self._collection = collection
+        self._checks = Checks(collection)
+        self._key = self._checks.required.get(collection.key_path, [])
+        self.values: list[bytes] = []
+        self.keys: list[str | None] = []
+        self.items: list[int] = []
+
+    def add(
+        self, items: Sequence[int], actions: list[Action], sources: Sequence[bytes]
+    ) -> dict[int, AlderError]:
+        """Converts these items, and returns the errors. Generated ids are put into ``actions``."""
+        errors = {}
+        for item in items:
+            action, values = actions[item], [sources[item]]
+            if action.id is None and self._collection.key_path == ID_PATH and self._key:
+                action = actions[item] = action._replace(id=secrets.token_urlsafe(15))
+            try:
+                if self._key or action.id is not None:
+                    values = self._keyed(action, values[0])
+                else:
+                    self._checks.check(values[0])
+            except AlderError as error:
+                # The original's traceback would keep the parsed document in memory.
+                errors[item] = AlderError(error.reason, error.message)
+                continue
+            for value in values:
+                self.values.append(value)
+                self.keys.append(None if value else str(action.id))
+                self.items.append(item)
+        return errors
+
+    def _keyed(self, action: Action, source: bytes) -> list[bytes]:
+        name, merges = self._collection.name, self._collection.settings.merge
+        if not self._key:
+            raise unsupported(
+                f"the collection {name} can't honor _id, because it has no key or converts its "
+                "records; leave _id out, or write to a new index"
+            )
+        if action.kind == "delete":
+            return [b""]
+        if merges and self._collection.rules < patch_modes.RULES_MIN:
+            raise unsupported(f"{name} can only apply plain patches; run `alder rebuild {name}`")
+        if not merges:
+            if action.kind == "update" or (action.kind == "create" and action.id is not None):
+                raise unsupported(
+                    f"{action.kind} with an _id needs a collection with --merge, which {name} "
+                    "lacks; use the action index"
+                )
+            return [self._record(_PATCH, action.id, source)]
+        if action.kind == "update":
+            return [self._record(mode, action.id, text) for mode, text in _patches(source)]
+        mode = patch_modes.REPLACE if action.kind == "index" else patch_modes.CREATE
+        return [self._record(mode, action.id, source)]
+
+    def _record(self, mode: str, id_: str | int | None, source: bytes) -> bytes:
+        """Puts the mode and the key in front of the members, whose text stays as it is."""
+        document, head = parsed(source), mode.encode()
+        if patch_modes.MEMBER in document and self._collection.settings.merge:
+            raise invalid(f"the field {patch_modes.MEMBER} is reserved; rename it")
+        if id_ is not None and self._key[0] not in document:
+            member: Any = id_
+            for key in reversed(self._key):
+                member = {key: member}
+            head += orjson.dumps(member)[1:-1] + (b"," if document else b"")
+        elif id_ is not None:
+            own = value_at(document, self._key)
+            if type(own) not in (str, int) or str(own) != str(id_):
+                raise invalid(f"the document's key, {self._collection.key_path}, must equal _id")
+        record = head + source[1:]
+        self._checks.check(record)
+        return record
+
+
+def _patches(source: bytes) -> list[tuple[str, bytes]]:
+    """The mode and the document of each record that an update needs."""
+    if unknown := parsed(source).keys() - _UPDATE_MEMBERS:
+        raise unsupported(f"Alder does not support {min(unknown)[:40]} in an update; use doc")
+    update = _EXACT.decode(source.decode())
+    if not isinstance(update.get("doc"), dict):
+        raise invalid("an update needs the member doc, an object with the fields to change")
+    patch = orjson.dumps(update["doc"])
+    if update.get("doc_as_upsert") in (True, "true"):
+        return [(_PATCH, patch)]
+    if update.get("upsert") is None:
+        return [(patch_modes.UPDATE, patch)]
+    return [(patch_modes.UPDATE, patch), (patch_modes.CREATE, orjson.dumps(update["upsert"]))]

@@ -1,0 +1,125 @@
+"""The endpoints that write documents: ``_bulk``, and those for a single document."""
+
+import time
+from collections import defaultdict
+from typing import Final
+
+import orjson
+
+from alder.catalog.positions import PositionVector, vectors_text
+from alder.client.documents import DOCUMENT_BYTES_MAX
+from alder.common_errors import invalid, over_limit
+from alder.errors import AlderError
+from alder_server.gateways.backend import sized_work
+from alder_server.gateways.http.call import EXPANDED_BYTES_MAX, Call
+from alder_server.gateways.http.elasticsearch.actions import (
+    Action,
+    action_of,
+    collection_name,
+    split,
+)
+from alder_server.gateways.http.elasticsearch.records import Records, new_collection
+from alder_server.gateways.http.elasticsearch.responses import item_of, reply
+from alder_server.gateways.intake import collections
+
+INDEXES_MAX: Final = 256
+_NOT_VISIBLE: Final = '299 Alder "the documents are stored, but queries may not see them yet"'
+
+
+async def bulk(call: Call) -> None:
+    """Carries out a bulk request, and reports the result of each item."""
+    begun_s = time.monotonic()
+    body = await call.data(EXPANDED_BYTES_MAX)
+    size_bytes, index_name = len(body), call.request.path_params.get("index", "")
+    write = _Write(call, size_bytes, *await sized_work(size_bytes, split, body, index_name))
+    del body
+    headers = await write.run()
+    items = orjson.Fragment(await sized_work(size_bytes, write.items))
+    took_ms = round((time.monotonic() - begun_s) * 1_000)
+    await reply(
+        call, {"took": took_ms, "errors": bool(write.errors), "items": items}, 200, **headers
+    )
+
+
+async def single(kind: str, call: Call) -> None:
+    """Carries out one action, whose index and id are in the URL."""
+    path = call.request.path_params
+    if kind == "index" and call.option("op_type", "index", "create") == "create":
+        kind = "create"
+    action = action_of(kind, path["index"], path.get("id"))
+    source = await call.data(DOCUMENT_BYTES_MAX)
+    write = _Write(call, len(source), [action], [source.strip()])
+    headers = await write.run()
+    if write.errors:
+        raise write.errors[0]
+    item = item_of(write.actions[0])
+    await reply(call, item, item.pop("status"), **headers)
+
+
+class _Write:
+    """The actions of one request. After :meth:`run`, each is in the log or in ``errors``."""
+
+    def __init__(
+        self, call: Call, size_bytes: int, actions: list[Action], sources: list[bytes]
+    ) -> None:
+        self._call = call
+        self._size_bytes = size_bytes
+        self._sources = sources
+        self._positions: dict[str, PositionVector] = {}
+        self.actions = actions
+        self.errors: dict[int, AlderError] = {}
+
+    async def run(self) -> dict[str, str]:
+        """Stores the items, and returns the headers of the response."""
+        waits = self._call.option("refresh", "false", "wait_for", "true", "") != "false"
+        for name, items in (await sized_work(self._size_bytes, self._by_collection)).items():
+            await self._store(name, items)
+        headers = {"alder-positions": vectors_text(self._positions)}
+        try:
+            for name, positions in self._positions.items() if waits else ():
+                await collections.wait_until_visible(self._call.backend, name, positions)
+        except AlderError:
+            # An error would make the client repeat a request that has succeeded.
+            headers["warning"] = _NOT_VISIBLE
+        return headers
+
+    def items(self) -> bytes:
+        """The JSON array with the result of each item."""
+        results = {one: {one.kind: item_of(one)} for one in set(self.actions)}
+        items = [results[one] for one in self.actions]
+        for item, error in self.errors.items():
+            items[item] = {self.actions[item].kind: item_of(self.actions[item], error)}
+        return orjson.dumps(items)
+
+    def _by_collection(self) -> dict[str, list[int]]:
+        groups = defaultdict(list)
+        for item, action in enumerate(self.actions):
+            if action.problem:
+                self.errors[item] = invalid(action.problem)
+            else:
+                groups[collection_name(action.index_name)].append(item)
+        if len(groups) > INDEXES_MAX:
+            raise over_limit(f"the request names more than {INDEXES_MAX} indexes; split it")
+        return groups
+
+    async def _store(self, name: str, items: list[int]) -> None:
+        backend, actions, unstored = self._call.backend, self.actions, items
+        has_ids = any(actions[item].id is not None for item in items)
+        wanted = new_collection(name, has_ids, self._sources[items[0]])
+        creates = any(actions[item].kind != "delete" for item in items)
+        try:
+            collection = await collections.opened(backend, self._call.identity, wanted, creates)
+            records, size_bytes = Records(collection), self._size_bytes
+            self.errors |= await sized_work(size_bytes, records.add, items, actions, self._sources)
+            unstored = records.items
+            for message, count in await sized_work(
+                size_bytes, collections.messages, collection, records.values, records.keys
+            ):
+                end = await collections.append(backend, message)
+                self._positions[name] = end.merged(self._positions.get(name, end))
+                unstored = unstored[count:]
+        except AlderError as error:
+            # More clients retry a request than an item, and nothing is stored twice yet.
+            if collections.is_temporary(error) and not self._positions:
+                raise
+            self.errors |= dict.fromkeys(unstored, error)

@@ -1,0 +1,53 @@
+"""OTLP over HTTP. Responses and errors have the encoding of the request."""
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import Message
+from starlette.requests import Request
+from starlette.responses import Response
+
+from alder.common_errors import unsupported
+from alder.errors import AlderError
+from alder_server.gateways.http.call import Call, Endpoint, media_type
+from alder_server.gateways.http.errors import JSON, OUTCOMES, error_headers, json_response
+from alder_server.gateways.intake.collections import check_may_append, for_shippers
+from alder_server.gateways.otlp.export import COLLECTION_HEADER, export
+from alder_server.gateways.otlp.requests import REQUEST_BYTES_MAX, from_json
+from alder_server.gateways.otlp.signals import LOGS, TRACES, Signal
+
+PROTOBUF: Final = "application/x-protobuf"
+
+
+async def _answer(signal: Signal, call: Call) -> None:
+    name = call.request.headers.get(COLLECTION_HEADER, signal.collection)
+    await check_may_append(call.backend, call.identity, name)
+    if media_type(call.request) not in (JSON, PROTOBUF):
+        raise unsupported(f"unsupported Content-Type; send {PROTOBUF} or {JSON}")
+    data = await call.data(REQUEST_BYTES_MAX)
+    if media_type(call.request) == JSON:
+        data = await asyncio.to_thread(from_json, signal, data)
+    response = await export(call.backend, call.identity, signal, name, data, call.hold)
+    await call.respond(_encoded(response, call.request, 200, {}))
+
+
+def _error_response(error: AlderError, request: Request) -> Response:
+    error = for_shippers(error)
+    return _encoded(error.to_status(), request, OUTCOMES[error.reason][0], error_headers(error))
+
+
+def _encoded(
+    message: Message, request: Request, status: int, headers: Mapping[str, str]
+) -> Response:
+    if media_type(request) == PROTOBUF:
+        return Response(message.SerializeToString(), status, headers, PROTOBUF)
+    return json_response(MessageToDict(message), status, headers)
+
+
+ROUTES: Final = (
+    Endpoint("POST", "/v1/logs", partial(_answer, LOGS), (), _error_response),
+    Endpoint("POST", "/v1/traces", partial(_answer, TRACES), (), _error_response),
+)

@@ -1,0 +1,1 @@
+"""What the endpoints for events share: finding the collection, checking documents, appending."""

@@ -1,0 +1,72 @@
+"""Stores an export request, and serves OTLP over gRPC. The HTTP gateway has the other transport."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final
+
+from google.protobuf.message import Message
+
+from alder.auth.model import UNRESTRICTED, Identity
+from alder.common_errors import invalid
+from alder.errors import AlderError, Reason
+from alder.rpc.server import Server
+from alder.v1.catalog_pb2 import CreateCollectionRequest
+from alder_server.gateways.backend import Backend, sized_work
+from alder_server.gateways.held_bodies import HeldBodies
+from alder_server.gateways.intake import collections
+from alder_server.gateways.otlp.requests import converted
+from alder_server.gateways.otlp.signals import LOGS, TIME_PATH, TRACES, Signal
+
+COLLECTION_HEADER: Final = "alder-collection"
+
+
+async def export(
+    backend: Backend,
+    caller: Identity,
+    signal: Signal,
+    name: str,
+    data: bytes,
+    hold: Callable[[int], None],
+) -> Message:
+    """Appends the records of a request to the collection ``name``, and returns the response.
+
+    ``hold`` counts the request's bytes against the memory limit of its transport.
+    """
+    hold(len(data))
+    found = await asyncio.to_thread(converted, signal, data)
+    hold(len(data) + found.size_bytes)
+    if found.documents:
+        wanted = CreateCollectionRequest(name=name, time_path=TIME_PATH)
+        collection = await collections.opened(backend, caller, wanted)
+        packing = sized_work(found.size_bytes, collections.messages, collection, found.documents)
+        for message, _ in await packing:
+            await collections.append(backend, message)
+    rejected = {signal.rejected: found.rejected, "error_message": found.problem}
+    return signal.response(**({"partial_success": rejected} if found.rejected else {}))
+
+
+def add_services(server: Server, backend: Backend) -> None:
+    """Adds the services for logs and traces to a gRPC server."""
+    held = HeldBodies()
+    for signal in (LOGS, TRACES):
+        server.add_unparsed(signal.grpc_path, partial(_answer, backend, held, signal))
+
+
+async def _answer(
+    backend: Backend, held: HeldBodies, signal: Signal, data: bytes, headers: Mapping[str, str]
+) -> Message:
+    caller = await backend.login.authenticate(signal.grpc_path) if backend.login else UNRESTRICTED
+    name, hold = headers.get(COLLECTION_HEADER, signal.collection), partial(held.hold, object())
+    try:
+        await collections.check_may_append(backend, caller, name)
+        return await export(backend, caller, signal, name, data, hold)
+    except AlderError as error:
+        # Exporters disagree on whether to retry RESOURCE_EXHAUSTED, so it is never sent.
+        if collections.is_temporary(error):
+            raise AlderError(Reason.UNAVAILABLE, error.message, error.retry_s) from error
+        if error.reason is Reason.LIMIT:
+            raise invalid(error.message) from error
+        raise
+    finally:
+        hold(0)

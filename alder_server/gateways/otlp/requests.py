@@ -1,0 +1,151 @@
+"""Converts an export request to documents.
+
+A request has resources, which have scopes, which have records. Each record is parsed on its own.
+So a malformed record costs no other, and records are counted before they take memory.
+"""
+
+import base64
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import orjson
+from google.protobuf import descriptor_pb2, json_format, message_factory
+from google.protobuf.message import DecodeError
+from opentelemetry.proto.common.v1.common_pb2 import InstrumentationScope
+from opentelemetry.proto.resource.v1.resource_pb2 import Resource
+
+from alder.common_errors import invalid, over_limit
+from alder.errors import AlderError
+from alder_server.gateways.intake.checks import LIMITS, Object, parsed
+from alder_server.gateways.intake.collections import RECORDS_MAX
+from alder_server.gateways.otlp.attributes import Attributes
+from alder_server.gateways.otlp.signals import Signal, present
+
+REQUEST_BYTES_MAX: Final = 20 << 20
+RECORD_BYTES_MAX: Final = 4 << 20
+DOCUMENTS_BYTES_MAX: Final = 100 << 20
+"""Every document repeats its resource, so the documents can be far larger than the request."""
+JSON_CONTAINERS_MAX: Final = 1_000_000
+_IDS: Final = ("traceId", "spanId", "parentSpanId", "trace_id", "span_id", "parent_span_id")
+
+
+def _outline() -> Any:
+    """A message class that leaves the fields 1 and 2 unparsed. It fits all three outer levels."""
+    file = descriptor_pb2.FileDescriptorProto(name="outline.proto")
+    fields = file.message_type.add(name="Outline").field
+    for number, name in enumerate(("first", "second"), 1):
+        fields.add(name=name, number=number, type="TYPE_BYTES", label="LABEL_REPEATED")
+    return message_factory.GetMessages([file])["Outline"]
+
+
+_OUTLINE: Final = _outline()
+
+
+@dataclass(slots=True)
+class Converted:
+    """The documents of a request, the number of rejected records, and the first one's problem."""
+
+    documents: list[bytes] = field(default_factory=list)
+    size_bytes: int = 0
+    rejected: int = 0
+    problem: str = ""
+
+
+def converted(signal: Signal, data: bytes) -> Converted:
+    """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the request as a whole is unacceptable."""
+    _check(len(data), REQUEST_BYTES_MAX, "bytes")
+    result, attributes = Converted(), Attributes()
+    try:
+        scopes = list(_scopes(data, attributes))
+    except DecodeError as error:
+        raise invalid(f"the request is not a valid OTLP message: {error}") from None
+    for shared, records in scopes:
+        for record in records:
+            try:
+                text = _json(signal.document(_limited(record), attributes) | shared)
+                result.size_bytes += len(text)
+                # Protobuf's own limit on nesting keeps a short document within all limits.
+                if len(text) > LIMITS.document_fields_max:
+                    parsed(text)
+                result.documents.append(text)
+            except (DecodeError, AlderError, orjson.JSONEncodeError) as error:
+                result.rejected += 1
+                result.problem = result.problem or str(error)
+            _check(result.size_bytes, DOCUMENTS_BYTES_MAX, "bytes as documents")
+    return result
+
+
+def from_json(signal: Signal, text: bytes) -> bytes:
+    """Converts a request from OTLP's JSON encoding to its binary encoding."""
+    _check(text.count(b"{") + text.count(b"["), JSON_CONTAINERS_MAX, "objects and arrays")
+    try:
+        value = orjson.loads(text)
+        _recode_ids(value)
+        request = json_format.ParseDict(value, signal.request(), ignore_unknown_fields=True)
+    except (ValueError, TypeError, RecursionError, json_format.ParseError) as error:
+        raise invalid(f"the request is not valid OTLP JSON: {error}") from None
+    if value and not request.ByteSize() and any(value.values()):
+        expected = request.DESCRIPTOR.fields[0].json_name
+        raise invalid(f"the request lacks {expected}; send plain JSON to /v1/collections instead")
+    return request.SerializeToString()
+
+
+def _recode_ids(value: object) -> None:
+    """OTLP writes ids in hexadecimal, where protobuf's parser expects Base64."""
+    if not isinstance(value, dict):
+        raise ValueError("a message must be an object")
+    for name, member in value.items():
+        if name in _IDS and member:
+            value[name] = base64.b64encode(bytes.fromhex(member)).decode()
+        elif isinstance(member, list) and name.lower().endswith(
+            ("logs", "records", "spans", "links")
+        ):
+            for one in member:
+                _recode_ids(one)
+
+
+def _scopes(data: bytes, attributes: Attributes) -> Iterator[tuple[Object, Sequence[bytes]]]:
+    """Yields the fields that the records of a scope share, and those records."""
+    count = 0
+
+    def counted(parts: Sequence[bytes]) -> Sequence[bytes]:
+        nonlocal count
+        count += len(parts)
+        _check(count, RECORDS_MAX, "records, scopes and resources")
+        return parts
+
+    for outer in map(_OUTLINE.FromString, counted(_OUTLINE.FromString(data).first)):
+        resource = _written(attributes(Resource.FromString(_head(outer)).attributes))
+        for inner in map(_OUTLINE.FromString, counted(outer.second)):
+            one = InstrumentationScope.FromString(_head(inner))
+            scope = present(
+                name=one.name, version=one.version, attributes=attributes(one.attributes)
+            )
+            yield present(resource=resource, scope=_written(scope)), counted(inner.second)
+
+
+def _head(outline: Any) -> bytes:
+    """Protobuf merges the occurrences of a field that is not a list."""
+    _check(len(outline.first), RECORDS_MAX, "scopes and resources")
+    return _limited(b"".join(outline.first))
+
+
+def _written(fields: Object) -> orjson.Fragment | None:
+    return orjson.Fragment(_json(fields)) if fields else None
+
+
+def _json(fields: Object) -> bytes:
+    """Copies the text, because orjson's own keeps a buffer of at least 4 KiB."""
+    return b"%b" % orjson.dumps(fields)
+
+
+def _limited(data: bytes) -> bytes:
+    if len(data) > RECORD_BYTES_MAX:
+        raise over_limit(f"a record, scope or resource exceeds {RECORD_BYTES_MAX >> 20} MiB")
+    return data
+
+
+def _check(count: int, limit: int, what: str) -> None:
+    if count > limit:
+        raise over_limit(f"the request has more than {limit:,} {what}; export smaller batches")

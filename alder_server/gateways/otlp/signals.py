@@ -1,0 +1,116 @@
+"""The document that a log record or a span becomes."""
+
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from google.protobuf.message import Message
+from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
+from opentelemetry.proto.collector.trace.v1 import trace_service_pb2
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
+from opentelemetry.proto.trace.v1.trace_pb2 import Span
+
+from alder_server.gateways.intake.checks import Object
+from alder_server.gateways.otlp.attributes import Attributes, plain
+
+TIME_PATH: Final = "time_ns"
+_LEVELS: Final = dict(
+    enumerate(
+        (name for name in ("trace", "debug", "info", "warn", "error", "fatal") for _ in range(4)), 1
+    )
+)
+_KINDS: Final = dict(enumerate(("internal", "server", "client", "producer", "consumer"), 1))
+_STATUSES: Final = dict(enumerate(("unset", "ok", "error")))
+
+
+class Signal(NamedTuple):
+    """A kind of telemetry. ``rejected`` is the field of a response that counts rejected records."""
+
+    collection: str
+    grpc_path: str
+    request: type[Message]
+    response: type[Message]
+    rejected: str
+    document: Callable[[bytes, Attributes], Object]
+
+
+def present(**fields: Any) -> Object:
+    """Omits the fields with zero or empty values, which in OTLP mean "not set"."""
+    return {name: value for name, value in fields.items() if value}
+
+
+def _log(data: bytes, attributes: Attributes) -> Object:
+    record = LogRecord.FromString(data)
+    document = present(
+        time_ns=record.time_unix_nano or record.observed_time_unix_nano,
+        observed_time_ns=record.observed_time_unix_nano,
+        level=_LEVELS.get(record.severity_number) or record.severity_text.lower(),
+        severity_number=record.severity_number,
+        severity_text=record.severity_text,
+        event_name=record.event_name,
+        trace_id=record.trace_id.hex(),
+        span_id=record.span_id.hex(),
+        flags=record.flags,
+        attributes=attributes(record.attributes),
+        dropped_attributes_count=record.dropped_attributes_count,
+    )
+    if (body := plain(record.body)) is not None:
+        document["message" if type(body) is str else "body"] = body
+    return document
+
+
+def _span(data: bytes, attributes: Attributes) -> Object:
+    span = Span.FromString(data)
+    document = present(
+        time_ns=span.start_time_unix_nano,
+        name=span.name,
+        kind=_KINDS.get(span.kind),
+        status=_STATUSES.get(span.status.code),
+        status_message=span.status.message,
+        parent_span_id=span.parent_span_id.hex(),
+        **_link(span, attributes),
+        events=[_event(one, attributes) for one in span.events],
+        links=[_link(one, attributes) for one in span.links],
+        dropped_events_count=span.dropped_events_count,
+        dropped_links_count=span.dropped_links_count,
+    )
+    if span.end_time_unix_nano:
+        document["duration_ns"] = span.end_time_unix_nano - span.start_time_unix_nano
+    return document
+
+
+def _link(link: Span | Span.Link, attributes: Attributes) -> Object:
+    return present(
+        trace_id=link.trace_id.hex(),
+        span_id=link.span_id.hex(),
+        trace_state=link.trace_state,
+        flags=link.flags,
+        attributes=attributes(link.attributes),
+        dropped_attributes_count=link.dropped_attributes_count,
+    )
+
+
+def _event(event: Span.Event, attributes: Attributes) -> Object:
+    return present(
+        time_ns=event.time_unix_nano,
+        name=event.name,
+        attributes=attributes(event.attributes),
+        dropped_attributes_count=event.dropped_attributes_count,
+    )
+
+
+LOGS: Final = Signal(
+    "otel_logs",
+    "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+    logs_service_pb2.ExportLogsServiceRequest,
+    logs_service_pb2.ExportLogsServiceResponse,
+    "rejected_log_records",
+    _log,
+)
+TRACES: Final = Signal(
+    "otel_traces",
+    "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
+    trace_service_pb2.ExportTraceServiceRequest,
+    trace_service_pb2.ExportTraceServiceResponse,
+    "rejected_spans",
+    _span,
+)
