@@ -39,15 +39,11 @@ class _Packer:
 
     def pack(self, records: Sequence[Record]) -> _Messages:
         """Returns the messages, each with its number of documents."""
-        for number, record in enumerate(records, self._count + 1):
-            try:
-                if not isinstance(record, bytes):
-                    raise invalid(TOO_LARGE)
-                self.checks.check(record)
-            except AlderError as error:
-                self.quarantined += 1
-                if len(self.reasons) < REASONS_MAX:
-                    self.reasons.append(f"document {number}: {error.message}")
+        problems = self.checks.problems([one if type(one) is bytes else b"" for one in records])
+        self.quarantined += len(problems)
+        for at in list(problems)[: REASONS_MAX - len(self.reasons)]:
+            reason = problems[at] if type(records[at]) is bytes else TOO_LARGE
+            self.reasons.append(f"document {self._count + at + 1}: {reason}")
         self._count += len(records)
         return [(message(self._target, batch), len(batch.values)) for batch in batches(records)]
 

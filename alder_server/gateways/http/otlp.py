@@ -16,7 +16,8 @@ from alder_server.gateways.http.call import Call, Endpoint, media_type
 from alder_server.gateways.http.errors import JSON, OUTCOMES, error_headers, json_response
 from alder_server.gateways.intake.collections import check_may_append, for_shippers
 from alder_server.gateways.otlp.export import COLLECTION_HEADER, export
-from alder_server.gateways.otlp.requests import REQUEST_BYTES_MAX, from_json
+from alder_server.gateways.otlp.json_encoding import from_json
+from alder_server.gateways.otlp.requests import REQUEST_BYTES_MAX
 from alder_server.gateways.otlp.signals import LOGS, TRACES, Signal
 
 PROTOBUF: Final = "application/x-protobuf"

@@ -4,6 +4,8 @@ The prediction uses the default limits, and can't see into transformations and e
 """
 
 import json
+from collections.abc import Sequence
+from operator import itemgetter
 from typing import Any, Final
 
 import orjson
@@ -12,13 +14,17 @@ from alder.catalog import paths
 from alder.catalog.model import Collection
 from alder.common_errors import invalid
 from alder.contract.key_count import key_count
+from alder.errors import AlderError
 from tailer.decode.model import DecodeLimits
 
 LIMITS: Final = DecodeLimits()
 TOO_LARGE: Final = f"the document exceeds {LIMITS.document_size_bytes_max >> 20} MiB"
 _TOO_DEEP: Final = f"the document is nested deeper than {LIMITS.depth_max} levels"
-_SHORT_BYTES: Final = 2 * LIMITS.depth_max
-"""A document of this size can't exceed any limit."""
+_CHUNK: Final = 256
+_NARROW_BYTES: Final = 4 * LIMITS.document_fields_max
+"""A document of this size can't have too many fields."""
+_BRACES: Final = bytes.maketrans(b"[", b"{"), bytes(set(range(256)) - set(b"{[\0"))
+"""Makes ``translate`` leave only NULs, and a brace for each opening bracket."""
 _NAN_RULES_MIN: Final = 6
 Object = dict[str, Any]
 
@@ -28,13 +34,39 @@ class Checks:
 
     def __init__(self, collection: Collection) -> None:
         settings = collection.settings
-        self.is_converted: Final = bool(settings.transform_sql or settings.envelope)
-        wanted = () if self.is_converted else (collection.key_path, settings.version_path)
+        is_converted = bool(settings.transform_sql or settings.envelope)
+        wanted = () if is_converted else (collection.key_path, settings.version_path)
         self.required: Final = {path: paths.split(path) for path in wanted if path}
         self.allows_nan: Final = collection.rules >= _NAN_RULES_MIN
 
-    def check(self, text: bytes) -> None:
-        """Raises AlderError(INVALID_ARGUMENT) for a record that would go to quarantine."""
+    def problems(self, texts: Sequence[bytes]) -> dict[int, str]:
+        """The reason for each record that would go to quarantine, by its index."""
+        found = {}
+        for begin in range(0, len(texts), _CHUNK):
+            if not self._are_surely_valid(chunk := texts[begin : begin + _CHUNK]):
+                for at, text in enumerate(chunk, begin):
+                    try:
+                        self._check(text)
+                    except AlderError as error:
+                        found[at] = error.message
+        return found
+
+    def _are_surely_valid(self, texts: Sequence[bytes]) -> bool:
+        """Checks usual documents without a Python call for each."""
+        if max(map(len, texts)) > _NARROW_BYTES or _may_be_deep(b"\0".join(texts)):
+            return False
+        try:
+            for keys in self.required.values():
+                values = map(orjson.loads, texts)
+                for key in keys:
+                    values = map(itemgetter(key), values)
+                if None in values:
+                    return False
+            return bool(self.required) or set(map(type, map(orjson.loads, texts))) == {dict}
+        except (ValueError, KeyError, TypeError):
+            return False
+
+    def _check(self, text: bytes) -> None:
         document = parsed(text, self.allows_nan)
         for path, keys in self.required.items():
             if value_at(document, keys) is None:
@@ -52,14 +84,12 @@ def parsed(text: bytes, allows_nan: bool = True) -> Object:
         document = _parsed_slowly(text, allows_nan)
     if type(document) is not dict:
         raise invalid("not a JSON object")
-    # Counting characters is far cheaper than walking the document, and rules out nearly all.
-    if size_bytes > _SHORT_BYTES:
-        if text.count(b"{") + text.count(b"[") > LIMITS.depth_max:
-            _check_depth(document)
-        limit = LIMITS.document_fields_max
-        may_be_wide = size_bytes > limit and text.count(b":") > limit
-        if may_be_wide and key_count(document, distinct_paths=True) > limit:
-            raise invalid(f"the document has more than {limit:,} fields")
+    if _may_be_deep(text):
+        _check_depth(document)
+    limit = LIMITS.document_fields_max
+    may_be_wide = size_bytes > _NARROW_BYTES and text.count(b":") > limit
+    if may_be_wide and key_count(document, distinct_paths=True) > limit:
+        raise invalid(f"the document has more than {limit:,} fields")
     return document
 
 
@@ -91,6 +121,11 @@ def _parsed_slowly(text: bytes, allows_nan: bool) -> Any:
 def _integer(text: str) -> float:
     """Python refuses to convert integers with thousands of digits."""
     return int(text) if len(text) < 100 else float(text)
+
+
+def _may_be_deep(texts: bytes) -> bool:
+    """Counts the brackets of documents separated by NULs, which is far cheaper than a walk."""
+    return b"{" * (LIMITS.depth_max + 1) in texts.translate(*_BRACES)
 
 
 def _check_depth(document: Object) -> None:

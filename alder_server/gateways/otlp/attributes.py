@@ -1,7 +1,7 @@
 """Converts OTLP's lists of keys and values to plain JSON objects."""
 
 import base64
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Any, Final
 
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
@@ -33,8 +33,12 @@ class Attributes:
     def __init__(self) -> None:
         self._paths: dict[tuple[str, ...], list[tuple[list[str], str]]] = {}
 
-    def __call__(self, pairs: Iterable[KeyValue]) -> dict[str, Any]:
-        flat = {one.key: plain(one.value) for one in pairs}
+    def __call__(self, pairs: Sequence[KeyValue]) -> dict[str, Any]:
+        # This is the hottest loop. Protobuf's lists are sliced faster than they are iterated.
+        flat = {
+            one.key: (sent := one.value).string_value or sent.int_value or plain(sent)
+            for one in pairs[:]
+        }
         keys = tuple(flat)
         if (paths := self._paths.get(keys)) is None:
             paths = self._paths[keys] = [_path(key, flat) for key in keys]

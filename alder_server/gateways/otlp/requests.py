@@ -4,13 +4,12 @@ A request has resources, which have scopes, which have records. Each record is p
 So a malformed record costs no other, and records are counted before they take memory.
 """
 
-import base64
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import orjson
-from google.protobuf import descriptor_pb2, json_format, message_factory
+from google.protobuf import descriptor_pb2, message_factory
 from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1.common_pb2 import InstrumentationScope
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
@@ -26,11 +25,9 @@ REQUEST_BYTES_MAX: Final = 20 << 20
 RECORD_BYTES_MAX: Final = 4 << 20
 DOCUMENTS_BYTES_MAX: Final = 100 << 20
 """Every document repeats its resource, so the documents can be far larger than the request."""
-JSON_CONTAINERS_MAX: Final = 1_000_000
-_IDS: Final = ("traceId", "spanId", "parentSpanId", "trace_id", "span_id", "parent_span_id")
 
 
-def _outline() -> Any:
+def _outline_class() -> Any:
     """A message class that leaves the fields 1 and 2 unparsed. It fits all three outer levels."""
     file = descriptor_pb2.FileDescriptorProto(name="outline.proto")
     fields = file.message_type.add(name="Outline").field
@@ -39,7 +36,7 @@ def _outline() -> Any:
     return message_factory.GetMessages([file])["Outline"]
 
 
-_OUTLINE: Final = _outline()
+_outline: Final = _outline_class().FromString
 
 
 @dataclass(slots=True)
@@ -54,7 +51,7 @@ class Converted:
 
 def converted(signal: Signal, data: bytes) -> Converted:
     """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the request as a whole is unacceptable."""
-    _check(len(data), REQUEST_BYTES_MAX, "bytes")
+    check_limit(len(data), REQUEST_BYTES_MAX, "bytes")
     result, attributes = Converted(), Attributes()
     try:
         scopes = list(_scopes(data, attributes))
@@ -72,37 +69,8 @@ def converted(signal: Signal, data: bytes) -> Converted:
             except (DecodeError, AlderError, orjson.JSONEncodeError) as error:
                 result.rejected += 1
                 result.problem = result.problem or str(error)
-            _check(result.size_bytes, DOCUMENTS_BYTES_MAX, "bytes as documents")
+            check_limit(result.size_bytes, DOCUMENTS_BYTES_MAX, "bytes as documents")
     return result
-
-
-def from_json(signal: Signal, text: bytes) -> bytes:
-    """Converts a request from OTLP's JSON encoding to its binary encoding."""
-    _check(text.count(b"{") + text.count(b"["), JSON_CONTAINERS_MAX, "objects and arrays")
-    try:
-        value = orjson.loads(text)
-        _recode_ids(value)
-        request = json_format.ParseDict(value, signal.request(), ignore_unknown_fields=True)
-    except (ValueError, TypeError, RecursionError, json_format.ParseError) as error:
-        raise invalid(f"the request is not valid OTLP JSON: {error}") from None
-    if value and not request.ByteSize() and any(value.values()):
-        expected = request.DESCRIPTOR.fields[0].json_name
-        raise invalid(f"the request lacks {expected}; send plain JSON to /v1/collections instead")
-    return request.SerializeToString()
-
-
-def _recode_ids(value: object) -> None:
-    """OTLP writes ids in hexadecimal, where protobuf's parser expects Base64."""
-    if not isinstance(value, dict):
-        raise ValueError("a message must be an object")
-    for name, member in value.items():
-        if name in _IDS and member:
-            value[name] = base64.b64encode(bytes.fromhex(member)).decode()
-        elif isinstance(member, list) and name.lower().endswith(
-            ("logs", "records", "spans", "links")
-        ):
-            for one in member:
-                _recode_ids(one)
 
 
 def _scopes(data: bytes, attributes: Attributes) -> Iterator[tuple[Object, Sequence[bytes]]]:
@@ -112,12 +80,12 @@ def _scopes(data: bytes, attributes: Attributes) -> Iterator[tuple[Object, Seque
     def counted(parts: Sequence[bytes]) -> Sequence[bytes]:
         nonlocal count
         count += len(parts)
-        _check(count, RECORDS_MAX, "records, scopes and resources")
+        check_limit(count, RECORDS_MAX, "records, scopes and resources")
         return parts
 
-    for outer in map(_OUTLINE.FromString, counted(_OUTLINE.FromString(data).first)):
+    for outer in map(_outline, counted(_outline(data).first)):
         resource = _written(attributes(Resource.FromString(_head(outer)).attributes))
-        for inner in map(_OUTLINE.FromString, counted(outer.second)):
+        for inner in map(_outline, counted(outer.second)):
             one = InstrumentationScope.FromString(_head(inner))
             scope = present(
                 name=one.name, version=one.version, attributes=attributes(one.attributes)
@@ -127,7 +95,7 @@ def _scopes(data: bytes, attributes: Attributes) -> Iterator[tuple[Object, Seque
 
 def _head(outline: Any) -> bytes:
     """Protobuf merges the occurrences of a field that is not a list."""
-    _check(len(outline.first), RECORDS_MAX, "scopes and resources")
+    check_limit(len(outline.first), RECORDS_MAX, "scopes and resources")
     return _limited(b"".join(outline.first))
 
 
@@ -146,6 +114,7 @@ def _limited(data: bytes) -> bytes:
     return data
 
 
-def _check(count: int, limit: int, what: str) -> None:
+def check_limit(count: int, limit: int, what: str) -> None:
+    """Raises AlderError(LIMIT) if a request has too many of ``what``."""
     if count > limit:
         raise over_limit(f"the request has more than {limit:,} {what}; export smaller batches")

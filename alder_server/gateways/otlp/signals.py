@@ -68,8 +68,8 @@ def _span(data: bytes, attributes: Attributes) -> Object:
         status_message=span.status.message,
         parent_span_id=span.parent_span_id.hex(),
         **_link(span, attributes),
-        events=[_event(one, attributes) for one in span.events],
-        links=[_link(one, attributes) for one in span.links],
+        events=[_event(one, attributes) for one in span.events[:]],
+        links=[_link(one, attributes) for one in span.links[:]],
         dropped_events_count=span.dropped_events_count,
         dropped_links_count=span.dropped_links_count,
     )

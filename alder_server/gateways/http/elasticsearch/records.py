@@ -1,8 +1,10 @@
 """Converts actions to the log records that have the same effect on a collection."""
 
 import json
+import re
 import secrets
 from collections.abc import Sequence
+from itertools import compress
 from typing import Any, Final
 
 import orjson
@@ -42,6 +44,8 @@ class Records:
         self._collection = collection
         self._checks = Checks(collection)
         self._key = self._checks.required.get(collection.key_path, [])
+        names = (re.escape(orjson.dumps(one)) for one in (*self._key[:1], patch_modes.MEMBER))
+        self._may_have_names = re.compile(b"|".join(names)).search
         self.values: list[bytes] = []
         self.keys: list[str | None] = []
         self.items: list[int] = []
@@ -50,24 +54,31 @@ class Records:
         self, items: Sequence[int], actions: list[Action], sources: Sequence[bytes]
     ) -> dict[int, AlderError]:
         """Converts these items, and returns the errors. Generated ids are put into ``actions``."""
-        errors = {}
+        errors: dict[int, AlderError] = {}
+        owners, values = [], []
+        generates_ids = self._key == ["_id"]
         for item in items:
-            action, values = actions[item], [sources[item]]
-            if action.id is None and self._collection.key_path == ID_PATH and self._key:
+            action = actions[item]
+            if action.id is None and generates_ids:
                 action = actions[item] = action._replace(id=secrets.token_urlsafe(15))
             try:
-                if self._key or action.id is not None:
-                    values = self._keyed(action, values[0])
-                else:
-                    self._checks.check(values[0])
+                is_keyed = self._key or action.id is not None
+                for value in self._keyed(action, sources[item]) if is_keyed else (sources[item],):
+                    owners.append(item)
+                    values.append(value)
             except AlderError as error:
                 # The original's traceback would keep the parsed document in memory.
                 errors[item] = AlderError(error.reason, error.message)
-                continue
-            for value in values:
-                self.values.append(value)
-                self.keys.append(None if value else str(action.id))
-                self.items.append(item)
+        documents = [at for at, item in enumerate(owners) if actions[item].kind != "delete"]
+        for at, problem in self._checks.problems([values[at] for at in documents]).items():
+            errors[owners[documents[at]]] = invalid(problem)
+        is_kept = [item not in errors for item in owners]
+        self.items, self.values = list(compress(owners, is_kept)), list(compress(values, is_kept))
+        if len(documents) < len(owners):
+            self.keys = [
+                str(actions[one].id) if actions[one].kind == "delete" else None
+                for one in self.items
+            ]
         return errors
 
     def _keyed(self, action: Action, source: bytes) -> list[bytes]:
@@ -95,21 +106,22 @@ class Records:
 
     def _record(self, mode: str, id_: str | int | None, source: bytes) -> bytes:
         """Puts the mode and the key in front of the members, whose text stays as it is."""
-        document, head = parsed(source), mode.encode()
+        head = mode.encode()
+        # Most documents have neither, and need not be parsed here. An escape could hide a name.
+        is_plain = source[:2] == b'{"' and not (b"\\" in source or self._may_have_names(source))
+        document = {} if is_plain else parsed(source)
         if patch_modes.MEMBER in document and self._collection.settings.merge:
             raise invalid(f"the field {patch_modes.MEMBER} is reserved; rename it")
         if id_ is not None and self._key[0] not in document:
             member: Any = id_
             for key in reversed(self._key):
                 member = {key: member}
-            head += orjson.dumps(member)[1:-1] + (b"," if document else b"")
+            head += orjson.dumps(member)[1:-1] + (b"," if is_plain or document else b"")
         elif id_ is not None:
             own = value_at(document, self._key)
             if type(own) not in (str, int) or str(own) != str(id_):
                 raise invalid(f"the document's key, {self._collection.key_path}, must equal _id")
-        record = head + source[1:]
-        self._checks.check(record)
-        return record
+        return head + source[1:]
 
 
 def _patches(source: bytes) -> list[tuple[str, bytes]]:

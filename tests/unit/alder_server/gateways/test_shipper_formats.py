@@ -15,8 +15,10 @@ from alder.catalog.model import RULES_NEWEST, Collection
 from alder.errors import AlderError
 from alder_server.gateways.http.elasticsearch.actions import Action, split
 from alder_server.gateways.http.elasticsearch.records import ID_PATH, Records
+from alder_server.gateways.intake.checks import Checks
 from alder_server.gateways.otlp import requests
-from alder_server.gateways.otlp.requests import converted, from_json
+from alder_server.gateways.otlp.json_encoding import from_json
+from alder_server.gateways.otlp.requests import converted
 from alder_server.gateways.otlp.signals import LOGS, TRACES
 from leaf.rows.merge_patches import KeyDocument
 
@@ -61,6 +63,25 @@ def test_bulk_keeps_the_digits_of_numbers(body) -> None:
         b'{"$patch":"update","_id":"a","n":123456789012345678901234567890}',
         b'{"$patch":"create","_id":"a"}',
     ]
+
+
+@pytest.mark.parametrize(
+    "source", [b'{"_id":"b"}', b'{"\\u005fid":"b"}', b'{"$patch":1}', b'{"a"', b""]
+)
+def test_a_document_cannot_override_its_action(source) -> None:
+    assert records_of(b'{"index":{"_id":"a"}}\n%b\n' % source) == []
+
+
+@pytest.mark.parametrize(
+    ("key", "text"),
+    [
+        *(("", one) for one in (b"[]", b"{", b'{"a":%b}' % (b"[" * 100 + b"]" * 100))),
+        *(("a.b", one) for one in (b"[]", b"{}", b'{"a":"b"}', b'{"a":{"b":null}}')),
+    ],
+)
+def test_one_bad_document_among_many_is_found(key, text) -> None:
+    good = [b'{"a":{"b":0}}'] * 300
+    assert list(Checks(Collection("t", 1, key)).problems([*good, text, *good])) == [300]
 
 
 def test_earlier_rules_have_no_patch_modes() -> None:
