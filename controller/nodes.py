@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from alder.catalog.model import PROTOCOL_DELETIONS, Node, Snapshot
+from alder.catalog.model import PROTOCOL_CONNECTORS, PROTOCOL_DELETIONS, Node, Snapshot
 from alder.common_errors import conflict, invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
@@ -30,6 +30,12 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
         raise unsupported(
             f"{node.node_id} runs a release without DELETE; upgrade it, because this cluster has "
             "deleted rows"
+        )
+    kinds = (source.kind for one in snapshot.collections.values() for source in one.sources)
+    if node.live and node.protocol < PROTOCOL_CONNECTORS and any(k.is_connector for k in kinds):
+        raise unsupported(
+            f"{node.node_id} runs a release that can't follow PostgreSQL or growing files; upgrade "
+            "it, because this cluster has such a source"
         )
     known = snapshot.nodes.get(node.node_id)
     if known is None:

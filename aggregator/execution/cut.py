@@ -14,6 +14,7 @@ from functools import partial, reduce
 from typing import Final
 
 from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
+from aggregator.execution.database_cut import database_cut
 from aggregator.execution.model import AggregatorSettings, Cut, Run, left_s, since_us
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
 from aggregator.gather import decisions
@@ -87,6 +88,9 @@ class CutSelector:
         excluded, so that the next attempt uses other replicas.
         """
         as_of_cuts = await self._as_of_cuts(run, collections)
+        if run.request.min_lsn:
+            current = {name: one for name, one in collections.items() if name not in as_of_cuts}
+            as_of_cuts |= await self._database_cuts(run, current)
         unique = {entry.collection_id: entry for entry in collections.values()}
         wanted = _min_positions(run.request, collections, as_of_cuts)
         await self.scatter.surveyor.refresh(unique.values())
@@ -152,6 +156,23 @@ class CutSelector:
 
         found = await gather([cut_of(name, one) for name, one in collections.items()])
         return {name: one for name, one in zip(collections, found, strict=True) if one is not None}
+
+    async def _database_cuts(
+        self, run: Run, collections: Mapping[str, Collection]
+    ) -> dict[str, AsOfCut]:
+        """The cut of each collection to which the request's ``min_lsn`` applies."""
+        found = await database_cut(
+            run.request.min_lsn,
+            collections.values(),
+            _min_positions(run.request, collections, {}),
+            self.lag_sources,
+            time.monotonic() + left_s(run, self.settings.margin_s) - self.settings.margin_s,
+        )
+        return {
+            name: AsOfCut(found[one.collection_id])
+            for name, one in collections.items()
+            if one.collection_id in found
+        }
 
     async def _state(self, run: Run, route: Route, wanted: PositionVector) -> tuple[Route, State]:
         left = left_s(run, self.settings.margin_s)

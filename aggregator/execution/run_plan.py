@@ -279,4 +279,6 @@ def _reads_stored(run: Run, read: Read) -> bool:
 def _reads_latest(run: Run, read: Read) -> bool:
     """True if a table is read with the consistency `latest`, so shards return their newest rows."""
     pinned = run.request.as_of or TableName.decode(read.collection).as_of is not None
-    return run.request.consistency == query_pb2.CONSISTENCY_LATEST and not pinned
+    return run.request.consistency == query_pb2.CONSISTENCY_LATEST and not (
+        pinned or run.request.min_lsn
+    )

@@ -6,7 +6,7 @@ the local clock and the log's timestamps, so clock skew affects it.
 
 For Kafka topics, tailers report the lag (:mod:`alder.contract.lag`), and look up the topics' end
 offsets on request. If no tailer reports on a partition, the lag is unknown, and no policy that
-limits the lag is met. Files have no lag.
+limits the lag is met. Files have no lag. The lag of a connector adds to that of the log.
 """
 
 import asyncio
@@ -23,6 +23,7 @@ from alder.common_errors import unavailable
 from alder.contract.arrow_ipc import from_bytes
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.contract.lag import lag_us
+from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError
 from alder.v1 import log_pb2, tailer_pb2
 
@@ -63,14 +64,10 @@ async def leave_out_stale(
     are then marked as excluded in ``coverage``. Raises AlderError if the log does not respond.
     """
     bound_us = coverage.policy.staleness_us_max or 0
-    of_log, of_topics = await asyncio.gather(
-        log_lags_us(lag_sources.log, collection, positions, now_us, timeout_s),
-        _topic_lags(lag_sources, collection, positions, now_us, timeout_s),
-    )
+    lags = await _lags(lag_sources, collection, positions, now_us, timeout_s)
     leaves = {one.shard: leaf_of(one.leaf) for one in collection.shards}
     allowed = []
-    for shard, behind_us in of_log.items():
-        lag = max(Lag(behind_us), of_topics[shard], key=lambda one: one.us)
+    for shard, lag in lags.items():
         if lag.us > bound_us:
             missing = Missing(shard, leaves[shard], str(lag))
             coverage.leave_out(collection.collection_id, missing)
@@ -87,11 +84,7 @@ async def cut_lag_us(
     timeout_s: float,
 ) -> float:
     """The lag of a cut in microseconds; infinite if unknown. Raises AlderError if the log fails."""
-    of_log, of_topics = await asyncio.gather(
-        log_lags_us(lag_sources.log, collection, {0: cut}, now_us, timeout_s),
-        _topic_lags(lag_sources, collection, {0: cut}, now_us, timeout_s),
-    )
-    return max(of_log[0], of_topics[0].us)
+    return (await _lags(lag_sources, collection, {0: cut}, now_us, timeout_s))[0].us
 
 
 async def log_lags_us(
@@ -137,27 +130,34 @@ async def log_lags_us(
     }
 
 
-async def _topic_lags(
+async def _lags(
     lag_sources: LagSources,
     collection: Collection,
     positions: Mapping[int, PositionVector],
     now_us: int,
     timeout_s: float,
 ) -> dict[int, Lag]:
-    """The largest lag of each shard over the collection's Kafka topics."""
+    """The largest lag of each shard over all of the collection's sources."""
     # A topic pattern counts as a topic until a matching topic is found.
     patterns = {source.found_by for source in collection.sources}
-    topics = [
-        one
-        for one in collection.sources
-        if one.kind.is_external_stream and one.name not in patterns
-    ]
-    if not topics:
-        return dict.fromkeys(positions, Lag())
-    reports = await _reports(lag_sources, collection, timeout_s)
+    sources = [one for one in collection.sources if one.name not in patterns]
+    topics = [one for one in sources if one.kind.is_external_stream]
+    connectors = [one.name for one in sources if one.kind.is_connector]
+    asking_log = log_lags_us(lag_sources.log, collection, positions, now_us, timeout_s)
+    if not (topics or connectors):
+        return {shard: Lag(behind_us) for shard, behind_us in (await asking_log).items()}
+    of_log, reports = await asyncio.gather(asking_log, _reports(lag_sources, collection, timeout_s))
+
+    def connector_lag_us(name: str) -> float:
+        own = reports.get((name, WHOLE_SOURCE), ())
+        known = (one.connector_lag_us for one in own if one.HasField("connector_lag_us"))
+        return min(known, default=math.inf)
+
     return {
         shard: max(
-            (_topic_lag(source, vector, reports, now_us) for source in topics),
+            Lag(of_log[shard]),
+            *(_topic_lag(source, vector, reports, now_us) for source in topics),
+            *(Lag(of_log[shard] + connector_lag_us(name), name) for name in connectors),
             key=lambda one: one.us,
         )
         for shard, vector in positions.items()
@@ -183,6 +183,8 @@ def _topic_lag(
 
 def lag_of(position: int, report: tailer_pb2.PartitionProgress, now_us: int) -> int | None:
     """The lag at a position in microseconds, from the report of a tailer; None if unknown."""
+    if report.HasField("connector_lag_us"):
+        return report.connector_lag_us
     waiting_us = report.waiting_log_time_us if position >= report.next_offset else 0
     return lag_us(position, report.ends, waiting_us, now_us)
 

@@ -124,7 +124,9 @@ class Subqueries:
     async def _statistics(self, run: Run, wanted: MissingStatistics, at: Cut) -> Statistics:
         """Fetches the text statistics that `score` needs."""
         request = query_pb2.ExecuteRequest(
-            consistency=run.request.consistency, as_of=run.request.as_of
+            consistency=run.request.consistency,
+            as_of=run.request.as_of,
+            min_lsn=run.request.min_lsn,
         )
         copy_switches(run.request, request)
 

@@ -29,10 +29,12 @@ LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
 RULES_NEWEST: Final = 6
 """The rules version that new collections get; see :attr:`Collection.rules`."""
-PROTOCOL: Final = 2
+PROTOCOL: Final = 3
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
 PROTOCOL_DELETIONS: Final = 2
 """The first version of that protocol with deletion and erasure records."""
+PROTOCOL_CONNECTORS: Final = 3
+"""The first version of that protocol with sources that append to the log."""
 HISTORY_SHARE: Final = 8
 """If ``history`` is not set, it is 1/N of the retention period."""
 _DEBEZIUM_DELETED: Final = "__deleted"

@@ -55,12 +55,13 @@ class SourceKind:
         return self.is_stream and self.is_external
 
 
-def _is_file(url: str) -> bool:
+def is_file_url(url: str) -> bool:
+    """True if the URL names files, on disk or in S3."""
     return url.startswith(("file://", "s3://"))
 
 
 def _is_followed(url: str) -> bool:
-    return _is_file(url) and FileUrl.parse(url).options.get("follow") == "true"
+    return is_file_url(url) and FileUrl.parse(url).options.get("follow") == "true"
 
 
 def _check_files(url: str) -> None:
@@ -79,7 +80,7 @@ def _check_followed(url: str) -> None:
 KINDS: Final = (
     SourceKind("log", "log", lambda url: url == "log", is_stream=True),
     SourceKind("followed", "file", _is_followed, _check_followed, is_connector=True),
-    SourceKind("files", "file", _is_file, _check_files, is_external=True),
+    SourceKind("files", "file", is_file_url, _check_files, is_external=True),
     SourceKind(
         "kafka",
         "kafka",

@@ -25,10 +25,15 @@ class Row:
     lags: list[PartitionLag] = field(default_factory=list)
     states: set[State] = field(default_factory=set)
     skipped: int = 0
+    is_connector: bool = False
+    backlog_bytes: int | None = None
+    activity: str = ""
 
     @property
     def has_known_end(self) -> bool:
         """True if the source's end offsets are known, so that its lag in records is accurate."""
+        if self.is_connector:
+            return any(one.lag_s is not None for one in self.lags) and State.READING in self.states
         if self.is_topic and State.STALLED in self.states:
             return False
         return bool(self.lags) and all(one.end_offset is not None for one in self.lags)
@@ -61,14 +66,17 @@ def source_rows(state: ClusterStatus, by_partition: bool) -> Mapping[str, list[R
             for number, skipped in current.items():
                 found = row(name, source.name, number)
                 found.is_topic = source.kind.is_external_stream
+                found.is_connector = source.kind.is_connector
                 found.skipped += skipped
                 found.states.update([State.PAUSED] * source.paused)
     for lag in state.lags:
         key = (lag.collection, lag.source, lag.partition)
-        if lag.partition != WHOLE_SOURCE and key not in replaced:
+        if (lag.partition != WHOLE_SOURCE or lag.lag_s is not None) and key not in replaced:
             row(*key).lags.append(lag)
     for one in state.progress():
-        row(one.collection, one.source, one.partition).states.add(one.state)
+        found = row(one.collection, one.source, one.partition)
+        found.states.add(one.state)
+        found.backlog_bytes, found.activity = one.backlog_bytes, one.activity
     by_collection = defaultdict(list)
     for key in sorted(rows):
         by_collection[key[0]].append(rows[key])
@@ -117,8 +125,11 @@ def _cells(row: Row, by_partition: bool) -> tuple[object, ...]:
     number: object = UNKNOWN
     if row.lags:
         number = row.lags[0].partition if by_partition else len(row.lags)
-    words = [*sorted(row.states - {State.READING})]
+    words = [*sorted(row.states - {State.READING}), *filter(None, [row.activity])]
     state = ", ".join([*words, f"{row.skipped:,} skipped"] if row.skipped else words)
+    if row.is_connector:
+        backlog = UNKNOWN if row.backlog_bytes is None else f"{row.backlog_bytes / 1e6:,.1f} MB"
+        return row.source, "", backlog, _lag(row.lags), "", state
     return row.source, number, behind([row]), _lag(row.lags), _newest(row.lags), state
 
 

@@ -142,6 +142,7 @@ class Connection(QuarantineCalls):
         consistency: str | None = None,
         plan_class: str | None = None,
         policy: str | None = None,
+        min_lsn: str | None = None,
     ) -> Cursor:
         """Runs one statement in a new cursor; see :meth:`Cursor.execute`."""
         return self.cursor().execute(
@@ -153,6 +154,7 @@ class Connection(QuarantineCalls):
             consistency=consistency,
             plan_class=plan_class,
             policy=policy,
+            min_lsn=min_lsn,
         )
 
     def run(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> ResultStream:
@@ -326,6 +328,7 @@ class Connection(QuarantineCalls):
         seeks: Iterable[catalog_pb2.PartitionSeek] = (),
         epoch: int = 0,
         add_urls: Iterable[str] = (),
+        keep_slots: bool = False,
         remove_sources: Sequence[str] = (),
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
@@ -334,7 +337,8 @@ class Connection(QuarantineCalls):
         ``sources`` holds the names of the sources to change; an empty list means all sources.
         ``paused`` is True to pause, False to resume, or None to do neither. ``add_urls`` lists new
         sources to read. ``remove_sources`` names sources in which no file or partition was found
-        yet; :meth:`rebuild` removes the others.
+        yet; :meth:`rebuild` removes the others. With ``keep_slots``, a PostgreSQL source is removed
+        without dropping its replication slot.
 
         ``seeks`` moves the read positions of a single paused source. A seek also needs the argument
         ``epoch``. Pass the collection's epoch from the time when the shards reported their current
@@ -347,6 +351,7 @@ class Connection(QuarantineCalls):
             seeks=seeks,
             epoch=epoch,
             add_urls=add_urls,
+            keep_slots=keep_slots,
             remove_sources=remove_sources,
         )
         response = self._open_channel().unary("Catalog.change_sources", request, timeout_s)

@@ -23,7 +23,7 @@ from alder.client.errors import (
     invalid_argument,
 )
 from alder.client.results import ResultInfo, ResultStream
-from alder.client.settings import Change, Settings, leading, plan_class_of, policy_of
+from alder.client.settings import Change, Settings, leading, lsn_of, plan_class_of, policy_of
 from alder.client.token import Token
 from alder.client.token import merged as merged_token
 from alder.client.values import Row
@@ -81,6 +81,7 @@ class Cursor:
         consistency: str | None = None,
         plan_class: str | None = None,
         policy: str | None = None,
+        min_lsn: str | None = None,
     ) -> "Cursor":
         """Runs one statement and returns this cursor, from which the rows can be fetched.
 
@@ -92,6 +93,9 @@ class Cursor:
 
         ``min_positions``: one or more position tokens, for example from ``append``. The server
         waits until the result can include all records that the tokens cover.
+
+        ``min_lsn``: a result of PostgreSQL's ``pg_current_wal_lsn()``. In collections that follow
+        its tables, the query sees every commit up to there, and only whole transactions.
 
         ``as_of``: a position token, or its text. The query reads the data as it was at the token's
         positions. An ``AS OF`` in the statement takes precedence. To read the next page of a result
@@ -119,7 +123,7 @@ class Cursor:
             raise invalid_argument(f"consistency must be 'cut' or 'latest', not {consistency!r}")
         script = leading(_sendable(sql))
         settings = script.changed(self.connection.settings)
-        request = request_of(settings, params, consistency, plan_class, as_of, policy)
+        request = request_of(settings, params, consistency, plan_class, as_of, policy, min_lsn)
         request.sql = script.rest
         request.min_positions.extend(merged_token(min_positions).to_proto())
         deadline_s = settings.timeout_s if timeout_s is None else timeout_s
@@ -311,6 +315,7 @@ def request_of(
     plan_class: str | None = None,
     as_of: Token | str | None = None,
     policy: str | None = None,
+    min_lsn: str | None = None,
 ) -> query_pb2.ExecuteRequest:
     """Builds the request for a query. Explicit arguments override ``settings``."""
     planned = plan_class_of(plan_class) if plan_class else settings.plan_class
@@ -319,6 +324,7 @@ def request_of(
         as_of=_moment(settings.as_of if as_of is None else as_of).to_proto(),
         consistency=_CONSISTENCIES[consistency or settings.consistency],
         plan_class="" if planned == "auto" else plan_classes.CODES.get(planned, planned),
+        min_lsn=lsn_of(settings.min_lsn if min_lsn is None else min_lsn),
         no_memoised_partials=not settings.memoise_partials,
         no_code_kernels=not settings.code_kernels,
         no_direct_lookup=not settings.direct_lookup,

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder.catalog.policy import Policy
+from alder.catalog.postgres_url import lsn_text, parse_lsn
 from alder.client.errors import ProgrammingError, as_client_error, invalid_argument
 from alder.client.token import Token as Positions
 from alder.contract import plan_classes
@@ -32,7 +33,8 @@ class Settings:
     selects the limit given to ``connect``. ``as_of`` is the text of a position token: queries
     without an ``AS OF`` clause read the data as it was at those positions, or the newest data if
     the text is empty. ``policy`` says whether shards may be missing from a result. ``timezone``
-    is the name of a time zone; the server checks it with each query.
+    is the name of a time zone; the server checks it with each query. ``min_lsn`` is described at
+    :meth:`alder.Cursor.execute`.
 
     The other settings are for tests and comparisons; they change only how a result is computed.
     ``plan_class`` chooses what the leaves send: partial aggregates (``partials`` or ``a``),
@@ -56,6 +58,7 @@ class Settings:
     as_of: str = ""
     policy: Policy = field(default_factory=Policy)
     timezone: str = "UTC"
+    min_lsn: str = ""
 
 
 DEFAULTS: Final = Settings()
@@ -161,6 +164,14 @@ def policy_of(text: str) -> Policy:
         raise as_client_error(error) from error
 
 
+def lsn_of(text: str) -> int:
+    """Parses an LSN of PostgreSQL; 0 if the text is empty. Raises ProgrammingError if invalid."""
+    try:
+        return parse_lsn(str(text)) if text else 0
+    except AlderError as error:
+        raise as_client_error(error) from error
+
+
 def _one_of(name: str, text: str, allowed: Sequence[str]) -> str:
     if text.lower() not in allowed:
         raise _wrong(name, text, " or ".join(map(repr, allowed)))
@@ -211,6 +222,7 @@ _PARSERS: Final[Mapping[str, Callable[[str, str], Any]]] = {
     "join_strategy": partial(_one_of, allowed=JOIN_STRATEGIES),
     "timeout_s": _seconds,
     "as_of": lambda _, text: str(Positions.from_text(text)) if text else "",
+    "min_lsn": lambda _, text: lsn_text(lsn_of(text)) if text else "",
     "policy": lambda _, text: policy_of(text),
     "timezone": lambda _, text: "UTC" if text.upper() == "LOCAL" else text,
 }

@@ -20,3 +20,8 @@ def connector_owner(key: ConnectorId, tailers: Sequence[str]) -> str:
     if found := owner("/".join(key), tailers):
         return found
     raise unavailable(f"no tailer is running, so the source {key[1]} is not read; start a tailer")
+
+
+def slot_name(collection: Collection, source: str) -> str:
+    """The name of a source's replication slot and publication, unique among all installations."""
+    return "_".join(("alder", *connector_id(collection, source))).replace("-", "")

@@ -24,6 +24,7 @@ BEFORE: Final = '{"before":'
 UPDATE: Final = '{"update":'
 
 _TEXT: Final = "__debezium_unavailable_value"
+PLACEHOLDER_JSON: Final = f'"{_TEXT}"'
 _BYTES: Final = _TEXT.encode()
 _BASE64: Final = base64.b64encode(_BYTES).decode()
 _UUID: Final = "b68a35a7-17ad-35b3-af2a-ae46edb4545a"

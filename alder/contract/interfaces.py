@@ -65,6 +65,11 @@ class DocumentColumns(Protocol):
         ...
 
     @property
+    def typed_changes(self) -> bool:
+        """True if change events keep the types that their log records declare."""
+        ...
+
+    @property
     def exact_changes(self) -> bool:
         """See :attr:`alder.catalog.model.Collection.exact_changes`."""
         ...

@@ -303,6 +303,9 @@ def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]
     held = gauge(
         "alder_tailer_held_bytes", "Bytes of rows that are waiting to be pushed or acknowledged."
     )
+    backlog = gauge(
+        "alder_tailer_backlog_bytes", "Bytes that PostgreSQL or followed files must keep for Alder."
+    )
     records = counter(
         "alder_tailer_records", "Records read since the tailer took over the partition."
     )
@@ -322,6 +325,8 @@ def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]
             lag.add_metric(labels, max(ages_us) / US_PER_S)
         if newest_us := max(one.applied_log_time_us for one in group):
             applied.add_metric(labels, newest_us / US_PER_S)
+        if group[0].HasField("backlog_bytes"):
+            backlog.add_metric(labels, group[0].backlog_bytes)
         states = set(map(state_of, group))
         stalled.add_metric(labels, float(State.STALLED in states))
         for name in states:
@@ -329,9 +334,11 @@ def families(partitions: Iterable[tailer_pb2.PartitionProgress]) -> list[Metric]
         held.add_metric(labels, sum(one.held_bytes for one in group))
         records.add_metric(labels, sum(one.records for one in group))
         quarantined.add_metric(labels, sum(one.quarantined for one in group))
-    return [behind, lag, applied, stalled, state, held, records, quarantined]
+    return [behind, lag, applied, stalled, state, held, backlog, records, quarantined]
 
 
 def _lag_us(progress: tailer_pb2.PartitionProgress) -> int | None:
+    if progress.HasField("connector_lag_us"):
+        return progress.connector_lag_us
     reached = (end.age_us for end in progress.ends if end.end_offset <= progress.next_offset)
     return min(reached, default=None)

@@ -7,7 +7,7 @@ from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, Lo
 from alder.common_errors import over_limit
 from alder.v1 import catalog_pb2, log_pb2
 from controller.changes import CatalogState, Change, PutCollection
-from controller.collections import requests
+from controller.collections import connectors, requests
 from controller.nodes import check_upgraded
 from controller.placement.new_shards import open_leaves, place_shards
 from controller.settings import ControllerSettings
@@ -53,6 +53,7 @@ def created(
         rules=RULES_NEWEST,
         log_trimming=LogTrimming.EXPIRED,
     )
+    connectors.check_added(state.snapshot, collection, request.source_urls)
     return (PutCollection(collection),)
 
 

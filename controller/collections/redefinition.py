@@ -12,6 +12,7 @@ from alder.catalog.index_settings import IndexSetting, with_index_settings
 from alder.catalog.model import Collection
 from alder.common_errors import forbidden
 from alder.v1 import catalog_pb2
+from controller.collections import connectors
 from controller.collections.requests import check_has_no_reader, check_storage, check_transformed
 from controller.collections.sources import without_sources
 
@@ -37,6 +38,7 @@ def redefined(
     if settings != serving.settings:
         check_storage(settings)
         check_transformed(settings)
+    connectors.check_none_removed(serving, request.remove_sources)
     return replace(without_sources(serving, request.remove_sources), settings=settings)
 
 

@@ -25,6 +25,7 @@ from alder.v1 import catalog_pb2, erasure_pb2, log_pb2
 from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import (
+    connectors,
     definitions,
     deletions,
     erasures,
@@ -80,6 +81,7 @@ class CollectionRequests:
         :class:`alder.sql.transformation.Transformation`.
         """
         self._catalog.check_open()
+        connectors.complete_request(request)
         requests.check_create(request, self._settings)
         if request.name in self.snapshot.collections:
             raise requests.already_exists(request.name)
@@ -104,6 +106,8 @@ class CollectionRequests:
         Raises AlderError(UNKNOWN_COLLECTION, CONFLICT, UNAVAILABLE).
         """
         self._catalog.check_open()
+        collection = self._droppable(request)
+        await connectors.release(self._reach, collection, [one.name for one in collection.sources])
         revision = await self._catalog.uninterrupted(self._drop(request, timeout_s))
         return catalog_pb2.DropCollectionResponse(revision=revision)
 
@@ -288,11 +292,16 @@ class CollectionRequests:
     ) -> catalog_pb2.ChangeSourcesResponse:
         """Adds, removes, pauses, resumes or seeks sources; see :func:`sources.changed`."""
         self._catalog.check_open()
-        state = await self._redefine(
-            lambda state: sources.changed(
-                state, self._collection(state, request.collection), request, self._settings
-            )
-        )
+
+        def decide(state: CatalogState) -> Sequence[Change]:
+            collection = self._collection(state, request.collection)
+            return sources.changed(state, collection, request, self._settings)
+
+        # A request that will be refused must not drop a slot.
+        if request.remove_sources and not request.keep_slots and decide(self._catalog.state):
+            collection = self._collection(self._catalog.state, request.collection)
+            await connectors.release(self._reach, collection, request.remove_sources)
+        state = await self._redefine(decide)
         return catalog_pb2.ChangeSourcesResponse(
             collection=self._collection(state, request.collection).to_proto(),
             revision=state.snapshot.revision,
@@ -322,9 +331,7 @@ class CollectionRequests:
     ) -> int:
         name = request.name
         async with self._defining:
-            rebuild.check_serves(self._collection(self._catalog.state, name))
-            if not request.keep_readers:
-                definitions.check_unread(self.snapshot, name)
+            self._droppable(request)
             await self._log.delete_topic(log_pb2.DeleteTopicRequest(topic=name), timeout_s)
             state = await self._catalog.change(
                 lambda state: (
@@ -333,6 +340,13 @@ class CollectionRequests:
                 )
             )
         return state.snapshot.revision
+
+    def _droppable(self, request: catalog_pb2.DropCollectionRequest) -> Collection:
+        collection = self._collection(self._catalog.state, request.name)
+        rebuild.check_serves(collection)
+        if not request.keep_readers:
+            definitions.check_unread(self.snapshot, request.name)
+        return collection
 
     async def _redefine(self, decide: Decision) -> CatalogState:
         async def work() -> CatalogState:

@@ -19,6 +19,7 @@ from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.common_errors import conflict, invalid, over_limit
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState, Change, PutCollection
+from controller.collections import connectors
 from controller.collections.added_sources import with_topics, with_urls
 from controller.collections.requests import check_source_count, found_source
 from controller.settings import ControllerSettings
@@ -70,6 +71,7 @@ def changed(
                 f"source; run `alder source {after.name} remove {' '.join(request.remove_sources)}`"
             )
     after = _extended(without_sources(after, request.remove_sources), request, settings)
+    connectors.check_added(state.snapshot, after, request.add_urls)
     return () if after == collection else (PutCollection(after),)
 
 

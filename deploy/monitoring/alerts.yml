@@ -83,6 +83,14 @@ groups:
           summary: "The source {{ $labels.collection }}/{{ $labels.source }} is more than five minutes behind"
           description: "Unless old records are being loaded, add tailers or leaves. alder_push_seconds shows which tier is slow."
 
+      - alert: AlderSourceBacklog
+        expr: max by (job, collection, source) (alder_tailer_backlog_bytes) > 1024 ^ 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The source {{ $labels.collection }}/{{ $labels.source }} has to keep more than 1 GiB for Alder"
+          description: "A replication slot can fill PostgreSQL's disk. Resume, repair or remove the source, or end a long transaction there."
+
       - alert: AlderErrorRate
         expr: |
           sum by (job) (rate(alder_queries_total{outcome=~"failed|timeout|refused"}[5m]))

@@ -49,6 +49,8 @@ from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, SYSTEM_COLUMNS, PushedRows
 _UPDATE_ADVICE: Final = (
     "set capture.mode=change_streams_update_full in the connector, and take a new snapshot"
 )
+_TAGS: Final = ("date", "time", "timestamp", "float")
+"""The types whose values a change event can have as strings."""
 _EMPTY: Final[tuple[Json, ...]] = (None, "", [], {})
 """What Debezium writes into ``before`` for a column that the database did not send."""
 
@@ -139,7 +141,9 @@ class UnsentValues:
         """
         own = [name for name in rows.table.column_names if _is_of_record(name)]
         changed = rows.taken(places)
-        types = _decimal_types(changed.table) if self.documents.exact_changes else None
+        types = None
+        if self.documents.exact_changes:
+            types = _declared_types(changed.table, _TAGS if self.documents.typed_changes else ())
         changed = replace(changed, table=changed.table.select(own))
         texts = pa.array(documents, pa.binary()).cast(pa.string())
         changed, overflow = with_documents(changed, texts, self.documents, types)
@@ -164,12 +168,12 @@ def _is_of_record(name: str) -> bool:
     return name in SYSTEM_COLUMNS or split_column_name(name)[1] in RECORD_FIELDS
 
 
-def _decimal_types(table: pa.Table) -> pa.Array | None:
-    """Declares the decimals of each row, so that they stay decimals when it is decoded again."""
+def _declared_types(table: pa.Table, tags: Sequence[str]) -> pa.Array | None:
+    """Declares each row's decimals and values with these tags, so that decoding keeps the types."""
     pieces = []
     for name in table.column_names:
         tag, path = split_column_name(name)
-        if "decimal(" in tag:
+        if "decimal(" in tag or tag in tags:
             entry = f'{orjson.dumps(path).decode()}:"{tag}",'
             pieces.append(pc.if_else(table.column(name).combine_chunks().is_valid(), entry, ""))
     if not pieces:

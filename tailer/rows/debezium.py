@@ -82,6 +82,8 @@ def unwrapped(
         after, before = documents_in(after, engine), documents_in(before, engine)
         after, changes = _changes(raw, op, after, before, update, rules, engine)
         types = decimal_types(schemas, row_schema)
+        if rules.typed_changes and raw.types is not None:
+            types = raw.types if types is None else pc.coalesce(types, raw.types)
     is_tombstone = is_delete(raw)
     has_row = _is_in(op, "c", "u", "r") & ~is_tombstone
     is_deletion = _is_in(op, "d")

@@ -6,7 +6,7 @@ from alder.catalog.index_settings import KINDS, IndexSetting
 from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
 from alder.catalog.periods import period_text
 from alder.cli.connecting import connect
-from alder.cli.new_sources import checked_url, warn_of_missing_topics
+from alder.cli.new_sources import checked_url, warn_of_unreadable
 from alder.cli.options import (
     format_option,
     index_settings_value,
@@ -67,7 +67,8 @@ def collection() -> None:
     metavar="URL",
     multiple=True,
     help="Files to index, such as 'file:///dir/*.jsonl' or 's3://bucket/**/*.parquet' (JSON, CSV, "
-    "spreadsheets, Parquet, Arrow, ORC, Avro), or a Kafka topic, kafka://host:port/topic; "
+    "spreadsheets, Parquet, Arrow, ORC, Avro), a Kafka topic, kafka://host:port/topic, or a "
+    "PostgreSQL table, postgres://user@host/database?table=name; "
     "repeatable.",
 )
 @click.option("--partitions", type=click.IntRange(1), help="Partitions of the collection's log.")
@@ -158,7 +159,7 @@ def create(
         click.echo(f"created {made.name} with {count} shard{'s' if count != 1 else ''}{copies}")
         if (placed := min(len(shard.leaves) for shard in made.shards)) < made.replicas:
             click.echo(f"each shard has only {placed} replica(s) until more leaves join", err=True)
-        warn_of_missing_topics(connection, made, sources)
+        warn_of_unreadable(connection, made, sources)
 
 
 @collection.command("list")

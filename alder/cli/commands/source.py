@@ -9,7 +9,7 @@ from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.sources import Source
 from alder.cli.commands.rebuild import finish_rebuild, from_earliest_option
 from alder.cli.connecting import connect
-from alder.cli.new_sources import checked_url, warn_of_missing_topics
+from alder.cli.new_sources import checked_url, warn_of_unreadable
 from alder.cli.options import print_table, server_option
 from alder.cli.seeks import EARLIEST, past_removed, seek_text, seeks_to
 from alder.client import ClusterStatus, Connection
@@ -25,7 +25,7 @@ PAUSE_WAIT_S_MAX: Final = 30.0
 @click.argument("name")
 @click.pass_context
 def source(ctx: click.Context, name: str) -> None:
-    """Manage the sources of the collection NAME: its log, files and Kafka topics."""
+    """Manage the sources of the collection NAME: its log, files, topics and tables."""
     ctx.obj = name
 
 
@@ -60,7 +60,7 @@ def list_(name: str, server: str | None) -> None:
 @server_option
 @click.pass_obj
 def add(name: str, urls: tuple[str, ...], server: str | None) -> None:
-    """Add files or Kafka topics as sources.
+    """Add files, Kafka topics or a PostgreSQL table as sources.
 
     The URLs have the same format as in `collection create --source`.
     """
@@ -71,22 +71,34 @@ def add(name: str, urls: tuple[str, ...], server: str | None) -> None:
             raise AlderError(Reason.UNSUPPORTED, "this server can't add sources; upgrade it")
         for one in added:
             click.echo(f"added {one.name} to {name}: {one.shown_url}")
-        warn_of_missing_topics(connection, collection, urls)
+        warn_of_unreadable(connection, collection, urls)
 
 
 @source.command()
 @click.argument("sources", metavar="SOURCE...", nargs=-1, required=True)
 @from_earliest_option
+@click.option(
+    "--keep-slot",
+    is_flag=True,
+    help="Remove a PostgreSQL source without dropping its replication slot.",
+)
 @click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 @server_option
 @click.pass_obj
 def remove(
-    name: str, sources: tuple[str, ...], from_earliest: bool, yes: bool, server: str | None
+    name: str,
+    sources: tuple[str, ...],
+    from_earliest: bool,
+    keep_slot: bool,
+    yes: bool,
+    server: str | None,
 ) -> None:
     """Remove sources, and all rows that came from them. To keep the rows, use `pause`.
 
     Unless no file or partition of these sources was ever found, this rebuilds the collection from
     its other sources. If the command is interrupted, run it again to wait for the rebuild.
+
+    The rows of a PostgreSQL table or of followed files stay, because they are in the log.
     """
     listed = ", ".join(sources)
     with connect(server) as connection:
@@ -99,7 +111,7 @@ def remove(
             )
             finish_rebuild(connection, name, built.collection_id)
         else:
-            connection.change_sources(name, remove_sources=sources)
+            connection.change_sources(name, remove_sources=sources, keep_slots=keep_slot)
     click.echo(f"removed {listed} from {name}")
 
 

@@ -135,6 +135,8 @@ class PartitionProgress:
     the rows that the tailer keeps in memory because no leaf has acknowledged them yet.
     ``at_open_transaction`` is true if the next record belongs to an uncommitted Kafka transaction.
     ``begin_offset`` is the oldest offset that Kafka still has; it is reported for a paused topic.
+    For a PostgreSQL table or followed files, ``backlog_bytes`` is what the source has to keep for
+    Alder, and ``activity`` describes long work such as a snapshot.
     """
 
     collection: str
@@ -149,6 +151,8 @@ class PartitionProgress:
     at_open_transaction: bool = False
     begin_offset: int | None = None
     state: State = State.READING
+    backlog_bytes: int | None = None
+    activity: str = ""
 
     @classmethod
     def from_proto(cls, message: tailer_pb2.PartitionProgress) -> "PartitionProgress":
@@ -158,6 +162,7 @@ class PartitionProgress:
             message,
             begin_offset=message.begin_offset if message.HasField("begin_offset") else None,
             state=state_of(message),
+            backlog_bytes=message.backlog_bytes if message.HasField("backlog_bytes") else None,
         )
 
 

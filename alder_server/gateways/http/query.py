@@ -14,7 +14,7 @@ from alder.client.token import Token
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
-from alder_server.gateways.http.call import Call, members
+from alder_server.gateways.http.call import Call, media_type, members
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.http.formats import MEDIA_TYPES, TextWriter
 
@@ -22,6 +22,7 @@ MEMBERS: Final = {
     "sql": "string",
     "parameters": "array or object",
     "min_positions": "string",
+    "min_lsn": "string",
     "as_of": "string",
     "timeout_s": "number",
     "time_zone": "string",
@@ -38,7 +39,7 @@ _Responses = AsyncGenerator[query_pb2.ExecuteResponse, None]
 async def answer(call: Call) -> None:
     """Runs a query and streams its result. The request body is a JSON object or plain SQL."""
     form = format_of(call.request.query_params.get("format"), call.request.headers.get("accept"))
-    is_json, text = call.content_type() == JSON, await call.text()
+    is_json, text = media_type(call.request) == JSON, await call.text()
 
     def read() -> tuple[query_pb2.ExecuteRequest, float | None, int | None]:
         # No statement begins with a brace, and curl's -d does not set a JSON content type.
@@ -89,7 +90,12 @@ def _request(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, float 
     if not 0 <= given.get("rows_max", 0) < 1 << 63:
         raise invalid("rows_max must be a non-negative integer")
     try:
-        request = request_of(settings, given.get("parameters"), as_of=given.get("as_of"))
+        request = request_of(
+            settings,
+            given.get("parameters"),
+            as_of=given.get("as_of"),
+            min_lsn=given.get("min_lsn"),
+        )
     except (RecursionError, DecodeError):
         raise invalid("the parameters are nested too deeply") from None
     request.sql, request.query_id = script.rest, given.get("query_id", "")

@@ -22,7 +22,8 @@ from tailer.decode.model import Decoded, Mask, NewPath, make_table
 
 _READ: Final = {
     "date": "IF(contains({0}, ':'), NULL, try_cast({0} AS DATE))",
-    "time": "IF(length({0}) > 15, NULL, try_cast({0} AS TIME))",
+    # Arrow has no time 24:00, and a leaf would refuse the whole batch.
+    "time": "IF(length({0}) > 15, NULL, nullif(try_cast({0} AS TIME), TIME '24:00'))",
     "timestamp": r"IF(length({0}) > 26 AND regexp_matches({0}, '\.\d{{7}}'), NULL,"
     " try_cast({0} AS TIMESTAMPTZ)::TIMESTAMP)",
     "timestamp_ns": "try_cast({0} AS TIMESTAMPTZ_NS)::TIMESTAMP_NS",

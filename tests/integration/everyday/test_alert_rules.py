@@ -40,6 +40,10 @@ CASES = {
     "forgotten aggregator": ({AGGREGATOR: FORGOTTEN}, "AlderNoAggregator"),
     "no leader": (dict.fromkeys((REVISION, TAILER, AGGREGATOR), "1 stale"), "AlderNoController"),
     "no targets": (dict.fromkeys(HEALTHY, "1 stale"), "AlderNoTargets"),
+    "growing slot": (
+        {f"alder_tailer_backlog_bytes{{{PARTITION}}}": "2e9x60"},
+        "AlderSourceBacklog",
+    ),
     "known lag": ({LAG: "400x60"}, "AlderSourceLags"),
     "backlog of a restarted tailer": ({LAG: "400x5 stale"}, "AlderSourceLags"),
 }

@@ -4,17 +4,21 @@ import asyncio
 import uuid
 from pathlib import Path
 
+import pyarrow as pa
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from log_scenario import Clock, append, create, message, read_all, refused, use
 
-from alder.auth.model import Identity
-from alder.errors import Reason
+from alder.auth.model import Grant, Identity, Right
+from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
 from alder.v1 import log_pb2
 from alder_log import EmbeddedLog
 from alder_log.offline.rewriting import cut
 from alder_log.producers import IDLE_US_MAX, Producer
+from alder_server.guard.rules import RULES
+from tailer.sources.connector import ConnectorLog
 
 
 def sent(begin: int, end: int, producer: str = "p", partition: int = 0) -> log_pb2.AppendRequest:
@@ -192,3 +196,39 @@ LARGE, SMALL = st.integers(0, 2**63 - 1), st.integers(0, 1023)
 @given(st.builds(Producer, LARGE, LARGE, LARGE, SMALL, st.dictionaries(SMALL, LARGE)))
 def test_a_producer_entry_survives_a_round_trip(producer: Producer) -> None:
     assert Producer.decode(producer.encode()) == producer
+
+
+def test_a_connector_continues_only_from_its_stored_state(tmp_path: Path) -> None:
+    def values(*texts: bytes) -> pa.Table:
+        return pa.table({"value": texts})
+
+    async def first(log: EmbeddedLog) -> None:
+        await create(log)
+        one, rival = ConnectorLog(log, "t", "", "p"), ConnectorLog(log, "t", "", "p")
+        await refused(ConnectorLog(log, "t", "x", "p").append(None, b"x"), Reason.IDENTITY_CHANGED)
+        assert await one.append(values(*[b"7"] * 100), b"a") == 100
+        await refused(rival.append(values(b"8"), b"b"), Reason.CONFLICT)
+        assert await append(log, sent(0, 1)) == {0: 101}
+        assert await one.append(None, b"c") == 101
+
+    async def again(log: EmbeddedLog) -> None:
+        assert len(log._writes.producers.expired(1 << 62)) == 1  # Only the user's producer.
+        resumed = ConnectorLog(log, "t", "", "p")
+        await resumed.load()
+        assert resumed.state == b"c"
+        await resumed.append(values(b"9"), b"d")
+        assert await numbers(log) == [*[7] * 100, 0, 9]
+
+    use(tmp_path, first, block_bytes_max=500)
+    use(tmp_path, again)
+
+
+def test_users_cannot_read_or_change_the_state_of_a_connector() -> None:
+    user = Identity("u", frozenset({Grant(Right.APPEND, "t")}))
+    RULES["Log.Append"].check(user, "t", sent(0, 1))
+    for call, request in (
+        ("Log.Append", log_pb2.AppendRequest(connector_state=b"")),
+        ("Log.Producer", log_pb2.ProducerRequest(connector=True)),
+    ):
+        with pytest.raises(AlderError, match="only nodes"):
+            RULES[call].check(user, "t", request)

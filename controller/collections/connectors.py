@@ -1,0 +1,79 @@
+"""The conditions for adding and removing sources whose records a tailer appends to the log."""
+
+from collections.abc import Container, Iterable
+from typing import Final
+
+from alder.catalog.model import DEBEZIUM, LOG_SOURCE, PROTOCOL_CONNECTORS, Collection, Snapshot
+from alder.catalog.source_kinds import kind_of
+from alder.cluster.connectors import slot_name
+from alder.common_errors import conflict, invalid, unsupported
+from alder.contract.interfaces import SourceReach
+from alder.errors import AlderError
+from alder.v1 import catalog_pb2
+
+_RECORD_KEY: Final = "_key"
+_RULES_MIN: Final = 6
+_RELEASE_S_MAX: Final = 20.0
+_OWN_COLLECTION: Final = (
+    "a PostgreSQL table needs a collection of its own; create one with `alder collection "
+    "create NAME --source URL`"
+)
+
+
+def complete_request(request: catalog_pb2.CreateCollectionRequest) -> None:
+    """Sets the options that a database's changes need. Raises AlderError for contrary ones."""
+    if not any(kind_of(url).is_database for url in request.source_urls):
+        return
+    if len(request.source_urls) > 1:
+        raise invalid(_OWN_COLLECTION)
+    kept = request.settings
+    is_contrary = kept.version_path or kept.deleted_path or kept.merge or kept.transform_sql
+    if is_contrary or request.key_path not in ("", _RECORD_KEY) or request.log_partitions > 1:
+        raise invalid(
+            "a PostgreSQL source uses the key and the order of its table; leave out --key, "
+            "--version, --deleted, --merge and --partitions, and use a view instead of --transform"
+        )
+    request.key_path, kept.envelope = _RECORD_KEY, kept.envelope or DEBEZIUM
+
+
+def check_added(snapshot: Snapshot, collection: Collection, urls: Iterable[str]) -> None:
+    """Raises AlderError if a collection can't have its new sources, which have these URLs."""
+    nodes = snapshot.nodes.values()
+    old = [one.node_id for one in nodes if one.live and one.protocol < PROTOCOL_CONNECTORS]
+    if old and any(kind_of(url).is_connector for url in urls):
+        raise unsupported(f"{min(old)} runs a release without such sources; upgrade all nodes")
+    if not any(one.kind.is_database for one in collection.sources):
+        return
+    kept = collection.settings
+    fits = (collection.key_path, kept.envelope, kept.version_path) == (_RECORD_KEY, DEBEZIUM, "")
+    fits &= collection.rules >= _RULES_MIN and collection.source(LOG_SOURCE).is_sole(0)
+    if not fits or len(collection.sources) > 2:
+        raise invalid(_OWN_COLLECTION)
+
+
+def check_none_removed(collection: Collection, names: Container[str]) -> None:
+    """Raises AlderError if a rebuild should remove the rows of a connector, which it can't."""
+    for source in collection.with_found(names):
+        if source.kind.is_connector:
+            raise invalid(
+                f"the rows of {source.name} are in the log, so a rebuild would keep them; run "
+                f"`alder source {collection.name} remove {source.name}` on its own"
+            )
+
+
+async def release(reach: SourceReach | None, collection: Collection, names: Container[str]) -> None:
+    """Drops the replication slots of the named sources. Raises AlderError(CONFLICT) if it can't.
+
+    A forgotten slot would fill the database's disk, so the source must stay until it is dropped.
+    """
+    for source in collection.with_found(names):
+        if reach is None or not source.kind.is_database:
+            continue
+        try:
+            await reach.release(collection, source.name, _RELEASE_S_MAX)
+        except AlderError as error:
+            raise conflict(
+                f"the replication slot {slot_name(collection, source.name)} can't be dropped: "
+                f"{error.message}. Try again, or run `alder source {collection.name} remove "
+                f"{source.name} --keep-slot` and drop the slot and its publication yourself"
+            ) from error

@@ -1,0 +1,307 @@
+"""Collections that follow the tables of a real PostgreSQL server."""
+
+import itertools
+import json
+import math
+from contextlib import contextmanager
+from datetime import date, datetime, time
+from decimal import Decimal
+
+import psycopg
+import pytest
+from deployment import standalone
+from source_database import source_database
+from waiting import eventually
+
+import alder
+
+LARGE = "(SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 400))"
+NUMBERS = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def pg():
+    with source_database() as database:
+        yield database
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    deployment = standalone(tmp_path_factory.mktemp("alder"), {})
+    deployment.start()
+    yield deployment
+    deployment.stop()
+
+
+class Pair:
+    """A table, and the collection of the same name. Statements call both `@`."""
+
+    def __init__(self, pg, db) -> None:
+        self.pg, self.db, self.name = pg, db, f"t{next(NUMBERS)}"
+
+    def write(self, statement):
+        return self.pg.sql(statement.replace("@", self.name))
+
+    def follow(self, options="", user="app"):
+        url = self.pg.url(self.name, user) + options
+        self.db.create_collection(self.name, shards=2, source_urls=[url])
+
+    def read(self, query, lsn=None, **options):
+        query = query.replace("@", self.name)
+        return self.db.execute(query, min_lsn=lsn or self.pg.lsn(), **options).fetchall()
+
+    def check(self, columns="*"):
+        query = f"SELECT {columns} FROM @ ORDER BY 1"
+        assert self.read(query) == self.write(query)
+
+    def records(self):
+        return self.db.log_end(self.name).positions[self.name]["log", 0]
+
+    def report(self):
+        reports = self.db.status().progress()
+        return next(r for r in reports if r.collection == self.name and r.source != "log")
+
+    def error(self):
+        return eventually(lambda: self.report().error, "an error", StopIteration)
+
+    @contextmanager
+    def paused(self):
+        self.db.change_sources(self.name, ["postgres1"], paused=True)
+        eventually(lambda: not self.write("SELECT 1 FROM pg_replication_slots WHERE active"), "it")
+        yield
+        self.db.change_sources(self.name, paused=False)
+
+
+@pytest.fixture
+def t(pg, server):
+    with server.connect() as db:
+        yield (pair := Pair(pg, db))
+        if db.collections():
+            db.drop_collection(pair.name)
+    assert not pg.sql("SELECT 1 FROM pg_replication_slots")
+    assert not pg.sql("SELECT 1 FROM pg_publication WHERE pubname LIKE 'alder%'")
+
+
+@pytest.fixture
+def small(t):
+    t.write("CREATE TABLE @ (id int PRIMARY KEY, v text); INSERT INTO @ VALUES (1, 'a'), (2, '')")
+    t.follow()
+    t.check()
+    return t
+
+
+@pytest.mark.smoke
+def test_each_change_is_appended_once(small, server):
+    for statement in (
+        "INSERT INTO @ VALUES (3, NULL), (4, 'd')",
+        "UPDATE @ SET v = NULL WHERE id = 1",
+        "UPDATE @ SET id = 7 WHERE id = 4",
+        "DELETE FROM @ WHERE id = 2",
+        "BEGIN; DELETE FROM @; ROLLBACK",
+        "ALTER TABLE @ ADD n int; UPDATE @ SET n = 5 WHERE id = 7",
+        "VACUUM FULL @",
+        "TRUNCATE @; INSERT INTO @ VALUES (1, 'again', 1)",
+    ):
+        small.write(statement)
+        small.check()
+    assert small.records() == 12
+    assert server.alder("rebuild", small.name).returncode == 0
+    small.write("INSERT INTO @ VALUES (2, 'b', 2)")
+    query = f"SET min_lsn = '{small.pg.lsn()}'; SELECT count(*) FROM {small.name}"
+    assert small.db.execute(query).fetchall() == [(2,)]
+    assert small.records() == 13
+
+
+VALUES = [
+    ("int8", "-9223372036854775808", -(2**63)),
+    ("bool", "f", False),
+    ("float8", "3", 3.0),
+    ("float8", "0.30000000000000004", 0.1 + 0.2),
+    ("float4", "-Infinity", -math.inf),
+    ("numeric(8,2)", "12.5", Decimal("12.50")),
+    ("numeric(38,10)", f"{'1234567' * 4}.0123456789", Decimal(f"{'1234567' * 4}.0123456789")),
+    ("numeric", "0.33333333333333333333", 1 / 3),
+    ("price", "0.1", Decimal("0.10")),
+    ("text", 'a"b\\c\r\n\t,\x01é😀', 'a"b\\c\r\n\t,\x01é😀'),
+    ("text", "", ""),
+    ("date", "2024-02-29", date(2024, 2, 29)),
+    ("date", "infinity", date.max),
+    ("time", "10:11:12.5", time(10, 11, 12, 500_000)),
+    ("timestamp", "2024-05-20 10:11:08.000001", datetime(2024, 5, 20, 10, 11, 8, 1)),
+    ("timestamptz", "2024-05-20 10:11:08.123456+02", datetime(2024, 5, 20, 8, 11, 8, 123_456)),
+    ("timestamptz", "-infinity", datetime.min),
+    ("interval", "1 day 2 hours", "P1DT2H"),
+    ("bytea", "\\x00ff", "\\x00ff"),
+    ("int[]", "[0:1]={1,2}", [1, 2]),
+    ("text[]", '{"NULL","a,{b}","\\"",""}', ["NULL", "a,{b}", '"', ""]),
+]
+
+
+def test_values_are_the_same_from_a_snapshot_an_insert_and_a_partial_update(t):
+    columns = ", ".join(f"c{n} {kind}" for n, (kind, _, _) in enumerate(VALUES))
+    t.write(
+        f"CREATE DOMAIN price AS numeric(6,2); CREATE TABLE @ (id int PRIMARY KEY, {columns}, "
+        'large text, j jsonb, grid int[], old timestamptz, "a.""b%" date, late time)'
+    )
+    row = ", ".join(f"'{text}'" for _, text, _ in VALUES)
+    row += f""", {LARGE}, '{{"a": {{"b": 5}}}}', '{{{{1,NULL}}}}', '0044-03-15 BC', '2020-01-01'"""
+    t.write(f"INSERT INTO @ VALUES (1, {row}, '24:00')")
+    t.follow()
+    t.check("id")
+    t.write(f"INSERT INTO @ VALUES (2, {row}), (3, {row}); UPDATE @ SET c1 = c1 WHERE id = 3")
+    t.check("id, large, late::text")
+    names = ", ".join(f"c{n}" for n in range(len(VALUES)))
+    expected = [(type(value), value) for _, _, value in VALUES]
+    rows = t.read(f"SELECT {names} FROM @")
+    assert [[(type(value), value) for value in found] for found in rows] == [expected] * 3
+    assert t.read('SELECT DISTINCT j.a.b, year(old), "a\\.""b%" FROM @') == [
+        (5, -43, date(2020, 1, 1))
+    ]
+    assert json.loads(t.read("SELECT _doc FROM @")[0][0])["grid"] == [[1, None]]
+
+
+@pytest.mark.parametrize("identity", ["DEFAULT", "FULL"])
+def test_large_values_survive_updates_and_key_changes(t, server, identity):
+    t.write(
+        "CREATE TABLE @ (id int, part text, n int, large text, PRIMARY KEY (part, id) INCLUDE (n));"
+        f"ALTER TABLE @ REPLICA IDENTITY {identity};"
+        f"INSERT INTO @ SELECT g, 'it''s 5%\\', 0, g || {LARGE} FROM generate_series(1, 200) g"
+    )
+    t.follow()
+    t.check()
+    t.write("UPDATE @ SET n = 1; UPDATE @ SET id = id + 1000")
+    t.check()
+    with t.paused():
+        t.write("UPDATE @ SET id = id + 1000 WHERE id < 1004")
+        t.write("UPDATE @ SET id = 3001 WHERE id = 2001")
+        t.write("UPDATE @ SET large = reverse(large) WHERE id = 2002")
+        t.write("DELETE FROM @ WHERE id = 2003")
+    t.check()
+    assert t.records() == 811
+    if identity == "DEFAULT":
+        assert server.alder("verify", t.name).returncode == 0
+
+
+def test_changes_without_events_cause_a_new_snapshot(small):
+    for statement, columns in (
+        ("ADD n int DEFAULT 7", "id, n"),
+        ("ADD r int DEFAULT random() * 1000", "id, r"),
+        ("ALTER n TYPE int USING n * id", "id, n"),
+        ("RENAME v TO w", "id, w"),
+        ("DROP n, ADD n int", "id, n"),
+    ):
+        small.write(f"ALTER TABLE @ {statement}")
+        small.check(columns)
+
+
+@pytest.mark.parametrize(
+    "loss",
+    ["pg_drop_replication_slot(slot_name)", "pg_replication_slot_advance(slot_name, 'FF/0')"],
+)
+def test_lost_changes_cause_a_new_snapshot(small, loss):
+    with small.paused():
+        small.write("DELETE FROM @ WHERE id = 1")
+        small.write(f"SELECT {loss} FROM pg_replication_slots")
+    small.check()
+
+
+def test_the_slot_advances_while_the_table_is_idle_but_not_while_paused(small, server):
+    small.write("CREATE TABLE @_other AS SELECT generate_series(1, 100) AS n")
+    passed = "SELECT 1 FROM pg_replication_slots WHERE confirmed_flush_lsn >= '{}'".format
+    lsn = small.pg.lsn()
+    eventually(lambda: small.write(passed(lsn)), "progress")
+    fresh = f"SET policy = 'STALENESS <= 1 minute'; SELECT 1 FROM {small.name}"
+    eventually(lambda: small.db.execute(fresh).fetchall(), "a known lag", alder.Error)
+    with small.paused():
+        small.write("INSERT INTO @_other SELECT generate_series(1, 50000)")
+        eventually(lambda: (small.report().backlog_bytes or 0) > 2e6, "a backlog")
+        assert " MB " in server.alder("status").stdout
+        assert not small.write(passed(small.pg.lsn()))
+        with pytest.raises(alder.Error, match="behind postgres1"):
+            small.db.execute(fresh).fetchall()
+        with pytest.raises(alder.Error, match=r"did not reach the LSN .* it is paused"):
+            small.read("SELECT 1 FROM @", timeout_s=2)
+
+
+def test_a_source_stays_until_its_slot_is_dropped(small, pg):
+    pg.stop()
+    try:
+        with pytest.raises(alder.Error, match=r"slot alder_\w+ can't be dropped.*--keep-slot"):
+            small.db.drop_collection(small.name)
+    finally:
+        pg.start()
+    small.write("INSERT INTO @ VALUES (3, 'c')")
+    small.check()
+    small.db.change_sources(small.name, remove_sources=["postgres1"])
+    assert not small.write("SELECT 1 FROM pg_replication_slots")
+    small.write("DELETE FROM @ WHERE id = 1")
+    assert small.read("SELECT count(*) FROM @") == [(3,)]
+    small.db.change_sources(small.name, add_urls=[pg.url(small.name)])
+    small.check()
+    small.db.change_sources(small.name, remove_sources=["postgres2"], keep_slots=True)
+    [(slot,)] = small.write("SELECT slot_name FROM pg_replication_slots")
+    drop = f"SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION {slot}"
+    eventually(lambda: small.write(drop), "an unused slot", psycopg.errors.ObjectInUse)
+
+
+@pytest.mark.parametrize(
+    ("definition", "advice"),
+    [
+        ("TABLE @_other (id int)", "has no table"),
+        ("TABLE @ (id int)", "changes=inserts"),
+        ("TABLE @ (id int PRIMARY KEY DEFERRABLE)", "not deferrable"),
+        ("TABLE @ (id int PRIMARY KEY) PARTITION BY HASH (id)", "each partition"),
+    ],
+)
+def test_a_table_that_cannot_be_followed_is_left_alone(t, definition, advice):
+    t.write(f"CREATE {definition}")
+    t.follow()
+    assert advice in t.error()
+    assert not t.write("SELECT 1 FROM pg_publication")
+
+
+def test_a_reader_uses_the_publication_of_the_owner(t, pg):
+    t.write(
+        f"CREATE USER reader REPLICATION PASSWORD '{pg.password}';"
+        "CREATE TABLE @ (id int PRIMARY KEY); CREATE TABLE @_other (id int PRIMARY KEY);"
+        "INSERT INTO @ VALUES (1); GRANT SELECT ON @ TO reader"
+    )
+    t.follow(user="reader")
+    assert "let its owner run CREATE PUBLICATION" in t.error()
+    t.db.drop_collection(t.name)
+    t.write("CREATE PUBLICATION \"It's\" FOR TABLE @, @_other WITH (publish = 'insert')")
+    t.follow("&publication=It's", user="reader")
+    eventually(lambda: "publish all changes" in t.error(), "a refusal")
+    t.write("ALTER PUBLICATION \"It's\" SET (publish = 'insert, update, delete, truncate')")
+    t.check()
+    t.write("INSERT INTO @ VALUES (2); INSERT INTO @_other VALUES (3); TRUNCATE @_other")
+    t.check()
+    t.write('DROP PUBLICATION "It\'s"')
+
+
+def test_a_row_beyond_the_limit_goes_to_quarantine(small):
+    small.write("INSERT INTO @ VALUES (3, repeat('x', 17000000)), (4, 'd')")
+    assert small.read("SELECT id FROM @ ORDER BY id") == [(1,), (2,), (4,)]
+    assert sum(one.quarantined for one in small.db.status().replicas(small.name).values()) == 1
+
+
+def test_what_is_refused_at_once(t, pg, server):
+    for url in (
+        "postgres://app:hunter2@127.0.0.1:1/db?table=t",
+        "postgres://127.0.0.1:1/db?table=t&password=hunter2",
+        "postgres://app:hunter2/x@127.0.0.1:1/db?table=t",
+        "postgress://app:hunter2@127.0.0.1:1/db?table=t",
+    ):
+        with pytest.raises(alder.ProgrammingError) as caught:
+            t.db.create_collection(t.name, source_urls=[url])
+        assert "hunter2" not in str(caught.value)
+    assert all("hunter2" not in one.log_path.read_text() for one in server.processes.values())
+    with pytest.raises(alder.ProgrammingError, match="leave out --key"):
+        t.db.create_collection(t.name, key_path="id", source_urls=[pg.url("a")])
+    with pytest.raises(alder.ProgrammingError, match="a collection of its own"):
+        t.db.create_collection(t.name, source_urls=[pg.url("a"), pg.url("b")])
+    t.db.create_collection(t.name)
+    with pytest.raises(alder.ProgrammingError, match="a collection of its own"):
+        t.db.change_sources(t.name, add_urls=[pg.url("a")])
+    with pytest.raises(alder.ProgrammingError, match="is not an LSN"):
+        t.read("SELECT 1", "12")
