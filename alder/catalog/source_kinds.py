@@ -12,7 +12,7 @@ from typing import Final
 
 from alder.catalog import kafka_url, postgres_url
 from alder.catalog.file_url import FileUrl, check_options
-from alder.catalog.read_options import ReadOptions
+from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from alder.common_errors import invalid
 
 _FILE: Final = re.compile(r"file:///.|s3://[a-z0-9][a-z0-9.-]+/.")
@@ -61,7 +61,10 @@ def is_file_url(url: str) -> bool:
 
 
 def _is_followed(url: str) -> bool:
-    return is_file_url(url) and FileUrl.parse(url).options.get("follow") == "true"
+    return is_file_url(url) and FileUrl.parse(url).options.get("follow", "no").lower() not in (
+        "no",
+        "false",
+    )
 
 
 def _check_files(url: str) -> None:
@@ -72,7 +75,13 @@ def _check_files(url: str) -> None:
 
 def _check_followed(url: str) -> None:
     _check_files(url)
-    ReadOptions.parse(FileUrl.parse(url).options)
+    options = FileUrl.parse(url).options
+    is_lines = ReadOptions.parse(options).format in {None, "json", "jsonl", *LOG_FORMATS}
+    if not is_lines or options.keys() - {"follow", "format", "pattern", "types"}:
+        raise invalid(
+            "only text logs and JSON lines can be followed, with no options but format, pattern "
+            "and types"
+        )
     if not url.startswith("file://"):
         raise invalid("objects in S3 don't grow, and new ones are read anyway; leave follow out")
 

@@ -1,7 +1,8 @@
 """Turns rows in PostgreSQL's text format into change events for the log. Does no I/O.
 
 Snapshots and changes both come here as columns of strings, so a row gives the same document either
-way. The events are Debezium envelopes. A record's key is a JSON array of the key columns' texts.
+way. The events are Debezium envelopes. A record's key lists the key columns, as in ``(7,"a")``.
+It is not JSON, which the tailer would have to normalize row by row.
 """
 
 import re
@@ -20,7 +21,8 @@ from tailer.sources.model import ReadLimits
 from tailer.sources.postgres.pgoutput import UNSENT, Row
 from tailer.sources.postgres.state import Column
 
-_AS_IS: Final = frozenset({"int2", "int4", "int8", "oid", "json", "jsonb"})
+_INTEGERS: Final = frozenset({"int2", "int4", "int8", "oid"})
+_AS_IS: Final = _INTEGERS | {"json", "jsonb"}
 _FLOATS: Final = frozenset({"float4", "float8"})
 _DATES: Final = {"date": "date", "timestamp": "timestamp", "timestamptz": "timestamp"}
 _TAGS: Final = _DATES | dict.fromkeys(_FLOATS, "float") | {"time": "time"}
@@ -72,9 +74,13 @@ def records(
     has_no_row = pc.is_in(letters, pa.array(["d", "t"]))
     after = pc.if_else(has_no_row, "null", _joined(*members, "}"))
     events = _joined('{"op":"', letters, '","after":', after, "}").cast(pa.binary())
-    parts = [_quoted(values) for one, values in zip(columns, texts, strict=True) if one.is_key]
+    parts = [
+        values if one.value_type in _INTEGERS and not one.is_array else _quoted(values)
+        for one, values in zip(columns, texts, strict=True)
+        if one.is_key
+    ]
     parts = parts or [pa.arange(first_number, first_number + len(events)).cast(pa.string())]
-    keys = _joined("[", pc.binary_join_element_wise(*parts, ","), "]").cast(pa.binary())
+    keys = _joined("(", pc.binary_join_element_wise(*parts, ","), ")").cast(pa.binary())
     found = {log_records.VALUE: events, log_records.KEY: keys}
     sizes = pc.add(pc.binary_length(events), pc.binary_length(keys).fill_null(0)).cast(pa.int64())
     if (is_large := pc.greater(sizes, limits.record_size_bytes_max)).true_count:
