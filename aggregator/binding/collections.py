@@ -41,6 +41,11 @@ class CollectionTable(Table):
         fields = self._names.top_level() or [("_doc", Field("_doc", "JSON"))]
         return [Column(name, self._value(entry), True) for name, entry in fields]
 
+    def searched(self) -> Sequence[Column]:
+        if self._names.overflow:  # Some fields are only in the documents.
+            return [Column("_doc", self._value(Field("_doc", "JSON")))]
+        return self.columns()
+
     def find(self, parts: Sequence[str]) -> Found | None:
         return self._found(parts, self._names.resolve(parts))
 

@@ -5,10 +5,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
 
-from aggregator.binding import geo_functions, recursion, text_functions
+from aggregator.binding import geo_functions, recursion, search, text_functions
 from aggregator.binding.query import Outputs
 from aggregator.binding.scope import BOUND, Column, Scope
-from aggregator.functions.allowed import GEO, MATCH, SCORE
+from aggregator.functions.allowed import GEO, MATCH, SCORE, SEARCH
 from aggregator.statement import reader_values, tree
 from aggregator.statement.access import key_of
 from aggregator.statement.security import Catalog
@@ -45,6 +45,8 @@ def called(expressions: Arguments, node: tree.Node, scope: Scope) -> Value:
     if len(node["qualified_name"]["path"]) > 1:
         node = _without_receiver(node)
     written = str(node["function_name"]).lower()
+    if written == SEARCH:
+        return Value(search.searched(expressions.context, node, scope), types.BOOLEAN)
     if written in GEO or written in {MATCH, SCORE}:
         return _own(expressions, written, node, scope)
     name = generic_calls.canonical_name(written)

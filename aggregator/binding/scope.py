@@ -55,6 +55,10 @@ class Table:
         """The columns of `*`."""
         return self.listed
 
+    def searched(self) -> Sequence[Column]:
+        """The columns in which `search` looks for a term without a field."""
+        return self.columns()
+
     def find(self, parts: Sequence[str]) -> Found | None:
         """Resolves a dotted name; None if the table has no such column."""
         for columns in (self.listed, self.unlisted):

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from aggregator.binding import grouping_sets, text_functions
+from aggregator.binding import grouping_sets, search, text_functions
 from aggregator.binding.columns import Columns
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Query
@@ -204,7 +204,8 @@ class Select:
 
     def _condition(self, node: tree.Node | None, scope: Scope) -> tree.Node | None:
         each = [one for _, one in self._columns.repeated(node)] if node else []
-        return tree.conjunction([self._expressions.condition(one, scope) for one in each])
+        bound = (self._expressions.condition(one, scope) for one in each)
+        return tree.conjunction([search.as_filter(one) for one in bound])
 
     def _modifier(self, modifier: tree.Node) -> tree.Node:
         if modifier["type"] == "ORDER_MODIFIER":

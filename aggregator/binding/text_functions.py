@@ -23,6 +23,9 @@ from aggregator.statement import tree
 from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings
 from aggregator.statement.syntax import Parser
+from aggregator.statement.templates import filled
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
 from alder.catalog.field_types import NULL_TYPE
 from alder.common_errors import invalid, unsupported
 from alder.errors import AlderError, Reason
@@ -34,6 +37,14 @@ B: Final = 0.75
 CLAUSES_MAX: Final = 16
 _SUBJECT: Final = "subject"
 _SEARCHABLE: Final = frozenset({"VARCHAR", "VARCHAR[]", "JSON", "JSON[]", "VARIANT", ""})
+_LIST_STRINGS: Final = "array_to_string(a0, a1)"
+_JSON_STRINGS: Final = (
+    "CASE WHEN regexp_matches(a0, a2) THEN array_to_string(list_transform("
+    "json_extract(json_array(a0), '$..*'), "
+    "lambda __lj: CASE WHEN json_type(__lj) = 'VARCHAR' THEN (__lj ->> '$') || a1 END), '') END"
+)
+_JOINED: Final = "joined_for_search"
+"""Marks the strings that :func:`held_by_any` has joined."""
 Typed = Callable[[tree.Node], tuple[tree.Node, str]]
 """Binds an expression; gives it with its SQL type, "" if that is not known."""
 Clause = tuple[Words, ...]
@@ -54,6 +65,46 @@ def matched(call: tree.Node, typed: Typed, parser: Parser) -> tree.Node:
         )
     holds = text_search.holds_sql if sql_type == "VARCHAR" else text_search.value_holds_sql
     return parser.expression(_condition(query, partial(holds, _SUBJECT)), lambda _: value)
+
+
+def held_by_any(
+    values: Sequence[Value], words: Sequence[str], prefix: bool, parser: Parser
+) -> tree.Node:
+    """True if a string has a phrase. ``values`` are strings, lists of strings, or JSON.
+
+    The strings are joined, so that there is one regular expression however many fields there are.
+    """
+    if len(values) == 1 and values[0].kind is Kind.TEXT:
+        sql = text_search.holds_sql(_SUBJECT, words, prefix)
+        return parser.expression(sql, lambda _: values[0].node)
+    between = tree.constant("STRING", text_search.separator(words))
+    in_json = tree.constant("STRING", text_search.json_filter(words))
+
+    def strings(value: Value) -> tree.Node:
+        if value.type.is_dynamic:
+            return filled(_JSON_STRINGS, value.node, between, in_json)
+        return value.node if value.kind is Kind.TEXT else filled(_LIST_STRINGS, value.node, between)
+
+    joined = {**tree.function("concat_ws", between, *map(strings, values)), _JOINED: True}
+    sql = text_search.joined_holds_sql(_SUBJECT, words, prefix)
+    return parser.expression(sql, lambda _: joined)
+
+
+def alternative_terms(
+    condition: tree.Node, field_of: Callable[[str], Field | None]
+) -> list[leaf_pb2.Term]:
+    """For :func:`held_by_any` over stored columns: terms of which each match meets at least one."""
+    found = _search(condition)
+    if found is None or _JOINED not in found[0]:
+        return []
+    paths = []
+    for part in tree.arguments(found[0])[1:]:
+        column = part["children"][0] if part.get("sql") in {_LIST_STRINGS, _JSON_STRINGS} else part
+        entry = field_of(column.get("column_names", [""])[-1])
+        if entry is None or entry.overflow or not entry.types:
+            return []
+        paths.append(entry.path)
+    return [_term(path, (found[1],)) for path in dict.fromkeys(paths)]
 
 
 def _parsed(call: tree.Node) -> tuple[tree.Node, Query]:

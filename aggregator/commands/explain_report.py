@@ -29,7 +29,7 @@ from alder.contract.flat_rows import UNNEST
 from alder.contract.physical_plan import Step
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError
-from alder.sql import text_search
+from alder.sql import alternatives, text_search
 from alder.v1 import leaf_pb2
 
 Ends = Mapping[int, Mapping[PartitionKey, int]]
@@ -272,6 +272,9 @@ def shard_line(scan: leaf_pb2.ShardScan) -> str:
 
 
 def _term(term: leaf_pb2.Term) -> str:
+    if term.operator == alternatives.OPERATOR:
+        branches = [" and ".join(map(_term, one)) for one in alternatives.branches(term)]
+        return f"({' or '.join(branches[:VALUES_MAX])}{' or …' * (len(branches) > VALUES_MAX)})"
     values = [str(value) for value in term.values_json]
     operator = MATCH if term.operator == text_search.OPERATOR else term.operator
     if len(values) == 1 and operator != "in":

@@ -13,7 +13,7 @@ from aggregator.commands.definitions import DEFINED, Creation, select_text
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import reader_after, table
 from aggregator.execution.model import Run
-from aggregator.statement import privileges, tree
+from aggregator.statement import barriers, privileges, tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.reader_values import with_explicit_user
 from aggregator.statement.syntax import Parser
@@ -126,10 +126,14 @@ class Execute:
         version = query.version(self.version)
         if version is None:
             raise no_version(query, self.version)
-        tables = list(map(TableName.decode, (await server.queries.statement(version.sql)).tables))
+        parsed = await server.queries.statement(version.sql)
+        tables = list(map(TableName.decode, parsed.tables))
         snapshot = server.follower.snapshot
         if not privileges.may_query(run.rights, tables, snapshot):
             run.rights = privileges.lender(query, version, tables, snapshot)
+            await server.queries.with_parser(
+                lambda _: barriers.check_searches(parsed.statement.node)
+            )
             run.borrow_from(query.name)
 
         def bound(parser: Parser) -> list[query_pb2.Parameter]:

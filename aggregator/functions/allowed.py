@@ -3,6 +3,7 @@
 from typing import Final
 
 MATCH: Final = "match"
+SEARCH: Final = "search"
 SCORE: Final = "score"
 DISTANCE: Final = "geo_distance"
 WITHIN_RADIUS: Final = "geo_within_radius"
@@ -13,7 +14,7 @@ CURRENT_USER: Final = "current_user"
 CURRENT_CLAIM: Final = "current_claim"
 CURRENT_CLAIM_LIST: Final = "current_claim_list"
 OF_READER: Final = frozenset({CURRENT_USER, CURRENT_CLAIM, CURRENT_CLAIM_LIST})
-OWN: Final = frozenset({MATCH, SCORE}) | GEO | OF_READER
+OWN: Final = frozenset({MATCH, SEARCH, SCORE}) | GEO | OF_READER
 """Alder's own functions, which are rewritten as plain SQL before anything runs."""
 
 VOLATILE: Final = frozenset({"random", "uuid", "gen_random_uuid", "uuidv4", "uuidv7"})

@@ -10,7 +10,7 @@ from collections.abc import Container, Sequence
 from typing import Final
 
 from aggregator.binding import geo_functions, text_functions
-from aggregator.reads import member_terms, pushdown, string_time_terms
+from aggregator.reads import member_terms, pushdown, search_terms, string_time_terms
 from aggregator.reads.direct_finish import selected
 from aggregator.reads.index_terms import exact, terms
 from aggregator.reads.leaf_aggregation import described, described_conditions
@@ -114,6 +114,7 @@ def fragment(
             *terms(plain, bindings.field_of),
             *string_time_terms.terms(plain, bindings.field_of, spellings),
             *text_functions.terms(plain, bindings.field_of),
+            *search_terms.terms(plain, bindings.field_of),
             *geo_functions.terms(plain, bindings.field_of),
             *member_terms.terms(plain if reference.members else [], bindings.field_of),
         ],

@@ -13,6 +13,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from aggregator.functions.allowed import SEARCH
 from aggregator.statement import tree
 from alder.common_errors import forbidden
 
@@ -91,6 +92,23 @@ def check_names(queries: Sequence[tree.Node]) -> None:
             f"the name {found[1]} is reserved here, because the query reads a view with the view "
             "publisher's privileges; choose another name"
         )
+
+
+def check_searches(node: tree.Node, has_chosen_columns: bool = False) -> None:
+    """Raises AlderError(FORBIDDEN) if a saved query's caller could search columns that it hides.
+
+    A parameter of `search` can name any column of the FROM clause, so the publisher must have
+    chosen these in a subquery.
+    """
+    if "modifiers" in node:
+        has_chosen_columns = node.get("from_table", {}).get("type") == "SUBQUERY"
+    if tree.function_name(node) == SEARCH and tree.parameters(node) and not has_chosen_columns:
+        raise forbidden(
+            "this saved query would let you search columns that you may not query; its publisher "
+            "must list the searchable ones, as in FROM (SELECT a, b FROM t) WHERE search($text)"
+        )
+    for child in tree.children(node):
+        check_searches(child, has_chosen_columns)
 
 
 def check_functions(queries: Sequence[tree.Node]) -> None:

@@ -17,6 +17,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import astuple, dataclass, replace
 from typing import Final
 
+from aggregator.functions import search_query
+from aggregator.functions.allowed import SEARCH
 from aggregator.statement import tables_read, tree
 from aggregator.statement.access import key_of, steps
 from aggregator.statement.names import ANY_KEY, Keys, folded, is_reserved, needs_publishing, path_of
@@ -285,6 +287,8 @@ def _names(parts: Iterable[tree.Node]) -> list[Keys]:
         if base.get("type") == "COLUMN_REF":
             keys = [*map(key_of, chain), None]
             found.append((*base["column_names"], *map(str, keys[: keys.index(None)])))
+        elif tree.function_name(part) == SEARCH:
+            found += _searched_fields(part)
         elif part.get("type") == "FUNCTION":
             found.append(tuple(part["qualified_name"]["path"][:-1]))  # As in name.lower().
         elif part.get("type") == "STAR":
@@ -298,6 +302,13 @@ def _names(parts: Iterable[tree.Node]) -> list[Keys]:
     # A quoted name such as "who.id" may mean a nested field.
     found += [(*keys[:-1], *keys[-1].split(".")) for keys in found if keys and "." in keys[-1]]
     return [keys for keys in found if keys]
+
+
+def _searched_fields(call: tree.Node) -> list[Keys]:
+    literals = filter(None, map(tree.literal, tree.walk(call)))
+    searches = (search_query.parse(text) for kind, text in literals if kind == "STRING")
+    fields = [term.field for one in searches for term in search_query.terms(one) if term.field]
+    return [*fields, *((".".join(keys),) for keys in fields)]
 
 
 def _defined(parts: Iterable[tree.Node]) -> Iterator[str]:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from aggregator.functions.allowed import GEO, MATCH, WITHIN_POLYGON
+from aggregator.functions.allowed import GEO, MATCH, SEARCH, WITHIN_POLYGON
 from aggregator.functions.engine_functions import engine_functions
 from aggregator.statement import memberships, tree
 
@@ -103,7 +103,7 @@ def _arguments(name: str, arguments: Sequence[tree.Node]) -> list[tuple[tree.Nod
         return _alike(arguments)
     if name == WITHIN_POLYGON:
         return [(arguments[-1], POLYGON)]
-    if name in GEO or name in (MATCH, "||"):
+    if name in GEO or name in (MATCH, SEARCH, "||"):
         return [(one, "DOUBLE" if name in GEO else "VARCHAR") for one in arguments]
     forms = [
         one.parameters

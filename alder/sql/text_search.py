@@ -19,7 +19,7 @@ import re
 import unicodedata
 from collections.abc import Sequence
 from functools import cache
-from itertools import pairwise
+from itertools import count, pairwise
 from typing import Final
 
 from alder.sql.text_folding import ACCENTS, folded, variants
@@ -111,11 +111,36 @@ def value_holds_sql(value: str, words: Sequence[str], prefix: bool) -> str:
     quotation marks become slashes, which separate words too, and are valid after a backslash.
     """
     text = f"CAST({value} AS VARCHAR)"
-    lacks = rf"NOT regexp_matches({text}, '(?i){max(words, key=len)}|\\u|[^\x00-\x7f]')"
+    lacks = f"NOT regexp_matches({text}, '{json_filter(words)}')"
     inside = f"""replace(json_array({value}) ->> '$', '"', '/')"""
     string = f"""json_extract_string('"' || {inside} || '"', '$')"""
     decoded = rf"CASE WHEN contains({text}, '\') THEN {string} ELSE {text} END"
     return _search_sql(lacks, decoded, words, prefix)
+
+
+def joined_holds_sql(text: str, words: Sequence[str], prefix: bool) -> str:
+    """Like :func:`holds_sql`, for a text that is costly to compute: most rows compute it once."""
+    lacks = f"NOT regexp_matches({text}, '{string_filter(words, prefix)}')"
+    return _search_sql(lacks, text, words, prefix)
+
+
+def separator(words: Sequence[str]) -> str:
+    """A string by which texts can be joined, so that the phrase matches only within one of them."""
+    if len(words) == 1:
+        return " "
+    fillers = (("y" if words[-1][0] == "x" else "x") + str(number) for number in count())
+    return f" {next(one for one in fillers if one not in words)} "
+
+
+def string_filter(words: Sequence[str], prefix: bool) -> str:
+    """A short regular expression that finds a phrase in ASCII strings, and accepts all others."""
+    phrase = "[^0-9a-z]+".join(map(re.escape, words)) + ("" if prefix else "(?:[^0-9a-z]|$)")
+    return rf"(?i:(?:^|[^0-9a-z]){phrase})|[^\x00-\x7f]"
+
+
+def json_filter(words: Sequence[str]) -> str:
+    """A short regular expression that accepts at least the JSON texts that contain a phrase."""
+    return rf"(?i){re.escape(max(words, key=len))}|\\u|[^\x00-\x7f]"
 
 
 def _search_sql(lacks: str, text: str, words: Sequence[str], prefix: bool) -> str:

@@ -1,19 +1,22 @@
 """Indexes of list columns, which find the rows whose list contains a given element.
 
 The elements are stored in an ordinary index, in which one row can appear under several values
-(`leaf/indexes/entries.py`). The supported conditions are ``has`` and ``has any``; a ``has all``
-condition is split into several ``has`` conditions. Lists of strings, integers and booleans are
+(`leaf/indexes/entries.py`). The supported conditions are ``has``, ``has any`` and ``match``;
+``has all`` is split into several ``has`` conditions. Lists of strings, integers and booleans are
 indexed; lists of floats, times and objects are not.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
+import numpy as np
 import pyarrow as pa
 
+from alder.sql import text_search
 from leaf.indexes.base import Candidates, ColumnIndex, Scalar
 from leaf.indexes.entries import Checked
-from leaf.indexes.row_sets import union
+from leaf.indexes.row_sets import of_unordered, union
 
 
 class ElementIndex:
@@ -34,6 +37,8 @@ class ElementIndex:
         Returns None if the condition is not supported. One list may contain several of the values,
         so the sum of the values' row counts is only an upper bound on the number of rows.
         """
+        if operator == text_search.OPERATOR and (words := self._elements.find(operator, values)):
+            return replace(words, rows=lambda: of_unordered(words.rows().rows().astype(np.uint32)))
         if operator not in {"has", "has any"}:
             return None
         answers = [self._elements.find("=", [value]) for value in set(values)]

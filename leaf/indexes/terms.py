@@ -1,7 +1,7 @@
 """Term index: an inverted index that maps each distinct value (a term) to its rows.
 
 It is used for values, or elements of lists, that repeat. It supports ``=``, ``<>``, ``in``, ranges
-and ``prefix``, with exact results.
+and ``prefix``, with exact results. For ``match``, it tests each term of a small dictionary.
 
 The index is stored as a sorted dictionary of the terms, plus postings (`leaf/format/postings.py`):
 the row count of each term, and pages of row numbers sorted by (term, row). If the column is
@@ -11,6 +11,7 @@ for a range of values are contiguous in the postings.
 
 from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 import numpy as np
@@ -19,6 +20,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder.sql import text_search
 from leaf.format import dictionary, keyspace, postings
 from leaf.format.buffers import valid_rows
 from leaf.format.postings import ROWS_PER_PAGE
@@ -38,6 +40,7 @@ from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entr
 from leaf.indexes.paged import rows_in_ranges
 from leaf.indexes.row_sets import Bounds, RowSet, no_rows, of_bits, of_numbers
 from leaf.indexes.search_values import SearchValues
+from leaf.indexes.words import may_hold
 
 PATH: Final = "postings"
 _REPEATS_MIN: Final = 2
@@ -46,6 +49,8 @@ _TERMS_PER_SEARCH: Final = 512
 """Testing this many strings of a dictionary in one call costs as much as one binary search."""
 _SEARCHES_MIN: Final = 4
 """This many binary searches cost less than any such call."""
+_TESTED_BYTES_MAX: Final = 1 << 20
+"""A larger dictionary is not searched for words, because each query would read all of it."""
 _OPERATORS: Final = frozenset({"=", "in", "<>", "<", "<=", ">", ">=", "prefix"})
 _PAGES: Final = "pages"
 _DENSE: Final = "dense"
@@ -108,11 +113,23 @@ class _TermIndex:
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
         """Looks up the rows that meet a condition; None if the condition is not supported."""
+        if operator == text_search.OPERATOR:
+            return self._with_words(values)
         if not values or operator not in _OPERATORS:
             return None
         if operator == "prefix" and not isinstance(values[0], str):
             return None
         firsts, lasts = _term_ranges(self._blocks.terms(), operator, SearchValues.of(values))
+        return self._of_terms(firsts, lasts)
+
+    def _with_words(self, phrases: Sequence[Scalar]) -> Candidates | None:
+        terms = self._blocks.terms()
+        if not pa.types.is_string(terms.type) or terms.nbytes > _TESTED_BYTES_MAX:
+            return None
+        numbers = may_hold(terms, phrases)
+        return replace(self._of_terms(numbers, numbers + 1), exact=not len(numbers))
+
+    def _of_terms(self, firsts: Bounds, lasts: Bounds) -> Candidates:
         if not len(firsts):
             return Candidates(PATH, 0, True, 0, no_rows)
         offsets = term_offsets(self._blocks)

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from alder.catalog import members
 from alder.catalog.field_types import column_name
 from alder.catalog.index_settings import ACCESS_KINDS
+from alder.sql import text_search
 from leaf.format.pages import PAGE_ROWS
 from leaf.indexes import zones
 from leaf.indexes.base import Candidates, ColumnIndex
@@ -212,7 +213,7 @@ def _match_condition(
             return None
         return _match_any_column(
             path,
-            [_match_column(segment.indexes("_time"), condition.operator, micros, scope)],
+            [match_column(segment.indexes("_time"), condition.operator, micros, scope)],
             scope,
         )
     if path == "_id" and not scope.keyed:
@@ -232,7 +233,7 @@ def _match_condition(
         if values is None:
             return None
         if values and segment.has(name):
-            one = _match_column(segment.indexes(name), condition.operator, values, scope)
+            one = match_column(segment.indexes(name), condition.operator, values, scope)
             if one is None:
                 return None
             found.append(one)
@@ -255,7 +256,7 @@ def _match_member(
             return None
         if values or not given:
             usable = indexes if given else indexes[-1:]
-            found.append(_match_column(usable, condition.operator, values, scope))
+            found.append(match_column(usable, condition.operator, values, scope))
     elements = _match_any_column(members.shown(path), found, scope)
     if elements is None or not elements.count:
         return elements and replace(elements, exact=True)
@@ -323,7 +324,7 @@ def _match_any_column(
     )
 
 
-def _match_column(
+def match_column(
     available: Sequence[ColumnIndex],
     operator: str,
     values: Sequence[str | int | float],
@@ -337,7 +338,8 @@ def _match_column(
         enough = operator not in {"=", "in"} and (in_zones.exact or in_zones.count <= PAGE_ROWS)
         if enough or not in_zones.count:
             return in_zones
-    for index in indexes:
+    # A text index follows the default one, and finds words faster.
+    for index in reversed(indexes) if operator == text_search.OPERATOR else indexes:
         found = None if index.kind in scope.excluded_indexes else index.find(operator, values)
         if found is not None:
             return found

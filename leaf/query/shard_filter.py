@@ -14,7 +14,8 @@ import numpy as np
 
 from leaf.format.buffers import single_array
 from leaf.format.segment_meta import Index
-from leaf.query.index_filter import CandidateRows, IndexScope, filter_by_indexes, stored_equality
+from leaf.query.alternatives import candidate_rows
+from leaf.query.index_filter import CandidateRows, IndexScope, stored_equality
 from leaf.scan.checks import Comparison
 from leaf.scan.conditions import Condition
 from leaf.scan.row_values import ValueReader
@@ -69,9 +70,10 @@ class ShardFilter:
         return self._found[segment]
 
     def _search(self, segment: Segment) -> bool:
-        self._reader.cancellation.check()
+        check = self._reader.cancellation.check
+        check()
         begin_s = time.thread_time()
-        self._found[segment] = filter_by_indexes(segment, self.wanted, self.scope)
+        self._found[segment] = candidate_rows(segment, self.wanted, self.scope, check)
         return segment.rows >= LARGE_ROWS_MIN and time.thread_time() - begin_s >= COSTLY_S
 
     def matching(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:

@@ -4,7 +4,7 @@ A constant is converted only if comparing it with stored values means the same a
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
@@ -15,7 +15,7 @@ from alder.catalog import members
 from alder.catalog.field_types import EMPTY_LIST
 from alder.common_errors import invalid
 from alder.contract.flat_rows import ORDINALITY
-from alder.sql import geo_points, text_search
+from alder.sql import alternatives, geo_points, text_search
 from alder.v1 import leaf_pb2
 from leaf.engine.projection import with_members
 from leaf.indexes import ngrams
@@ -48,13 +48,15 @@ EQUAL_OR_IN: Final = frozenset({"=", "in"})
 class Condition:
     """A condition that all rows of the result meet. None of its values is NULL.
 
-    On a member path, some element must meet it, in a column of one of the types ``tags``.
+    On a member path, some element must meet it, in a column of one of the types ``tags``. A
+    condition with ``branches`` has no path; rows meet all conditions of at least one branch.
     """
 
     path: str
     operator: str
     values: tuple[Scalar, ...]
     tags: tuple[str, ...] = ()
+    branches: "tuple[tuple[Condition, ...], ...]" = ()
 
 
 def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
@@ -72,8 +74,21 @@ def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
         for binding in fragment.columns
         if binding.sql_type in {"VARIANT", "JSON"} or members.LIST in binding.types
     }
+    return _conditions(fragment, fragment.terms, comparable, comparable)
+
+
+def _conditions(
+    fragment: leaf_pb2.Fragment,
+    terms: Iterable[leaf_pb2.Term],
+    comparable: Set[str],
+    searchable: Set[str],
+) -> tuple[Condition, ...]:
+    """Words can be looked up at the paths ``searchable``, other values at ``comparable``."""
     found = []
-    for term in fragment.terms:
+    for term in terms:
+        if term.operator == alternatives.OPERATOR:
+            found.append(_with_branches(fragment, term, comparable))
+            continue
         try:
             values = tuple(map(orjson.loads, term.values_json))
         except orjson.JSONDecodeError as error:
@@ -87,9 +102,22 @@ def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
             fits = term.operator in NULL_TESTS and not values
         is_member = members.is_member(term.path)
         tags = _member_tags(fragment, term, values) if is_member else ()
-        if (tags if is_member else term.path in comparable) and fits and scalars:
+        usable = searchable if term.operator == text_search.OPERATOR else comparable
+        if (tags if is_member else term.path in usable) and fits and scalars:
             found.append(Condition(term.path, term.operator, SearchValues(values), tags))
     return tuple(found)
+
+
+def _with_branches(
+    fragment: leaf_pb2.Fragment, term: leaf_pb2.Term, comparable: Set[str]
+) -> Condition:
+    try:
+        branches = alternatives.branches(term)
+    except (ValueError, TypeError) as error:
+        raise invalid("a condition has a branch that is not a list of terms") from error
+    stored = {binding.path for binding in fragment.columns if binding.types}
+    found = tuple(_conditions(fragment, one, comparable, stored) for one in branches)
+    return Condition("", term.operator, (), branches=found)
 
 
 def _member_tags(

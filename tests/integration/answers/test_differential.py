@@ -21,6 +21,7 @@ import volume
 from deployment import Deployment, cluster, standalone
 from documents import FIELDS, REF_FIELDS, generated, generated_refs
 from generated_expressions import Fields
+from generated_searches import Searches
 from generated_statements import StatementGenerator
 from github_events import github_events
 from reference import Reference, for_alder, same_rows, samples
@@ -288,6 +289,26 @@ def test_the_partitions_of_a_condition_add_up_to_the_whole_result(
 
     count = PARTITIONED_LONG if pytestconfig.getoption("--long") else PARTITIONED
     differing = loaded.checked(check, loaded.numbers(shards, count, pytestconfig))
+    assert not differing, "\n".join(differing[:12])
+
+
+@pytest.fixture(scope="session")
+def searches(documents: list[str]) -> Searches:
+    return Searches(documents)
+
+
+@pytest.mark.parametrize("shards", SHARD_COUNTS)
+def test_generated_searches_find_the_matching_documents(
+    loaded: Loaded, searches: Searches, shards: int, pytestconfig: pytest.Config
+) -> None:
+    def check(connection: Connection, number: int) -> str:
+        text, expected = searches.search(number)
+        sql = f"SELECT id FROM {_name(shards)} WHERE search(?) ORDER BY id"
+        found = [one for (one,) in connection.execute(sql, [text]).fetchall()]
+        return "" if found == expected else f"search {number}: {text}"
+
+    numbers = loaded.numbers(shards, 720, pytestconfig)[: volume.size(1, 720)]
+    differing = loaded.checked(check, numbers)
     assert not differing, "\n".join(differing[:12])
 
 

@@ -1,0 +1,115 @@
+"""`search('timeout level:error ms:>100')` as plain SQL over the columns of its FROM clause.
+
+Fields are resolved in the scope of the call, like any other name. So a search sees exactly what a
+view or subquery exposes, and its plan depends on the schema as that of `SELECT *` does.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from aggregator.binding import search_values
+from aggregator.binding.scope import Joined, Scope, Table, find_in, unknown_column
+from aggregator.binding.search_values import FALSE, Target
+from aggregator.functions.search_query import Search, Term, parse, terms
+from aggregator.statement import tree
+from aggregator.values.context import Context
+from alder.common_errors import invalid, over_limit
+from alder.errors import AlderError
+
+TESTS_MAX: Final = 10_000
+_NOT_NULL: Final = "search_result"
+"""Marks the COALESCE that makes a search false where its fields are NULL."""
+
+
+def searched(context: Context, call: tree.Node, scope: Scope) -> tree.Node:
+    """The condition for a call of `search`.
+
+    Raises AlderError: INVALID_ARGUMENT, SYNTAX, LIMIT, UNKNOWN_COLUMN.
+    """
+    match [tree.literal(_uncast(one)) for one in tree.arguments(call)]:
+        case [("NULL_LITERAL", _)]:
+            return tree.cast(tree.constant("NULL_LITERAL", ""), "BOOLEAN")
+        case [("STRING", text)] if scope.tables:
+            return {**_or_false(_expanded(context, parse(text), scope)), _NOT_NULL: True}
+    raise invalid(
+        "search takes one literal or parameter, and searches the tables after FROM: "
+        "FROM logs WHERE search('timeout level:error')"
+    )
+
+
+def as_filter(condition: tree.Node) -> tree.Node:
+    """A condition for a clause that treats NULL as false, in the form that indexes can serve."""
+    if _NOT_NULL in condition:
+        inner: tree.Node = condition["children"][0]
+        return inner
+    return tree.mapped(condition, as_filter) if condition["class"] == "CONJUNCTION" else condition
+
+
+def _uncast(node: tree.Node) -> tree.Node:
+    """Some PostgreSQL drivers cast every parameter."""
+    name = node["type_expr"].get("type_name", "") if node["type"] == "OPERATOR_CAST" else ""
+    return _uncast(node["child"]) if name.upper() in {"VARCHAR", "TEXT"} else node
+
+
+def _or_false(condition: tree.Node) -> tree.Node:
+    return tree.first_of([condition, FALSE])
+
+
+def _expanded(context: Context, search: Search, scope: Scope) -> tree.Node:
+    fields = [term.field for term in terms(search)]
+    targets = {keys: _targets(context, keys, scope) for keys in dict.fromkeys(fields)}
+    if (count := sum(len(targets[keys]) for keys in fields)) > TESTS_MAX:
+        raise over_limit(
+            f"the terms of a search may apply to at most {TESTS_MAX} fields in total, not {count}; "
+            "use fewer terms, or name their fields as in message:timeout"
+        )
+
+    def condition(part: Search) -> tree.Node:
+        if isinstance(part, Term):
+            found = search_values.condition(context, part, targets[part.field])
+            if found is FALSE and part.field:
+                context.warn(f"{'.'.join(part.field)} has no value of a type that could match")
+            return found
+        inner = list(map(condition, part.parts))
+        if part.operator == "NOT":
+            return tree.operation("OPERATOR_NOT", _or_false(inner[0]))
+        if part.operator == "OR":
+            return search_values.either(inner)
+        return tree.conjunction(inner) or tree.constant("BOOLEAN", "true")
+
+    return condition(search)
+
+
+def _targets(context: Context, keys: Sequence[str], scope: Scope) -> list[Target]:
+    every = ((one.value, ()) for table in scope.tables for one in table.searched())
+    found = list(search_values.inside(context, _named(keys, scope) if keys else every))
+    if keys and not found:
+        error = unknown_column(scope.tables, keys)
+        raise AlderError(
+            error.reason, f"{error.message} (to search for text with a colon, put it in quotes)"
+        )
+    return found
+
+
+def _named(keys: Sequence[str], scope: Scope) -> list[Target]:
+    """The columns that a dotted name begins with, each with the keys that follow."""
+    qualified = scope.named(keys[0]) if len(keys) > 1 else []
+    found = _columns(qualified, (), keys[1:]) or _columns(scope.tables, scope.joined, keys)
+    assumed = (one.assume(keys[bool(qualified) :]) for one in qualified or scope.tables)
+    return found or [(one[0].value, ()) for one in assumed if one]
+
+
+def _columns(
+    tables: Sequence[Table], joined: Sequence[Joined], keys: Sequence[str]
+) -> list[Target]:
+    found: list[Target] = []
+    for name, rest in search_values.splits(keys):
+        one = find_in(tables, joined, [name])
+        # A table also resolves "a.b" to the member of an object, which the name "a" has covered.
+        if one and ("." not in name or any(_lists(table, name) for table in tables)):
+            found.append((one[0].value, (*one[1], *rest)))
+    return found
+
+
+def _lists(table: Table, name: str) -> bool:
+    return any(one.name.lower() == name.lower() for one in table.columns())

@@ -1,0 +1,227 @@
+"""What one term of a `search` means for values of each type.
+
+A term matches an object or a list if it matches any value inside; keys are not searched. No
+condition can fail at run time: a value of an unsuitable type just does not match.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import date, timedelta
+from typing import Final
+
+from aggregator.binding import text_functions
+from aggregator.functions.search_query import Bounds, Substring, Term, Text
+from aggregator.statement import tree
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, comparisons, nested, types
+from aggregator.values.context import Context, element_example
+from aggregator.values.types import Kind
+from aggregator.values.value import Elements, Value
+from alder.catalog import members, paths
+from alder.sql import text_search, text_times
+
+Target = tuple[Value, Sequence[str]]
+"""A value, and the keys that lead from it to the values that are searched."""
+FALSE: Final = tree.constant("BOOLEAN", "false")
+ALTERNATIVES: Final = "search_alternatives"
+"""Marks an OR whose branches are worth looking up in indexes."""
+_OPERATORS: Final = {
+    "=": "COMPARE_EQUAL",
+    "<": "COMPARE_LESSTHAN",
+    "<=": "COMPARE_LESSTHANOREQUALTO",
+    ">": "COMPARE_GREATERTHAN",
+    ">=": "COMPARE_GREATERTHANOREQUALTO",
+}
+_RELATIVE_TIME: Final = re.compile(r"now(?:([+-]\d{1,5})([smhdw]))?", re.ASCII)
+_SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
+_JSON_VALUES: Final = "json_extract(json_array(a0), '$..*')"
+_JSON_START: Final = "[{'value': a0, 'pointer': '/'}]"
+_JSON_STEP: Final = (
+    "flatten(list_transform(a0, lambda __ls: flatten(list_transform("
+    "CASE json_type(__ls['value']) WHEN 'ARRAY' THEN json_extract(__ls['value'], '$[*]') "
+    "WHEN 'OBJECT' THEN [__ls['value']] END, lambda __lj: "
+    "[{'value': json_extract(__lj, __ls['pointer'] || a1), 'pointer': '/'}, "
+    "{'value': __lj, 'pointer': __ls['pointer'] || a1 || '.'}]))))"
+)
+"""Follows one part of a dotted name: both as the end of a key, and as the start of a longer one."""
+_JSON_END: Final = (
+    "to_json(list_transform(a0, lambda __ls: CASE __ls['pointer'] WHEN '/' THEN __ls['value'] END))"
+)
+_JSON_BOOLEAN: Final = "CASE WHEN json_type(a0) = 'BOOLEAN' THEN CAST(a0 AS BOOLEAN) END"
+_JSON_INTEGER: Final = "CASE WHEN json_type(a0) LIKE '%BIGINT' THEN CAST(a0 AS HUGEINT) END"
+_JSON_FLOAT: Final = "CASE WHEN json_type(a0) = 'DOUBLE' THEN try_cast(a0 AS DOUBLE) END"
+_INTEGER_DIGITS_MAX: Final = 38
+
+
+def splits(keys: Sequence[str]) -> list[tuple[str, Sequence[str]]]:
+    """Each possible first key of a dotted name, with the rest. Keys may contain dots themselves."""
+    return [(".".join(keys[:end]), keys[end:]) for end in range(1, len(keys) + 1)]
+
+
+def either(conditions: Iterable[tree.Node]) -> tree.Node:
+    """The OR of conditions."""
+    found = [one for one in conditions if one is not FALSE] or [FALSE]
+    return {**tree.disjunction(found), ALTERNATIVES: True} if len(found) > 1 else found[0]
+
+
+def inside(context: Context, targets: Iterable[Target]) -> Iterator[Target]:
+    """Replaces objects by their members, and mixed values by a value of each type.
+
+    What is left are scalars, lists, and JSON of unknown structure.
+    """
+    for value, keys in targets:
+        context.spend(4)
+        known = value.type
+        if known.sql.startswith(("MAP", "UNION")):
+            yield Value(coercions.json(value), types.JSON), keys
+        elif (found := _members(value, keys)) is not None:
+            yield from inside(context, [(nested.member(context, value, k), r) for k, r in found])
+        elif known.scalar:
+            yield from inside(context, [(coercions.typed(value), keys)])
+        elif value.parts and known.is_dynamic and not (keys and known.tags == {members.LIST}):
+            for sql, node in value.parts.items():
+                own = types.named_type(sql).with_origins(known.origins)
+                yield from inside(context, [(Value(node, own), keys)])
+        elif not keys or known.is_dynamic or known.kind in {Kind.LIST, Kind.NULL}:
+            yield value, keys
+
+
+def _members(value: Value, keys: Sequence[str]) -> list[tuple[str, Sequence[str]]] | None:
+    """The members that have all the wanted values; None if there may be other values too."""
+    known = value.type
+    if not (fields := known.fields()):
+        return None
+    found = [(name, rest) for key, rest in splits(keys) if (name := paths.matching(key, fields))]
+    if known.kind is not Kind.MIXED or known.tags == {members.OBJECT}:
+        return found if keys else [(name, ()) for name in fields]
+    may_be_list = known.schema and (not known.tags or members.LIST in known.tags)
+    return found if found and not may_be_list else None
+
+
+def condition(context: Context, term: Term, targets: Iterable[Target]) -> tree.Node:
+    """True if the term matches any of the targets, which come from :func:`inside`."""
+    test = term.test
+    words = text_search.query_words(test.text) if isinstance(test, Text) else []
+    found, texts = [], []
+    for value, keys in targets:
+        if value.kind is Kind.LIST or (keys and value.type.tags == {members.LIST}):
+            if words and not keys and value.type.sql == "VARCHAR[]":
+                texts.append(value)
+            else:
+                found.append(_of_list(context, term, coercions.as_list(value), keys))
+        elif value.type.is_dynamic:
+            document = Value(_json_at(coercions.json(value), keys), types.JSON)
+            texts.append(document)
+            found.append(_of_json(context, term, document, with_strings=not words))
+        elif value.kind in {Kind.OTHER, Kind.TIME_OF_DAY, Kind.INTERVAL}:
+            if term.field:
+                as_text = Value(coercions.text(value), types.TEXT)
+                found.append(condition(context, term, [(as_text, ())]))
+        elif words and value.kind is Kind.TEXT:
+            texts.append(value)
+        else:
+            found.append(_of_scalar(context, term, value))
+    if isinstance(test, Text) and words and texts:
+        # In 2026-03-01T08:00, the day is only the start of a word.
+        prefix = test.prefix or _next_day(test.text) is not None
+        found.append(text_functions.held_by_any(texts, words, prefix, context.parser))
+    return either(found)
+
+
+def _of_list(context: Context, term: Term, listed: Value, keys: Sequence[str]) -> tree.Node:
+    elements = Elements.of(listed)
+    with context.variables([element_example(elements.source)]) as (variable,):
+        test = condition(context, term, inside(context, [(elements.read(variable.node), keys)]))
+    is_equality = test["type"] == comparisons.EQUAL and test["left"] == variable.node
+    if is_equality and tree.literal(test["right"]) and listed.type.innermost.kind is not Kind.TIME:
+        return tree.function("list_contains", elements.source.node, test["right"])
+    return _any_element(elements.source.node, variable, test)
+
+
+def _any_element(listed: tree.Node, variable: Value, test: tree.Node) -> tree.Node:
+    function = tree.lambda_of(variable.node["column_names"][0], test)
+    count = tree.function("len", tree.function("list_filter", listed, function))
+    found = tree.comparison(_OPERATORS[">"], count, tree.constant("INTEGER", "0"))
+    return FALSE if test is FALSE else found
+
+
+def _json_at(document: tree.Node, keys: Sequence[str]) -> tree.Node:
+    """JSON that has the values at a dotted name, also through lists of objects."""
+    found = filled(_JSON_START, document)
+    for key in keys:
+        found = filled(_JSON_STEP, found, _string(paths.json_pointer([key])[1:]))
+    return filled(_JSON_END, found) if keys else document
+
+
+def _of_json(context: Context, term: Term, document: Value, with_strings: bool) -> tree.Node:
+    with context.variables([document]) as (variable,):
+        scalars = [
+            Value(filled(_JSON_INTEGER, variable.node), types.named_type("HUGEINT")),
+            Value(filled(_JSON_FLOAT, variable.node), types.named_type("DOUBLE")),
+            Value(filled(_JSON_BOOLEAN, variable.node), types.BOOLEAN),
+            coercions.sent_string(variable) if with_strings else None,
+        ]
+        test = either(_of_scalar(context, term, one) for one in scalars if one)
+    return _any_element(filled(_JSON_VALUES, document.node), variable, test)
+
+
+def _of_scalar(context: Context, term: Term, value: Value) -> tree.Node:
+    """The condition for anything but words in a string."""
+    match term.test:
+        case Bounds(bounds):
+            return _within(context, value, bounds)
+        case Substring(text) if value.kind is Kind.TEXT:
+            pattern = _string("%" + re.sub("[%_!]", r"!\g<0>", text) + "%")
+            return tree.function("ilike_escape", value.node, pattern, _string("!"))
+        case Text(text, False):
+            return _within(context, value, [("=", text)])
+        case Text(text) if value.kind is Kind.TEXT or (value.kind is Kind.NUMBER and _number(text)):
+            return tree.function("starts_with", coercions.text(value), _string(text))
+    return FALSE
+
+
+def _within(context: Context, value: Value, bounds: Sequence[tuple[str, str]]) -> tree.Node:
+    found = [_compared(context, value, operator, text) for operator, text in bounds]
+    if any(one is FALSE for one in found):
+        return FALSE
+    return tree.conjunction(found) or tree.operation("OPERATOR_IS_NOT_NULL", value.node)
+
+
+def _compared(context: Context, value: Value, operator: str, text: str) -> tree.Node:
+    kind, is_order = value.kind, operator != "="
+    if kind is Kind.TIME and not is_order and (next_day := _next_day(text)):
+        return _within(context, value, [(">=", text), ("<", next_day)])
+    if (number := _number(text)) and (kind is Kind.NUMBER or (kind is Kind.TEXT and is_order)):
+        other = number
+    elif is_order and kind in {Kind.TIME, Kind.TEXT} and (ago := _RELATIVE_TIME.fullmatch(text)):
+        seconds = tree.constant("INTEGER", str(int(ago[1]) * _SECONDS[ago[2]] if ago[1] else 0))
+        moment = tree.operator("+", tree.function("now"), tree.function("to_seconds", seconds))
+        other = Value(moment, types.TIMESTAMPTZ if context.zone else types.TIMESTAMP)
+    elif kind is Kind.TEXT or (kind is Kind.TIME and text_times.key_of(text)):
+        other = Value(_string(text), types.TEXT, literal=text)
+    elif kind is Kind.BOOLEAN and not is_order and text.lower() in {"true", "false"}:
+        other = Value(tree.constant("BOOLEAN", text.lower()), types.BOOLEAN)
+    else:
+        return FALSE
+    return comparisons.compared(context, _OPERATORS[operator], value, other)
+
+
+def _number(text: str) -> Value | None:
+    number = coercions.spelled_number(text)
+    if number is None:
+        return None
+    if number.lstrip("+-").isdigit() and len(number) <= _INTEGER_DIGITS_MAX:
+        return Value(comparisons.number_literal(str(int(number))), types.NUMBER)
+    # With an exponent it is a DOUBLE. DuckDB may fail to cast a column to a decimal's type.
+    double = repr(float(number))
+    return Value(comparisons.number_literal(double + "e0" * ("e" not in double)), types.NUMBER)
+
+
+def _next_day(text: str) -> str | None:
+    """The day after a date such as 2026-03-01; None for any other text."""
+    is_date = (moment := text_times.key_of(text)) and text == moment[:10] and "0001" < text < "9999"
+    return str(date.fromisoformat(text) + timedelta(days=1)) if is_date else None
+
+
+def _string(text: str) -> tree.Node:
+    return tree.constant("STRING", text)
