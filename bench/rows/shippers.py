@@ -110,7 +110,7 @@ def access_log(world: World) -> Row:
 def _rates(
     world: World, alder: Alder, row: Row, loads: dict[str, tuple[Callable[[], object], int]]
 ) -> dict[str, float]:
-    """Runs the loads in turns, and returns the best rate of each. The first round warms up."""
+    """Runs the loads in turns, and returns the best rate of each."""
     runs: dict[str, list[tuple[float, float]]] = {name: [] for name in loads}
     for _ in range(world.options.load_rounds):
         for name, (load, events) in loads.items():

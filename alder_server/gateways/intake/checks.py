@@ -5,6 +5,7 @@ The prediction uses the default limits, and can't see into transformations and e
 
 import json
 from collections.abc import Sequence
+from functools import cache
 from operator import itemgetter
 from typing import Any, Final
 
@@ -12,9 +13,7 @@ import orjson
 
 from alder.catalog import paths
 from alder.catalog.model import Collection
-from alder.common_errors import invalid
 from alder.contract.key_count import key_count
-from alder.errors import AlderError
 from tailer.decode.model import DecodeLimits
 
 LIMITS: Final = DecodeLimits()
@@ -47,8 +46,8 @@ class Checks:
                 for at, text in enumerate(chunk, begin):
                     try:
                         self._check(text)
-                    except AlderError as error:
-                        found[at] = error.message
+                    except ValueError as error:
+                        found[at] = str(error)
         return found
 
     def _are_surely_valid(self, texts: Sequence[bytes]) -> bool:
@@ -70,26 +69,26 @@ class Checks:
         document = parsed(text, self.allows_nan)
         for path, keys in self.required.items():
             if value_at(document, keys) is None:
-                raise invalid(f"the document has no value at {path}, which the collection needs")
+                raise ValueError(f"the document has no value at {path}, which the collection needs")
 
 
 def parsed(text: bytes, allows_nan: bool = True) -> Object:
-    """Parses a JSON object within the limits. Raises AlderError(INVALID_ARGUMENT)."""
+    """Parses a stripped JSON object within the limits. Raises ValueError with the reason."""
     size_bytes = len(text)
     if size_bytes > LIMITS.document_size_bytes_max:
-        raise invalid(TOO_LARGE)
+        raise ValueError(TOO_LARGE)
+    if not text.startswith(b"{"):
+        raise ValueError("not a JSON object")
     try:
-        document = orjson.loads(text)
+        document: Object = orjson.loads(text)
     except orjson.JSONDecodeError:
         document = _parsed_slowly(text, allows_nan)
-    if type(document) is not dict:
-        raise invalid("not a JSON object")
     if _may_be_deep(text):
         _check_depth(document)
     limit = LIMITS.document_fields_max
     may_be_wide = size_bytes > _NARROW_BYTES and text.count(b":") > limit
     if may_be_wide and key_count(document, distinct_paths=True) > limit:
-        raise invalid(f"the document has more than {limit:,} fields")
+        raise ValueError(f"the document has more than {limit:,} fields")
     return document
 
 
@@ -108,19 +107,19 @@ def refuse_constant(name: str) -> None:
 def _parsed_slowly(text: bytes, allows_nan: bool) -> Any:
     """Unlike orjson, a tailer accepts numbers beyond the range of floats."""
     try:
-        constant = None if allows_nan else refuse_constant
-        value = json.loads(text.decode(), parse_int=_integer, parse_constant=constant)
+        value = _decoder(allows_nan).decode(text.decode())
         json.dumps(value, ensure_ascii=False).encode()  # fails for a lone surrogate
     except ValueError as error:
-        raise invalid(f"not valid JSON: {error}") from None
+        raise ValueError(f"not valid JSON: {error}") from None
     except RecursionError:
-        raise invalid(_TOO_DEEP) from None
+        raise ValueError(_TOO_DEEP) from None
     return value
 
 
-def _integer(text: str) -> float:
-    """Python refuses to convert integers with thousands of digits."""
-    return int(text) if len(text) < 100 else float(text)
+@cache
+def _decoder(allows_nan: bool) -> json.JSONDecoder:
+    """Integers stay text, because Python refuses to convert those with thousands of digits."""
+    return json.JSONDecoder(parse_int=str, parse_constant=None if allows_nan else refuse_constant)
 
 
 def _may_be_deep(texts: bytes) -> bool:
@@ -135,4 +134,4 @@ def _check_depth(document: Object) -> None:
         level = [one for values in members for one in values if type(one) in (dict, list)]
         if not level:
             return
-    raise invalid(_TOO_DEEP)
+    raise ValueError(_TOO_DEEP)

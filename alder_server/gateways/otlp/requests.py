@@ -66,7 +66,7 @@ def converted(signal: Signal, data: bytes) -> Converted:
                 if len(text) > LIMITS.document_fields_max:
                     parsed(text)
                 result.documents.append(text)
-            except (DecodeError, AlderError, orjson.JSONEncodeError) as error:
+            except (DecodeError, AlderError, ValueError, orjson.JSONEncodeError) as error:
                 result.rejected += 1
                 result.problem = result.problem or str(error)
             check_limit(result.size_bytes, DOCUMENTS_BYTES_MAX, "bytes as documents")

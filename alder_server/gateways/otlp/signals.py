@@ -13,6 +13,7 @@ from alder_server.gateways.intake.checks import Object
 from alder_server.gateways.otlp.attributes import Attributes, plain
 
 TIME_PATH: Final = "time_ns"
+SPAN_PARTS_MAX: Final = 10_000
 _LEVELS: Final = dict(
     enumerate(
         (name for name in ("trace", "debug", "info", "warn", "error", "fatal") for _ in range(4)), 1
@@ -60,6 +61,9 @@ def _log(data: bytes, attributes: Attributes) -> Object:
 
 def _span(data: bytes, attributes: Attributes) -> Object:
     span = Span.FromString(data)
+    events, links = span.events, span.links
+    if len(events) + len(links) > SPAN_PARTS_MAX:
+        raise ValueError(f"a span has more than {SPAN_PARTS_MAX:,} events and links")
     document = present(
         time_ns=span.start_time_unix_nano,
         name=span.name,
@@ -68,8 +72,8 @@ def _span(data: bytes, attributes: Attributes) -> Object:
         status_message=span.status.message,
         parent_span_id=span.parent_span_id.hex(),
         **_link(span, attributes),
-        events=[_event(one, attributes) for one in span.events[:]],
-        links=[_link(one, attributes) for one in span.links[:]],
+        events=[_event(one, attributes) for one in events[:]],
+        links=[_link(one, attributes) for one in links[:]],
         dropped_events_count=span.dropped_events_count,
         dropped_links_count=span.dropped_links_count,
     )

@@ -11,7 +11,7 @@ import orjson
 
 from alder.catalog import paths
 from alder.catalog.model import Collection
-from alder.common_errors import invalid, unsupported
+from alder.common_errors import invalid
 from alder.contract import patch_modes
 from alder.errors import AlderError
 from alder.v1.catalog_pb2 import CreateCollectionRequest
@@ -54,7 +54,7 @@ class Records:
         self, items: Sequence[int], actions: list[Action], sources: Sequence[bytes]
     ) -> dict[int, AlderError]:
         """Converts these items, and returns the errors. Generated ids are put into ``actions``."""
-        errors: dict[int, AlderError] = {}
+        errors: dict[int, str] = {}
         owners, values = [], []
         generates_ids = self._key == ["_id"]
         for item in items:
@@ -66,12 +66,11 @@ class Records:
                 for value in self._keyed(action, sources[item]) if is_keyed else (sources[item],):
                     owners.append(item)
                     values.append(value)
-            except AlderError as error:
-                # The original's traceback would keep the parsed document in memory.
-                errors[item] = AlderError(error.reason, error.message)
+            except ValueError as error:
+                errors[item] = str(error)
         documents = [at for at, item in enumerate(owners) if actions[item].kind != "delete"]
         for at, problem in self._checks.problems([values[at] for at in documents]).items():
-            errors[owners[documents[at]]] = invalid(problem)
+            errors[owners[documents[at]]] = problem
         is_kept = [item not in errors for item in owners]
         self.items, self.values = list(compress(owners, is_kept)), list(compress(values, is_kept))
         if len(documents) < len(owners):
@@ -79,22 +78,23 @@ class Records:
                 str(actions[one].id) if actions[one].kind == "delete" else None
                 for one in self.items
             ]
-        return errors
+        made = {problem: invalid(problem) for problem in set(errors.values())}
+        return {item: made[problem] for item, problem in errors.items()}
 
     def _keyed(self, action: Action, source: bytes) -> list[bytes]:
         name, merges = self._collection.name, self._collection.settings.merge
         if not self._key:
-            raise unsupported(
+            raise ValueError(
                 f"the collection {name} can't honor _id, because it has no key or converts its "
                 "records; leave _id out, or write to a new index"
             )
         if action.kind == "delete":
             return [b""]
         if merges and self._collection.rules < patch_modes.RULES_MIN:
-            raise unsupported(f"{name} can only apply plain patches; run `alder rebuild {name}`")
+            raise ValueError(f"{name} can only apply plain patches; run `alder rebuild {name}`")
         if not merges:
             if action.kind == "update" or (action.kind == "create" and action.id is not None):
-                raise unsupported(
+                raise ValueError(
                     f"{action.kind} with an _id needs a collection with --merge, which {name} "
                     "lacks; use the action index"
                 )
@@ -111,7 +111,7 @@ class Records:
         is_plain = source[:2] == b'{"' and not (b"\\" in source or self._may_have_names(source))
         document = {} if is_plain else parsed(source)
         if patch_modes.MEMBER in document and self._collection.settings.merge:
-            raise invalid(f"the field {patch_modes.MEMBER} is reserved; rename it")
+            raise ValueError(f"the field {patch_modes.MEMBER} is reserved; rename it")
         if id_ is not None and self._key[0] not in document:
             member: Any = id_
             for key in reversed(self._key):
@@ -120,17 +120,17 @@ class Records:
         elif id_ is not None:
             own = value_at(document, self._key)
             if type(own) not in (str, int) or str(own) != str(id_):
-                raise invalid(f"the document's key, {self._collection.key_path}, must equal _id")
+                raise ValueError(f"the document's key, {self._collection.key_path}, must equal _id")
         return head + source[1:]
 
 
 def _patches(source: bytes) -> list[tuple[str, bytes]]:
     """The mode and the document of each record that an update needs."""
     if unknown := parsed(source).keys() - _UPDATE_MEMBERS:
-        raise unsupported(f"Alder does not support {min(unknown)[:40]} in an update; use doc")
+        raise ValueError(f"Alder does not support {min(unknown)[:40]} in an update; use doc")
     update = _EXACT.decode(source.decode())
     if not isinstance(update.get("doc"), dict):
-        raise invalid("an update needs the member doc, an object with the fields to change")
+        raise ValueError("an update needs the member doc, an object with the fields to change")
     patch = orjson.dumps(update["doc"])
     if update.get("doc_as_upsert") in (True, "true"):
         return [(_PATCH, patch)]

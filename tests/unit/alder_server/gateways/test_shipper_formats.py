@@ -147,6 +147,7 @@ def test_a_bad_record_costs_no_other() -> None:
     data = logs(*({"body": one} for one in bodies), {}).replace(b"???", b"\xff" * 3)
     found = converted(LOGS, data)
     assert (found.documents, found.rejected) == ([b'{"body":0}', b"{}"], 3)
+    assert spans_of(SPANS.replace(b'"links":[', b'"links":[' + b"{}," * 10_000)) == []
 
 
 def test_requests_that_would_expand_are_refused(monkeypatch) -> None:
