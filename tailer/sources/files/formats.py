@@ -165,7 +165,9 @@ def _log_reader(
         encoding = marked_encoding(file)
         head = _head(file, encoding)
     log = _found_log(head, options, file.name)
-    return log and LogFile(file, log_time_us, limits, log, encoding, _ends_lines_with_cr(head))
+    if log is None:
+        return None
+    return LogFile(file, log_time_us, limits, log, encoding, _ends_lines_with_cr(head))
 
 
 def json_reader(

@@ -12,6 +12,7 @@ from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.logfmt import logfmt_documents
 from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.patterns import JSON_LINE, LOGFMT_LINE, NUMBERS
+from tailer.sources.files.logs.plain_access import PLAIN_ACCESS_LINE, plain_access_documents
 from tailer.sources.files.logs.records import Records
 from tailer.sources.files.logs.timestamps import iso_timestamps
 
@@ -37,6 +38,12 @@ def documents(log: LogFormat, records: Records, written_us: int) -> tuple[pa.Arr
         rows.append(left[is_parsed])
         heads, left = heads.filter(~is_parsed), left[~is_parsed]
 
+    if log.name == "access" and not log.options.types:
+        is_parsed = matches(heads, PLAIN_ACCESS_LINE)
+        if is_parsed.all() and len(heads):
+            return plain_access_documents(heads, written_us).cast(pa.binary()), 0
+        if is_parsed.any():
+            add(is_parsed, plain_access_documents(heads.filter(is_parsed), written_us))
     for pattern in log.patterns:
         if len(left) and (groups := pc.extract_regex(heads, pattern)).null_count < len(left):
             is_parsed = np.asarray(groups.is_valid())
@@ -46,7 +53,7 @@ def documents(log: LogFormat, records: Records, written_us: int) -> tuple[pa.Arr
         add(is_parsed, logfmt_documents(heads.filter(is_parsed), log.text_fields))
     if log.keeps_json and (is_parsed := matches(heads, JSON_LINE)).any():
         add(is_parsed, heads.filter(is_parsed))
-    texts.append(json_values.objects({"message": json_values.strings(heads)}))
+    texts.append(json_values.objects({"message": json_values.escaped(heads)}))
     order = np.argsort(np.concatenate([*rows, left]), kind="stable")
     unmatched = 0 if log.name == "text" else len(left)
     return pa.concat_arrays(texts).take(order).cast(pa.binary()), unmatched
@@ -59,8 +66,7 @@ def _objects(log: LogFormat, groups: pa.StructArray, tails: pa.Array, written_us
         if name == "message":
             fields[name] = pc.binary_join_element_wise(texts, tails, "")
             continue
-        is_absent = pc.or_(pc.equal(texts, ""), pc.equal(texts, "-"))
-        present = pc.if_else(is_absent, None, texts) if is_absent.true_count else texts
+        present = json_values.present(texts)
         if name == "priority" and is_built_in:
             priority = present.cast(pa.int32())
             fields["facility"] = pa.array(_FACILITIES).take(pc.shift_right(priority, 3))
@@ -72,7 +78,8 @@ def _objects(log: LogFormat, groups: pa.StructArray, tails: pa.Array, written_us
     typed = (NUMBERS if is_built_in else frozenset(fields)).difference(log.text_fields)
     return json_values.objects(
         {
-            name: json_values.inferred(texts) if name in typed else json_values.strings(texts)
+            name: json_values.inferred(texts) if name in typed else json_values.escaped(texts)
             for name, texts in fields.items()
-        }
+        },
+        typed,
     )

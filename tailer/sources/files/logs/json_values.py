@@ -1,6 +1,6 @@
 """Writes columns of strings as JSON values and objects. Nulls stay null."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from json.encoder import encode_basestring
 from typing import Final
 
@@ -12,13 +12,24 @@ _PLAIN_BYTES: Final = bytes(set(range(0x20, 0x100)) - set(b'"\\'))
 _LITERAL: Final = r"^(?:-?(?:0|[1-9]\d{0,17}|[1-8]\d{18})(?:\.\d+)?|true|false)$"
 
 
-def strings(texts: pa.Array) -> pa.Array:
-    """Each string as a JSON string."""
+def present(texts: pa.Array) -> pa.Array:
+    """Replaces empty strings and hyphens, which logs write for a missing value, by null."""
+    is_absent = pc.or_(pc.equal(texts, ""), pc.equal(texts, "-"))
+    return pc.if_else(is_absent, None, texts) if is_absent.true_count else texts
+
+
+def escaped(texts: pa.Array) -> pa.Array:
+    """Each string as it is written between the quotes of a JSON string."""
     special = set(bytes(texts.buffers()[2] or b"").translate(None, _PLAIN_BYTES).decode())
     # The backslash sorts last, and must be replaced first.
     for character in sorted(special, reverse=True):
         texts = pc.replace_substring(texts, character, encode_basestring(character)[1:-1])
-    return pc.binary_join_element_wise('"', texts, '"', "")
+    return texts
+
+
+def strings(texts: pa.Array) -> pa.Array:
+    """Each string as a JSON string."""
+    return pc.binary_join_element_wise('"', escaped(texts), '"', "")
 
 
 def inferred(texts: pa.Array) -> pa.Array:
@@ -26,12 +37,25 @@ def inferred(texts: pa.Array) -> pa.Array:
     return pc.if_else(pc.match_substring_regex(texts, _LITERAL), texts, strings(texts))
 
 
-def objects(values: Mapping[str, pa.Array]) -> pa.Array:
-    """Combines at least one column of JSON values into objects, which omit the null values."""
-    pieces = []
+def objects(values: Mapping[str, pa.Array], typed: Container[str] = ()) -> pa.Array:
+    """Combines at least one column into objects, which omit the null values.
+
+    The columns that ``typed`` names have JSON values, and the others have :func:`escaped` strings.
+    """
+    pieces = [""]  # Constant texts alternate with columns.
     for name, column in values.items():
-        key = f",{encode_basestring(name)}:"
-        if not pieces or column.null_count < len(column):
-            pieces += [pc.if_else(column.is_valid(), key, "") if column.null_count else key, column]
-    members = pc.binary_join_element_wise(*pieces, "}", "", null_handling="replace")
-    return pc.binary_join_element_wise("{", pc.ascii_ltrim(members, ","), "")
+        quote = "" if name in typed else '"'
+        key = f",{encode_basestring(name)}:{quote}"
+        if not column.null_count:
+            pieces[-1] += key
+            pieces += [column, quote]
+        elif len(pieces) == 1 or column.null_count < len(column):
+            pieces += [pc.binary_join_element_wise(key, column, quote, ""), ""]
+    pieces[-1] += "}"
+    if pieces[0]:
+        return _concatenated("{" + pieces[0][1:], *pieces[1:])
+    return _concatenated("{", pc.ascii_ltrim(_concatenated(*pieces), ","))
+
+
+def _concatenated(*pieces: pa.Array | str) -> pa.Array:
+    return pc.binary_join_element_wise(*pieces, "", null_handling="replace")

@@ -17,7 +17,8 @@ _AS_WINDOWS: Final = {
 def as_text(lines: pa.Array) -> pa.Array:
     """Decodes binary lines as UTF-8, and any bytes that are invalid in it as Windows-1252.
 
-    Several programs may write to one log, so no encoding is assumed for the whole file.
+    Several programs may write to one log, so no encoding is assumed for the whole file. A
+    terminal's colour codes are removed, since they would hide the start of a record.
     """
     try:
         texts = lines.cast(pa.string())
@@ -28,8 +29,10 @@ def as_text(lines: pa.Array) -> pa.Array:
             for line in lines.filter(is_wide).to_pylist()
         ]
         texts = pc.replace_with_mask(lines, is_wide, pa.array(repaired)).cast(pa.string())
+    if b"\x1b" in bytes(texts.buffers()[2] or b""):
+        texts = pc.replace_substring_regex(texts, r"\x1b\[[\d;]*m", "")
     # Concatenated files have byte-order marks inside, and truncation under a writer leaves zeros.
-    return pc.ascii_rtrim(pc.utf8_ltrim(texts, "\ufeff\0"), "\r")
+    return pc.utf8_ltrim(texts, "\ufeff\0")
 
 
 def matches(texts: pa.Array, *patterns: str) -> Mask:

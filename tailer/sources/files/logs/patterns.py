@@ -6,7 +6,7 @@ A change to a pattern changes the rows of registered files, so it needs a new ve
 
 from typing import Final
 
-_MONTH: Final = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)"
+MONTH: Final = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)"
 _CLOCK: Final = r"\d\d:\d\d:\d\d(?:[.,]\d+)?"
 _ISO: Final = rf"\d{{4}}-\d\d-\d\dT{_CLOCK}(?:Z|[+-]\d\d:?\d\d)"
 _QUOTED: Final = r'(?:[^"\\]|\\.)*'
@@ -14,7 +14,7 @@ _MESSAGE: Final = "(?: (?P<message>.*))?$"
 
 _CLIENT: Final = (
     r"(?P<client>[^ ]+) (?P<ident>[^ ]+) (?P<user>[^ ]+) "
-    rf"\[(?P<timestamp>\d\d/{_MONTH}/\d{{4}}[: ]{_CLOCK}(?: [+-]\d{{4}})?)\] "
+    rf"\[(?P<timestamp>\d\d/{MONTH}/\d{{4}}[: ]{_CLOCK}(?: [+-]\d{{4}})?)\] "
 )
 _EXCHANGE: Final = (
     r'"(?:(?P<method>[A-Z]+) (?P<path>[^ ?]+)(?:\?(?P<query>[^ ]*))? (?P<protocol>HTTP/[\d.]+)'
@@ -24,7 +24,7 @@ _EXCHANGE: Final = (
 _ACCESS: Final = (f"^{_CLIENT}{_EXCHANGE}", f"^(?P<host>[^ ]*[^ ,]) {_CLIENT}{_EXCHANGE}")
 
 _PRIORITY: Final = r"<(?P<priority>\d\d?|1[0-8]\d|19[01])>"
-_YEARLESS: Final = rf"{_MONTH} [ \d]?\d {_CLOCK}"
+_YEARLESS: Final = rf"{MONTH} [ \d]?\d {_CLOCK}"
 _HOST: Final = r"(?P<host>[\w.:-]*\w)"
 _TAG: Final = r"(?P<app>[^ :\[]+)(?:\[(?P<pid>[^ \]]+)\])?:"
 _SYSLOG: Final = (
@@ -37,7 +37,7 @@ _SYSLOG: Final = (
 
 CONTAINER_PREFIX: Final = rf"^(?P<timestamp>{_ISO}) (?P<stream>stdout|stderr) [FP]"
 
-_DATE: Final = rf"(?:\d{{4}}[-/]\d\d[-/]\d\d[T ]|\d\d[-/]{_MONTH}[-/]\d{{4}} )"
+_DATE: Final = rf"(?:\d{{4}}[-/]\d\d[-/]\d\d[T ]|\d\d[-/]{MONTH}[-/]\d{{4}} )"
 _TIME: Final = rf"\[?(?P<timestamp>{_DATE}?{_CLOCK}(?:Z| UTC| ?[+-]\d\d:?\d\d)?)\]?"
 _NAMES: Final = "TRACE|DEBUG|FINE|FINER|FINEST|INFO|NOTICE|WARNING|WARN|ERROR|SEVERE|CRITICAL|FATAL"
 _LEVEL: Final = rf"\[? *(?P<level>{_NAMES})(?: *\])?"

@@ -38,7 +38,8 @@ class Records:
 def group(log: LogFormat, lines: pa.Array, is_final: bool) -> Records:
     """Groups binary lines without line feeds. With ``is_final``, all lines are consumed."""
     texts = as_text(lines)
-    is_cri = log.name == "cri"
+    if is_cri := log.name == "cri":
+        texts = pc.ascii_rtrim(texts, "\r")  # A space at the end of a part belongs to the message.
     trimmed = pc.ascii_rtrim_whitespace(texts)
     continues, is_open = _partial_lines(texts) if is_cri else _continuations(log, trimmed)
     if continues.any():
@@ -57,7 +58,8 @@ def group(log: LogFormat, lines: pa.Array, is_final: bool) -> Records:
         heads, tails = trimmed, pc.ascii_rtrim_whitespace(joined(added, counts, ""))
     is_filled = np.asarray(pc.binary_length(trimmed))[starts] > 0
     starts = starts[is_filled]
-    return Records(starts, heads.take(starts), tails.filter(is_filled), consumed)
+    heads = heads if len(starts) == len(heads) else heads.take(starts)
+    return Records(starts, heads, tails.filter(is_filled), consumed)
 
 
 def _continuations(log: LogFormat, texts: pa.Array) -> tuple[Mask, Mask]:

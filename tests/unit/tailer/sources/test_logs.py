@@ -14,7 +14,7 @@ from alder.catalog.file_url import FileUrl, check_options
 from alder.catalog.read_options import ReadOptions
 from alder.errors import AlderError
 from tailer.sources.files.formats import RULES, choose_format
-from tailer.sources.files.logs import records
+from tailer.sources.files.logs import documents, records
 from tailer.sources.model import ReadLimits
 
 LIMITS = ReadLimits(1 << 20, 1_000, 1 << 20, 20)
@@ -52,6 +52,7 @@ LINES = [
     ("application", f"{ISO}  INFO 7 --- [  main] a.B   : saved",
         SAVED | {"pid": 7, "thread": "main", "logger": "a.B"}),
     ("application", f"[{AT}] [7] [INFO] saved", SAVED | {"pid": 7}),
+    ("application", f"{AT} \x1b[1;32mINFO\x1b[0m saved", SAVED),
     ("application", "01-Mar-2026 08:00:00.100 INFO saved", SAVED),
     ("application", "INFO:root:saved", {"level": "INFO", "logger": "root", "message": "saved"}),
     ("application", f"{AT} saved", {"timestamp": ISO, "message": "saved"}),
@@ -215,6 +216,26 @@ def test_damaged_logs_give_the_same_valid_documents_however_they_are_read(name, 
         small = replace(limits, size_bytes_max=rng.randrange(50, 300))
         found = by_offset(reader(text, limits=small, format=name), offset)
         assert found == {at: row for at, row in whole.items() if at >= offset}
+
+
+def test_plain_access_lines_give_the_documents_of_the_general_pattern(monkeypatch):
+    rng = random.Random(2)
+    parts = [
+        [VISIT, "- - é [31/Feb/2026:08:00:00 +0000]"],
+        [f' "GET {path} HTTP/1.1"' for path in ("/", "/?", "/?-", "/a?b?c", "*")],
+        [" 200 0", " - -", " 200 07"],
+        ["", ' "-" "-"', ' "/a" " b c "', ' "" ""'],
+        ["", " -", ' "a\\"', "  1"],
+    ]
+    lines = ["".join(map(rng.choice, parts)) for _ in range(2_000)]
+    for row in range(1_000):
+        at = rng.randrange(len(lines[row]))
+        lines[row] = lines[row][:at] + rng.choice(' "\\\t?-]') + lines[row][at:]
+    assert documents.matches(pa.array(lines), documents.PLAIN_ACCESS_LINE).sum() > 200
+    opened = reader("\n".join(lines), format="access")
+    fast = [batch.records for batch in opened.batches(0)]
+    monkeypatch.setattr(documents, "PLAIN_ACCESS_LINE", "^$")
+    assert fast == [batch.records for batch in opened.batches(0)]
 
 
 def test_any_text_survives_as_a_message_and_as_a_logfmt_value():

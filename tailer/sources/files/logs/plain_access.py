@@ -1,0 +1,58 @@
+"""Converts the usual lines of access logs by splitting them at spaces.
+
+The documents are the same as those of the general pattern, byte for byte. RE2 tests a line ten
+times as fast as it extracts groups, and lines that pass this test need no escaping in JSON.
+"""
+
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tailer.sources.files.logs import json_values
+from tailer.sources.files.logs.patterns import MONTH
+from tailer.sources.files.logs.timestamps import iso_timestamps
+
+_WORD: Final = r'[^\x00-\x20"\\]+'
+_NUMBER: Final = r"(?:0|[1-9]\d{0,17}|-)"
+PLAIN_ACCESS_LINE: Final = (
+    rf"^{_WORD} - {_WORD} \[\d\d/{MONTH}/\d{{4}}:\d\d:\d\d:\d\d [+-]\d{{4}}\] "
+    rf'"[A-Z]+ /(?:{_WORD})? HTTP/[\d.]+" {_NUMBER} {_NUMBER}'
+    rf'(?: "{_WORD}" "[^\x00-\x1f"\\]+"(?: .*)?)?$'
+)
+
+
+def plain_access_documents(lines: pa.Array, written_us: int) -> pa.Array:
+    """Converts lines that match :data:`PLAIN_ACCESS_LINE`."""
+    words = _split(lines, " ", 12)
+    client, _, user, time, zone, method, target, protocol, status, size, referer, rest = words
+    path, query = _split(target, "?", 2)
+    _, agent, extra = _split(rest, '"', 3)
+    times = pc.ascii_trim(pc.binary_join_element_wise(time, zone, " "), "[]")
+    present = json_values.present
+    return json_values.objects(
+        {
+            "client": present(client),
+            "user": present(user),
+            "timestamp": iso_timestamps(times, written_us),
+            "method": pc.ascii_ltrim(method, '"'),
+            "path": path,
+            "query": present(query),
+            "protocol": pc.ascii_rtrim(protocol, '"'),
+            "status": present(status),
+            "bytes": present(size),
+            "referer": present(pc.ascii_trim(referer, '"')),
+            "user_agent": present(agent),
+            "extra": json_values.escaped(present(pc.binary_replace_slice(extra, 0, 1, ""))),
+        },
+        typed={"status", "bytes"},
+    )
+
+
+def _split(texts: pa.Array, separator: str, count: int) -> list[pa.Array]:
+    """Splits strings into ``count`` columns, which are null where a string has too few parts."""
+    parts = pc.split_pattern(texts, separator, max_splits=count - 1)
+    offsets = np.asarray(parts.offsets)
+    firsts, sizes = offsets[:-1], np.diff(offsets)
+    return [parts.values.take(pa.array(firsts + at, mask=sizes <= at)) for at in range(count)]
