@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -33,8 +34,6 @@ ODD: dict[str, tuple[str, str, object]] = {
         "big",
         123456789012345678901234567890,
     ),
-    "NaN": ('{"k": "nan", "ratio": NaN}', "_doc ->> 'ratio'", None),
-    "repeated key": ('{"k": "twice", "twice": 1, "twice": 2}', "twice", 2),
     "empty key": ('{"k": "empty", "": 5}', '"\\e"', 5),
     "dotted key": ('{"k": "dotted", "a.b": 6}', '"a\\.b"', 6),
     "SQL word": ('{"k": "word", "select": 7}', '"select"', 7),
@@ -237,3 +236,33 @@ def test_bad_sql_gives_one_clear_error_sentence(
 def test_a_query_is_one_statement(connection: Connection) -> None:
     with pytest.raises(Error, match="one SELECT at a time"):
         connection.execute("SELECT 1; SELECT 2").fetchall()
+
+
+def test_an_untidy_log_gives_the_same_rows_as_a_source_and_when_ingested(
+    deployment: Deployment, connection: Connection, tmp_path: Path
+) -> None:
+    path = tmp_path / "messages"
+    path.write_bytes(b"Dec 31 08:00:00 h a: caf\xe9\r\n more\r\nodd\r\nJan  1 08:00:00 h b: up")
+    os.utime(path, (0, 1_546_400_000))  # 2 January 2019
+    connection.create_collection("read", source_urls=[f"file://{path}"])
+    connection.create_collection("sent", time_path="timestmap")
+    said = deployment.alder("ingest", "sent", str(path), "--wait").stderr
+    assert "format=syslog" in said
+    assert "'timestmap' (their fields include timestamp" in said
+    query = "SELECT year(timestamp), message FROM {} ORDER BY message"
+    expected = [(2018, "café\n more"), (None, "odd"), (2019, "up")]
+    assert connection.execute(query.format("sent")).fetchall() == expected
+    eventually(lambda: connection.execute("SELECT count(*) FROM read").fetchall() == [(3,)], "rows")
+    assert connection.execute(query.format("read")).fetchall() == expected
+
+
+@pytest.mark.parametrize("merge", [False, True])
+def test_nan_is_null_and_the_last_of_repeated_keys_wins(
+    connection: Connection, merge: bool
+) -> None:
+    name = f"repaired_{int(merge)}"
+    connection.create_collection(name, key_path="k", settings=CollectionSettings(merge=merge))
+    lines = ['{"k": 1, "x": 1.5}', '{"k": 2, "x": 2.5}', '{"k": 1, "x": NaN, "k": 2}']
+    token = connection.append(name, lines)
+    found = connection.execute(f"SELECT k, x FROM {name} ORDER BY k", min_positions=token)
+    assert found.fetchall() == [(1, 1.5), (2, None)]
