@@ -1,7 +1,7 @@
 """What one term of a `search` means for values of each type.
 
-A term matches an object or a list if it matches any value inside; keys are not searched. No
-condition can fail at run time: a value of an unsuitable type just does not match.
+A term matches an object or a list if it matches any value inside; keys are not searched. A value of
+an unsuitable type does not match, and causes no error.
 """
 
 import re
@@ -191,7 +191,12 @@ def _compared(context: Context, value: Value, operator: str, text: str) -> tree.
     kind, is_order = value.kind, operator != "="
     if kind is Kind.TIME and not is_order and (next_day := _next_day(text)):
         return _within(context, value, [(">=", text), ("<", next_day)])
-    if (number := _number(text)) and (kind is Kind.NUMBER or (kind is Kind.TEXT and is_order)):
+    if kind is Kind.TIME and (key := text_times.key_of(text)) and not "1678" < key < "2262":
+        # Timestamps with nanoseconds don't reach that far.
+        value, text = Value(tree.cast(value.node, "TIMESTAMP"), types.TIMESTAMP), key[:19]
+    scale = kind is Kind.NUMBER and re.fullmatch(r"DECIMAL\(\d+,(\d+)\)", context.sql_type(value))
+    number = _number(text, int(scale[1]) if scale else 0)
+    if number and (kind is Kind.NUMBER or (kind is Kind.TEXT and is_order)):
         other = number
     elif is_order and kind in {Kind.TIME, Kind.TEXT} and (ago := _RELATIVE_TIME.fullmatch(text)):
         seconds = tree.constant("INTEGER", str(int(ago[1]) * _SECONDS[ago[2]] if ago[1] else 0))
@@ -206,11 +211,11 @@ def _compared(context: Context, value: Value, operator: str, text: str) -> tree.
     return comparisons.compared(context, _OPERATORS[operator], value, other)
 
 
-def _number(text: str) -> Value | None:
+def _number(text: str, scale: int = 0) -> Value | None:
     number = coercions.spelled_number(text)
     if number is None:
         return None
-    if number.lstrip("+-").isdigit() and len(number) <= _INTEGER_DIGITS_MAX:
+    if number.lstrip("+-").isdigit() and len(number) + scale <= _INTEGER_DIGITS_MAX:
         return Value(comparisons.number_literal(str(int(number))), types.NUMBER)
     # With an exponent it is a DOUBLE. DuckDB may fail to cast a column to a decimal's type.
     double = repr(float(number))

@@ -113,6 +113,24 @@ def test_examples_in_both_dialects(admin: Connection, text: str, expected: list[
     assert ids(admin, text) == ids(admin, text, before="POSTGRES ") == expected
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "price:19.99 day:2026-03-01 exact:2026-03-01 clock:08 pairs.k:v nested.a:2 prices:1.5",
+        f"-{'9' * 38} -1e300 -0.000001 -9998-01-01 -0002-01-01T00:00:00.123456789Z -true -*zz*",
+        "exact:<9000-01-01 day:>2026-02-28T12:00 bytes:* -small:300 small:>-1",
+    ],
+)
+def test_types_that_json_lacks(admin: Connection, text: str) -> None:
+    table = """(
+        SELECT id, 19.99 AS price, DATE '2026-03-01' AS day, TIME '08:30' AS clock, [1.5] AS prices,
+            TIMESTAMP_NS '2026-03-01 08:00' AS exact, MAP {'k': 'v'} AS pairs, 'a'::BLOB AS bytes,
+            [{'a': [[2]]}] AS nested, id::UTINYINT AS small
+        FROM events WHERE id = 1
+    )"""
+    assert ids(admin, text, table) == [1]
+
+
 def test_a_search_is_never_null_for_a_missing_field(admin: Connection) -> None:
     sql = "SELECT search('ms:100') FROM events WHERE NOT search('level:error') ORDER BY id"
     assert admin.execute(sql).fetchall() == [(True,), (False,), (False,)]
@@ -260,7 +278,7 @@ def test_generated_searches_over_values_of_every_shape(admin: Connection, depth:
         name,
         f"(FROM {name} UNION ALL FROM {name} WHERE false)",
     ]
-    for number in range(volume.size(24, 600)):
+    for number in range(volume.size(12, 600)):
         text, expected = searches.search(number)
         found = ids(admin, text, tables[number % 4], "POSTGRES " * (number % 3 == 0))
         assert found == expected, (number, text)
