@@ -1,0 +1,1 @@
+"""Follows growing files through rotation, and appends their lines to the collection's log."""

@@ -1,0 +1,121 @@
+"""Turns the next lines of a text into records for the log."""
+
+import re
+from dataclasses import dataclass, replace
+from enum import IntEnum
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from alder.catalog.read_options import LOG_FORMATS, ReadOptions
+from alder.common_errors import unsupported
+from alder.contract.log_records import ORIGINAL_SIZE_BYTES, VALUE
+from tailer.sources.connector import BATCH_BYTES
+from tailer.sources.files.logs.detection import HEAD_BYTES, detect
+from tailer.sources.files.logs.documents import documents
+from tailer.sources.files.logs.model import LogFormat
+from tailer.sources.files.logs.records import group
+from tailer.sources.files.streams import is_compressed
+from tailer.sources.followed.positions import Position, Text, tail_at
+from tailer.sources.model import ReadLimits
+
+_LINES_MAX: Final = 1 << 15
+"""A short line's document is many times as large as the line."""
+_NO_TEXT: Final = re.compile(rb"\xfd7zXZ|BZh\d1AY|\x04\x22\x4d\x18|PK\x03\x04|\xff\xfe|\xfe\xff")
+"""The starts of xz, bzip2, LZ4, ZIP and UTF-16."""
+_JSON_LINE: Final = re.compile(rb'^(?:\xef\xbb\xbf)?\{[ \t]*["}]', re.MULTILINE)
+_TABLE_NAME: Final = re.compile(r"\.[ct]sv\b", re.IGNORECASE)
+
+
+class Writer(IntEnum):
+    """What may still be added to the end of a text."""
+
+    ACTIVE = 0
+    PAUSED = 1
+    """Its last record gets no more lines."""
+    DONE = 2
+    """Its last line is complete even without a line feed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Batches:
+    """Reads the texts of one source."""
+
+    options: ReadOptions
+    limits: ReadLimits
+
+    def after(
+        self, position: Position, text: Text, writer: Writer, written_us: int
+    ) -> tuple[pa.Table, Position] | None:
+        """The next records and the position behind them; None if none is complete.
+
+        Raises AlderError(UNSUPPORTED) if the text is no log.
+        """
+        offset, head = position.offset, text.read(0, HEAD_BYTES)
+        before, data = tail_at(text, offset), text.read(offset, BATCH_BYTES)
+        if not offset and is_compressed(data):  # The file was still empty when it was examined.
+            return None
+        ends = np.flatnonzero(np.frombuffer(data, np.uint8) == ord("\n"))[:_LINES_MAX] + 1
+        is_full = len(data) == BATCH_BYTES or len(ends) == _LINES_MAX
+        if writer is Writer.DONE and not is_full and data[-1:] not in {b"", b"\n"}:
+            ends = np.append(ends, len(data))
+        # Checked after reading, because the file may be truncated at any moment.
+        if not (len(ends) or is_full) or not position.is_in(text):
+            return None
+        position = replace(position, format=self._format(position, head, text.name))
+        if not len(ends):
+            end = _line_end(text, offset + len(data), writer)
+            if end is None:
+                return None
+            if end - offset > self.limits.record_size_bytes_max:
+                table = self._table(pa.array([data]), pa.array([end - offset]))
+                return table, position.at(end, head, tail_at(text, end))
+            data, ends = text.read(offset, end - offset), np.array([end - offset])
+        log = LogFormat(position.format, self.options)
+        lines = pc.split_pattern(pa.array([data[: ends[-1]]]), "\n").flatten()[: len(ends)]
+        records = group(log, lines, is_final=writer >= Writer.PAUSED and not is_full)
+        if is_full and not records.consumed:
+            records = group(log, lines, is_final=True)
+        if not records.consumed:
+            return None
+        is_json = self.options.format not in {None, *LOG_FORMATS}
+        values = records.heads if is_json else documents(log, records, written_us)[0]
+        size = int(ends[records.consumed - 1])
+        table = self._table(values.cast(pa.binary()), pc.binary_length(values))
+        return table, position.at(offset + size, head, before + data[:size])
+
+    def _format(self, position: Position, head: bytes, name: str) -> str:
+        """A log may begin with a banner, so plain text is examined again while it is short."""
+        if position.format and (position.format != "text" or position.offset >= HEAD_BYTES):
+            return position.format
+        whole = head[: head.rfind(b"\n") + 1] or head
+        log = detect(whole, self.options, name)
+        is_chosen = self.options.format or self.options.pattern or position.format
+        is_log = (log or _JSON_LINE.search(head) or whole.isspace()) and not _TABLE_NAME.search(
+            name
+        )
+        if _NO_TEXT.match(head) or not (is_chosen or is_log):
+            raise unsupported(
+                "only logs and JSON Lines in UTF-8 can be followed, plain or compressed with gzip "
+                "or zstd; exclude it from the pattern, or add format=text if it is text"
+            )
+        return log.name if log else "text"
+
+    def _table(self, values: pa.Array, sizes: pa.Array) -> pa.Table:
+        """Of an oversized record, only the start is kept, for the quarantine."""
+        is_over = pc.greater(sizes, self.limits.record_size_bytes_max)
+        if not is_over.true_count:
+            return pa.table({VALUE: values})
+        kept = pc.if_else(is_over, pc.binary_slice(values, 0, self.limits.prefix_bytes_max), values)
+        original = pc.if_else(is_over, sizes.cast(pa.int64()), None)
+        return pa.table({VALUE: kept, ORIGINAL_SIZE_BYTES: original})
+
+
+def _line_end(text: Text, offset: int, writer: Writer) -> int | None:
+    while block := text.read(offset, BATCH_BYTES):
+        if (at := block.find(b"\n")) >= 0:
+            return offset + at + 1
+        offset += len(block)
+    return offset if writer is Writer.DONE else None

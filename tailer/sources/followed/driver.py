@@ -1,0 +1,59 @@
+"""The connector of a file source with ``follow=true``."""
+
+import asyncio
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
+
+from alder.catalog.file_url import FileUrl
+from alder.catalog.model import Collection
+from alder.catalog.read_options import ReadOptions
+from alder.catalog.sources import Source
+from alder.common_errors import unavailable
+from tailer.sources.connector import Connector, ConnectorLog
+from tailer.sources.driver import SourceDriver
+from tailer.sources.followed.batches import Batches
+from tailer.sources.followed.follower import Follower
+from tailer.sources.model import ReadLimits
+
+POLL_S: Final = 0.25
+_PROBLEMS_SHOWN: Final = 3
+
+
+class Driver(SourceDriver):
+    """The driver of files that grow."""
+
+    def connector(self, collection: Collection, source: Source) -> Connector:
+        return _FollowedFiles(source.url, self.limits)
+
+
+class _FollowedFiles(Connector):
+    def __init__(self, url: str, limits: ReadLimits) -> None:
+        self._url = url
+        self._limits = limits
+
+    async def run(self, log: ConnectorLog) -> None:
+        options = ReadOptions.parse(FileUrl.parse(self._url).options)
+        follower = Follower(self._url, Batches(options, self._limits), log.state)
+        # With one thread, the files are closed only after a cancelled read has ended.
+        thread = ThreadPoolExecutor(1, "followed-files")
+        try:
+            while True:
+                await self._poll(follower, log, thread)
+                await asyncio.sleep(POLL_S)
+        except OSError as error:
+            raise unavailable(f"{self._url} can't be read: {error.strerror or error}") from error
+        finally:
+            thread.submit(follower.close)
+            thread.shutdown(wait=False)
+
+    async def _poll(
+        self, follower: Follower, log: ConnectorLog, thread: ThreadPoolExecutor
+    ) -> None:
+        loop, begun_s, batches = asyncio.get_running_loop(), time.monotonic(), follower.poll()
+        while batch := await loop.run_in_executor(thread, lambda: next(batches, None)):
+            await log.append(*batch)
+            self.problem = "; ".join(follower.problems[:_PROBLEMS_SHOWN])
+        self.problem = "; ".join(follower.problems[:_PROBLEMS_SHOWN])
+        if follower.is_current:
+            self.current_at_s = begun_s

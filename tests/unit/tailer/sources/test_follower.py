@@ -1,0 +1,216 @@
+"""Following real files with a simulated clock and log, while they are rotated at any moment."""
+
+import gzip
+import json
+import os
+import random
+from contextlib import closing
+from pathlib import Path
+
+import pyarrow as pa
+import pytest
+import volume
+
+from alder.catalog.read_options import ReadOptions
+from tailer.sources.followed import batches
+from tailer.sources.followed.follower import PAUSE_S, REOPEN_S, Follower
+from tailer.sources.model import ReadLimits
+
+
+class Followed:
+    """A follower of ``app.log*``, and what it has appended."""
+
+    def __init__(self, folder: Path, **options: str) -> None:
+        self.folder, self.now_s, self.state, self.records = folder, 0.0, b"", []
+        self._batches = batches.Batches(ReadOptions.parse(options), ReadLimits(1, 1, 5000, 10))
+        self.follower = None
+        self.restart()
+
+    def restart(self) -> None:
+        self.close()
+        url = f"file://{self.folder}/app.log*?follow=true"
+        self.follower = Follower(url, self._batches, self.state, lambda: self.now_s)
+
+    def close(self) -> None:
+        if self.follower:
+            self.follower.close()
+
+    def write(self, text: bytes, name: str = "app.log") -> None:
+        with (self.folder / name).open("ab") as file:
+            file.write(text)
+
+    def poll(self, after_s: float = 0.25, crashes=bool) -> list[str]:
+        self.now_s += after_s
+        for table, state in self.follower.poll():
+            if crashes():
+                self.restart()
+                break
+            self.records += table.to_pylist() if table else []
+            self.state = state
+        whole = (one for one in self.records if not one.get("original_size_bytes"))
+        return [json.loads(one["value"])["message"] for one in whole]
+
+    def settled(self) -> list[str]:
+        return [self.poll(REOPEN_S) for _ in range(4)][-1]
+
+
+@pytest.fixture
+def log(tmp_path: Path):
+    with closing(Followed(tmp_path)) as made:
+        yield made
+
+
+def _rotations(log: Followed, rng: random.Random, written: list[str]):
+    """Writes and rotates, and yields between any two system calls."""
+    live = log.folder / "app.log"
+
+    def write(name):
+        for _ in range(rng.randrange(4)):
+            written.append(f"line {len(written)} " + "x" * rng.choice([1, 30, 2000]))
+            yield from in_parts(f"{written[-1]}\n".encode(), name)
+
+    def in_parts(data, name):
+        cut = rng.choice([0, rng.randrange(len(data) + 1)])
+        for part in (data[:cut], data[cut:]):
+            log.write(part, name)
+            yield
+
+    for number in range(5):
+        live.touch()
+        yield from write("app.log")
+        for old in range(number, 0, -1):
+            (path,) = log.folder.glob(f"app.log.{old}*")
+            yield path.rename(path.with_name(path.name.replace(str(old), str(old + 1))))
+        if rng.random() < 0.5:
+            yield live.rename(f"{live}.1")
+            yield from write("app.log.1")
+        else:
+            yield from in_parts(live.read_bytes(), "app.log.1")
+            yield os.truncate(live, 0)
+        yield from write("app.log")
+        for path in sorted(log.folder.glob("app.log.?")):
+            if rng.random() < 0.6:
+                codec, suffix = rng.choice([("gzip", ".gz"), ("zstd", ".zst")])
+                yield from in_parts(pa.compress(path.read_bytes(), codec, True), path.name + suffix)
+                yield path.unlink()
+    written.append("end")
+    log.write(b"end\n")
+
+
+def test_each_line_is_appended_once_whenever_rotations_and_crashes_happen(tmp_path, monkeypatch):
+    def check(seed: int, log: Followed) -> None:
+        rng, written = random.Random(seed), []
+        steps, rate = _rotations(log, rng, written), rng.choice([0.01, 0.05, 0.2])
+
+        def advance() -> None:
+            for _ in range(rng.choice([1, 1, 2, 6]) * (not steps.gi_running)):
+                next(steps, None)
+
+        def interrupted(call):
+            return lambda *args, **more: (rng.random() < rate and advance(), call(*args, **more))[1]
+
+        with monkeypatch.context() as patched:
+            for name in ("pread", "stat", "fstat", "open"):
+                patched.setattr(os, name, interrupted(getattr(os, name)))
+            while written[-1:] != ["end"]:
+                advance()
+                log.poll(0.25, crashes=lambda: rng.random() < 0.2)
+        assert sorted(log.settled()) == sorted(written), seed
+        log.restart()
+        assert len(log.settled()) == len(written), seed
+        assert not log.follower.problems
+
+    for seed in range(volume.size(25, 2000)):
+        (folder := tmp_path / str(seed)).mkdir()
+        with closing(Followed(folder, format="text")) as log:
+            check(seed, log)
+
+
+def test_a_compressed_copy_may_reuse_the_inode_of_the_first_file(log: Followed) -> None:
+    log.write(b"one\n")
+    log.poll()
+    log.restart()
+    log.write(b"one\n", "app.log.1")
+    (log.folder / "app.log").rename(log.folder / "app.log.2.gz").write_bytes(
+        gzip.compress(b"one\n")
+    )
+    assert log.settled() == ["one"]
+
+
+def test_a_copy_may_lack_lines_that_were_read(log: Followed) -> None:
+    log.write(b"one\ntwo\n")
+    log.write(b"one\ntw", "app.log.1")
+    log.poll()
+    (log.folder / "app.log").write_bytes(b"three\n")
+    assert log.settled() == ["one", "two", "three"]
+
+
+def test_files_with_the_same_start_are_told_apart(log: Followed) -> None:
+    for number, rest in enumerate([b"", b"", b"a\n", b"b\n"]):
+        log.write(b"banner\n" * 700 + rest)
+        log.poll()
+        (log.folder / "app.log").rename(log.folder / f"app.log.{number}")
+        log.restart()
+    assert sorted(log.settled()) == ["a", "b", *["banner"] * 2800]
+
+
+def test_a_writer_that_does_not_append_leaves_zeros(log: Followed) -> None:
+    lines = [letter * 4999 for letter in "abc"]
+    with (log.folder / "app.log").open("wb", buffering=0) as file:
+        for number, line in enumerate(lines):
+            file.write(f"{line[:2500]}\n{line[2500:]}\n".encode())
+            log.poll()
+            log.write(gzip.compress(Path(file.name).read_bytes()), f"app.log.{number}.gz")
+            os.truncate(file.name, 0)
+    assert "".join(log.settled()) == "".join(lines)
+
+
+def test_a_deleted_file_is_read_to_its_end(log: Followed) -> None:
+    with (log.folder / "app.log").open("wb", buffering=0) as file:
+        file.write(b"one\ntw")
+        assert log.settled() == ["one"]
+        os.unlink(file.name)
+        log.poll()
+        file.write(b"o\nunfinished")
+    assert log.settled() == ["one", "two", "unfinished"]
+
+
+def test_a_stack_trace_stays_one_record_through_a_restart(log: Followed) -> None:
+    log.write(b"Starting\r\n")
+    log.poll()
+    log.write(b"2026-03-01 08:00:00,123 ERROR failed\r\nTraceback:\r\n")
+    assert log.poll() == ["Starting"]
+    log.restart()
+    log.write(b"  here\r\n")
+    log.poll()
+    assert log.poll(PAUSE_S) == ["Starting", "failed\nTraceback:\n  here"]
+
+
+def test_lines_longer_than_a_batch(log: Followed, monkeypatch) -> None:
+    monkeypatch.setattr(batches, "BATCH_BYTES", 1000)
+    log.write(b"a" * 3000 + b"\n" + b"b" * 6000)
+    log.poll()
+    log.write(b"\nc\n")
+    assert log.poll() == ["a" * 3000, "c"]
+    assert log.records[1] == {"value": b"b" * 10, "original_size_bytes": 6001}
+
+
+def test_bad_files_are_reported_and_do_not_stop_the_others(log: Followed) -> None:
+    log.write(gzip.compress(b"cut\n")[:-9], "app.log.1.gz")
+    log.write(b"\xfd7zXZ\0\n", "app.log.2.xz")
+    log.write("wide\n".encode("utf-16"), "app.log.3")
+    log.write(b'{"message": "json"}\npanic\n')
+    assert log.settled() == ["json", "panic"]
+    assert len(log.follower.problems) == 3
+
+
+def test_a_compressed_file_takes_two_passes_and_none_after_a_restart(log, monkeypatch) -> None:
+    passes, stream = [], pa.CompressedInputStream
+    monkeypatch.setattr(pa, "CompressedInputStream", lambda *a: passes.append(1) or stream(*a))
+    monkeypatch.setattr(batches, "BATCH_BYTES", 70_000)
+    lines = [f"line {n} {'x' * 500}" for n in range(1000)]
+    log.write(gzip.compress("\n".join(lines).encode()), "app.log.1.gz")
+    assert log.settled() == lines
+    log.restart()
+    assert log.settled() == lines
+    assert len(passes) == 2
