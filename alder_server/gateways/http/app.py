@@ -80,10 +80,11 @@ class App:
         try:
             request = Request(scope)
             self._check(request)
-            is_handshake = scope["path"] == "/" and elasticsearch.is_handshake(request.headers)
-            await (self._to_elasticsearch if is_handshake else self._router)(
-                scope, receive, sending
-            )
+            needs_token = self._backend.login is not None and not connection.certificate
+            if scope["path"] == "/" and elasticsearch.is_handshake(request.headers, needs_token):
+                await self._to_elasticsearch(scope, receive, sending)
+            else:
+                await self._router(scope, receive, sending)
         except (AlderError, HTTPException) as error:
             if has_begun:
                 await connection.abort()

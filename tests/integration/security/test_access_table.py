@@ -101,7 +101,7 @@ def request_of(site: Site, name: str, method: Method) -> object:
     changes = name.startswith(("Catalog", "Cluster", "Log/Delete")) and "Create" not in name
     values = dict.fromkeys(("name", "collection", "topic"), "events_gone" if changes else "events")
     values |= {"sql": table.SELECT, "list_services": "", "collection_id": site.collection_id}
-    fields = method.request.DESCRIPTOR.fields_by_name
+    fields = {one.name for one in method.request.DESCRIPTOR.fields if not one.message_type}
     return method.request(**{key: value for key, value in values.items() if key in fields})
 
 
@@ -140,10 +140,9 @@ def test_rpcs(site: Site, callers: list[Caller]) -> None:
 
 def by_http(site: Site, route: str, caller: Caller) -> str:
     method, path = route.format(name="events", query_id="gone").split()
-    body = {"query": {"sql": table.SELECT}, "events": {}, "documents": {"n": 3}}.get(
-        path.split("/")[-1]
-    )
-    headers = {"Content-Type": "application/json"}
+    bodies = {"query": {"sql": table.SELECT}, "documents": {"n": 3}}
+    body = (bodies | {"events": {}, "logs": {}, "traces": {}}).get(path.split("/")[-1])
+    headers = {"Content-Type": "application/json", "Alder-Collection": "events"}
     headers |= {"Authorization": f"Bearer {caller.token}"} if caller.token else {}
     with closing(http.client.HTTPConnection("127.0.0.1", site.http_port, WAIT_S_MAX)) as client:
         client.request(method, path, None if body is None else json.dumps(body).encode(), headers)

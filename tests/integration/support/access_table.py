@@ -84,6 +84,8 @@ ROUTES = {
     "POST /v1/collections/{name}/documents": APPEND,
     "GET /v1/collections/{name}/quarantine": RECORDS,
     "POST /v1/collections/{name}/quarantine/redrive": RECORDS,
+    "POST /v1/logs": APPEND,
+    "POST /v1/traces": APPEND,
     "GET /v1/session": ANY_USER,
     "GET /v1/catalog": ANY_USER,
     "GET /v1/functions": ANY_USER,

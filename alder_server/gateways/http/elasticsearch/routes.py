@@ -44,11 +44,14 @@ class _Index(StringConvertor):
 register_url_convertor("index", _Index())
 
 
-def is_handshake(headers: Headers) -> bool:
-    """True if a request for ``/`` wants the server's version rather than the web console."""
+def is_handshake(headers: Headers, needs_token: bool) -> bool:
+    """True if a request for ``/`` wants the server's version rather than the web console.
+
+    The console is public, so a request that lacks a needed token gets the console, not an error.
+    """
     accept = headers.get("accept", "")
-    is_client = "json" in accept + headers.get("content-type", "") or "authorization" in headers
-    return is_client and "html" not in accept
+    wants_json = "json" in accept + headers.get("content-type", "")
+    return "html" not in accept and ("authorization" in headers or (wants_json and not needs_token))
 
 
 def _name(call: Call) -> str:

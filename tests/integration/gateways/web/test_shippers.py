@@ -366,7 +366,7 @@ def test_every_route_refuses_unknown_callers_and_other_sites(server, http) -> No
     basic = "Basic " + base64.b64encode(f"x:{http.token}".encode()).decode()
     for one in (HANDSHAKE, *ROUTES, *otlp.ROUTES):
         request = one.method, re.sub("{.*?}", "x", one.path)
-        answer = nobody(*request, accept="application/json", user_agent="Mozilla/5.0")
+        answer = nobody(*request, authorization="Bearer x", user_agent="Mozilla/5.0")
         assert (answer.status, answer.headers["www-authenticate"]) == (401, "Bearer")
         assert nobody(*request, authorization=basic, origin="http://a.example").status == 403
     assert exported(server, nobody, "x", b"") == (401, CODE.UNAUTHENTICATED)
