@@ -239,7 +239,8 @@ class Tailer:
     ) -> tailer_pb2.ReleaseSourceResponse:
         """Drops the replication slot of a source that is being removed. Raises AlderError."""
         collection = Collection.from_proto(request.collection)
-        await self._connectors.release(collection, collection.source(request.source))
+        for source in collection.with_found([request.source]):
+            await self._connectors.release(collection, source)
         return tailer_pb2.ReleaseSourceResponse()
 
     def _with_other_errors(

@@ -207,7 +207,7 @@ def _keys(
     comes from the Kafka record's key.
     """
     own = pc.if_else(pa.array(is_deletion), before, None)
-    keys = rules.text_at(split(key_path), own, engine)
+    keys = own if own.null_count == len(own) else rules.text_at(split(key_path), own, engine)
     if raw.keys is not None:
         keys = pc.coalesce(keys, document_keys(key_path, raw.keys, rules, engine))
         if rules.exact_changes and split(key_path)[0] == "_id" and keys.null_count:

@@ -34,6 +34,9 @@ def bare_keys(keys: pa.Array, engine: Engine) -> pa.Array:
 
     A key that is not UTF-8 becomes null. A key that is an object keeps the order of its fields.
     """
+    # A query costs more than the rest of a small batch, and such keys have nothing to remove.
+    if not pc.match_substring_regex(keys, r"^[\w(][ -~]*$").false_count:
+        return keys.cast(pa.string())
     payload = f"{_JSON} ->> '/payload'"
     is_wrapped = f"json_exists({_JSON}, '/schema') AND {payload} IS NOT NULL"
     expression = (

@@ -20,6 +20,7 @@ from release_data import (
     COLLECTIONS,
     DEFINITIONS,
     FILES,
+    FOLLOWED,
     PARQUET,
     QUESTIONS,
     TYPED,
@@ -63,10 +64,13 @@ def merged(connection: Connection, root: Path) -> None:
     for name, arguments in COLLECTIONS.items():
         connection.create_collection(name, **arguments)
     file = root / "readings.jsonl"
-    file.write_text("\n".join(documents(FILES, range(60))))
+    file.write_text("\n".join(documents(FILES, range(60))) + "\n")
     connection.create_collection(FILES, source_urls=[f"file://{file}"])
     eventually(lambda: connection.status().rows(FILES) == 60, "the reading of a file")
     connection.change_sources(FILES, paused=True)
+    connection.create_collection(FOLLOWED, source_urls=[f"file://{file}?follow=true"])
+    eventually(lambda: connection.status().rows(FOLLOWED) == 60, "the following of a file")
+    connection.change_sources(FOLLOWED, paused=True)
     connection.create_collection(TYPED)
     pq.write_table(visits(range(50)), root / "visits-1.parquet")
     connection.create_collection(PARQUET, source_urls=[f"file://{root}/visits-*.parquet"])

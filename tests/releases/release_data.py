@@ -74,10 +74,12 @@ DEFINITIONS = (
     "WHERE kind = $kind GROUP BY who ORDER BY n DESC, who LIMIT $most",
 )
 
+FOLLOWED = "followed"
+"""A collection whose log has the state of a connector."""
 QUESTIONS = (
     *(
         f"SELECT count(*), md5(string_agg(_id || _doc, ' ' ORDER BY _id)) FROM {name}"
-        for name in (*COLLECTIONS, FILES, PARQUET, TYPED)
+        for name in (*COLLECTIONS, FILES, FOLLOWED, PARQUET, TYPED)
     ),
     "SELECT day, sum(price), min(made), max(sale.code) FROM sales "
     "GROUP BY day ORDER BY day LIMIT 5",

@@ -31,8 +31,8 @@ from alder.client import Connection
 from controller.election.encoding import decode_state
 
 RELEASES = sorted(path.parent for path in FOLDERS.glob(f"*/{ANSWERS}"))
-ALIKE = ("catalog2-frame5-leaf5", "catalog3-frame5-leaf5")
-"""Folders whose shards have the same formats as those of `catalog4-frame5-leaf5`."""
+ALIKE = ("catalog2-frame5-leaf5", "catalog3-frame5-leaf5", "catalog4-connector2-frame7")
+"""Folders whose shards have the same formats as those of another folder."""
 DISTINCT = [one for one in RELEASES if volume.IS_LONG or not one.name.startswith(ALIKE)]
 """The folders whose segments are also checked entry by entry, and merged."""
 MERGED = 3

@@ -18,7 +18,7 @@ from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError
 from alder_server.gateways.intake.checks import LIMITS, Object, parsed
 from alder_server.gateways.intake.collections import RECORDS_MAX
-from alder_server.gateways.otlp.attributes import Attributes
+from alder_server.gateways.otlp.attributes import Attributes, json_text, parser
 from alder_server.gateways.otlp.signals import Signal, present
 
 REQUEST_BYTES_MAX: Final = 20 << 20
@@ -37,6 +37,8 @@ def _outline_class() -> Any:
 
 
 _outline: Final = _outline_class().FromString
+_parse_resource: Final = parser(Resource)
+_parse_scope: Final = parser(InstrumentationScope)
 
 
 @dataclass(slots=True)
@@ -60,7 +62,7 @@ def converted(signal: Signal, data: bytes) -> Converted:
     for shared, records in scopes:
         for record in records:
             try:
-                text = _json(signal.document(_limited(record), attributes) | shared)
+                text = json_text(signal.document(_limited(record), attributes) | shared)
                 result.size_bytes += len(text)
                 # Protobuf's own limit on nesting keeps a short document within all limits.
                 if len(text) > LIMITS.document_fields_max:
@@ -84,9 +86,9 @@ def _scopes(data: bytes, attributes: Attributes) -> Iterator[tuple[Object, Seque
         return parts
 
     for outer in map(_outline, counted(_outline(data).first)):
-        resource = _written(attributes(Resource.FromString(_head(outer)).attributes))
+        resource = attributes(_parse_resource(_head(outer)).attributes)
         for inner in map(_outline, counted(outer.second)):
-            one = InstrumentationScope.FromString(_head(inner))
+            one = _parse_scope(_head(inner))
             scope = present(
                 name=one.name, version=one.version, attributes=attributes(one.attributes)
             )
@@ -100,12 +102,7 @@ def _head(outline: Any) -> bytes:
 
 
 def _written(fields: Object) -> orjson.Fragment | None:
-    return orjson.Fragment(_json(fields)) if fields else None
-
-
-def _json(fields: Object) -> bytes:
-    """Copies the text, because orjson's own keeps a buffer of at least 4 KiB."""
-    return b"%b" % orjson.dumps(fields)
+    return orjson.Fragment(json_text(fields)) if fields else None
 
 
 def _limited(data: bytes) -> bytes:

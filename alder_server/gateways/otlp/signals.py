@@ -10,7 +10,7 @@ from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from alder_server.gateways.intake.checks import Object
-from alder_server.gateways.otlp.attributes import Attributes, plain
+from alder_server.gateways.otlp.attributes import Attributes, parser, plain
 
 TIME_PATH: Final = "time_ns"
 SPAN_PARTS_MAX: Final = 10_000
@@ -21,6 +21,8 @@ _LEVELS: Final = dict(
 )
 _KINDS: Final = dict(enumerate(("internal", "server", "client", "producer", "consumer"), 1))
 _STATUSES: Final = dict(enumerate(("unset", "ok", "error")))
+_parse_log: Final = parser(LogRecord)
+_parse_span: Final = parser(Span)
 
 
 class Signal(NamedTuple):
@@ -40,27 +42,40 @@ def present(**fields: Any) -> Object:
 
 
 def _log(data: bytes, attributes: Attributes) -> Object:
-    record = LogRecord.FromString(data)
-    document = present(
-        time_ns=record.time_unix_nano or record.observed_time_unix_nano,
-        observed_time_ns=record.observed_time_unix_nano,
-        level=_LEVELS.get(record.severity_number) or record.severity_text.lower(),
-        severity_number=record.severity_number,
-        severity_text=record.severity_text,
-        event_name=record.event_name,
-        trace_id=record.trace_id.hex(),
-        span_id=record.span_id.hex(),
-        flags=record.flags,
-        attributes=attributes(record.attributes),
-        dropped_attributes_count=record.dropped_attributes_count,
-    )
+    record = _parse_log(data)
+    document: Object = {}
+    observed_ns = record.observed_time_unix_nano
+    number, text = record.severity_number, record.severity_text
+    # This is the hottest code, so it avoids the two dictionaries of `present`.
+    if time_ns := record.time_unix_nano or observed_ns:
+        document[TIME_PATH] = time_ns
+    if observed_ns:
+        document["observed_time_ns"] = observed_ns
+    if level := _LEVELS.get(number) or text.lower():
+        document["level"] = level
+    if number:
+        document["severity_number"] = number
+    if text:
+        document["severity_text"] = text
+    if name := record.event_name:
+        document["event_name"] = name
+    if trace_id := record.trace_id:
+        document["trace_id"] = trace_id.hex()
+    if span_id := record.span_id:
+        document["span_id"] = span_id.hex()
+    if flags := record.flags:
+        document["flags"] = flags
+    if nested := attributes(record.attributes):
+        document["attributes"] = nested
+    if dropped := record.dropped_attributes_count:
+        document["dropped_attributes_count"] = dropped
     if (body := plain(record.body)) is not None:
         document["message" if type(body) is str else "body"] = body
     return document
 
 
 def _span(data: bytes, attributes: Attributes) -> Object:
-    span = Span.FromString(data)
+    span = _parse_span(data)
     events, links = span.events, span.links
     if len(events) + len(links) > SPAN_PARTS_MAX:
         raise ValueError(f"a span has more than {SPAN_PARTS_MAX:,} events and links")
@@ -82,7 +97,7 @@ def _span(data: bytes, attributes: Attributes) -> Object:
     return document
 
 
-def _link(link: Span | Span.Link, attributes: Attributes) -> Object:
+def _link(link: Any, attributes: Attributes) -> Object:
     return present(
         trace_id=link.trace_id.hex(),
         span_id=link.span_id.hex(),
@@ -93,7 +108,7 @@ def _link(link: Span | Span.Link, attributes: Attributes) -> Object:
     )
 
 
-def _event(event: Span.Event, attributes: Attributes) -> Object:
+def _event(event: Any, attributes: Attributes) -> Object:
     return present(
         time_ns=event.time_unix_nano,
         name=event.name,

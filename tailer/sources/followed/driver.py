@@ -53,7 +53,11 @@ class _FollowedFiles(Connector):
         loop, begun_s, batches = asyncio.get_running_loop(), time.monotonic(), follower.poll()
         while batch := await loop.run_in_executor(thread, lambda: next(batches, None)):
             await log.append(*batch)
-            self.problem = "; ".join(follower.problems[:_PROBLEMS_SHOWN])
-        self.problem = "; ".join(follower.problems[:_PROBLEMS_SHOWN])
+            self._report(follower)
+        self._report(follower)
         if follower.is_current:
             self.current_at_s = begun_s
+
+    def _report(self, follower: Follower) -> None:
+        self.problem = "; ".join(follower.problems[:_PROBLEMS_SHOWN])
+        self.backlog_bytes = follower.unread_bytes()

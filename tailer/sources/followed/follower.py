@@ -63,6 +63,14 @@ class Follower:
             yield None, self._state()
         self._release()
 
+    def unread_bytes(self) -> int:
+        """What the uncompressed files had beyond their positions at the last poll."""
+        return sum(
+            max(file.status.st_size - position.offset, 0)
+            for file, position in self._known.items()
+            if not file.is_compressed
+        )
+
     def close(self) -> None:
         """Closes all files."""
         while self._open:

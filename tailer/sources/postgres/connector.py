@@ -36,7 +36,7 @@ _CHECK_S: Final = 1.0
 """How often the table's definition and the lag are read, and an idle slot is advanced."""
 _FETCH_BYTES: Final = 4_096
 """What a query for one row counts in a batch, so that the server gets its reply in time."""
-_ROUND_S_MIN: Final = 0.005
+_ROUND_S_MIN: Final = 0.02
 """The server sends a message for each commit to any table, so rounds must be spaced out."""
 
 

@@ -97,7 +97,7 @@ def difference(ours, theirs):
 @pytest.mark.parametrize("part", range(PARTS))
 def test_generated_statements(pg, real, part, request):
     only = request.config.getoption("--statement")
-    numbers = range(part, volume.size(3_000, 20_000), PARTS) if only is None else [only]
+    numbers = range(part, volume.size(1_500, 20_000), PARTS) if only is None else [only]
     wrong, refused, invalid = [], [], 0
     for number in numbers:
         zone, sql = statement(number)

@@ -109,3 +109,12 @@ def test_no_point_is_offered_while_rows_have_later_values():
     assert commits.find(40, 0, earliest=False) is None
     commits.add([(50, 7)], exact_from=45)
     assert commits.find(40, 0, earliest=True) == (50, 7)
+
+
+def test_a_state_in_the_first_format_is_read():
+    stored = b"""[1, {"table": {"oid": 7, "name": "t", "file": 1, "published": "p", "columns": [
+        {"number": 1, "name": "id", "type_id": 23, "modifier": -1, "value_type": "int4",
+         "value_modifier": -1, "is_array": false, "is_key": true, "is_filled": false,
+         "written_by": ""}]},
+        "server": "5/1", "lsn": 10, "partial": 2, "exact_from": 3, "records": 4}]"""
+    assert State.decode(stored) == State(replace(TABLE, columns=(KEY,)), "5/1", 10, 2, 3, 4)
