@@ -63,6 +63,7 @@ class StoreMemory:
 _BLOCK_BYTES: Final = 16 << 10
 _FILTER_BITS: Final = 10
 """Bits of a Bloom filter per key. Only one in a hundred missing keys still causes a read."""
+_MEMTABLE_FILTER_SHARE: Final = 0.01
 _WAL_BYTES_MAX: Final = 64 << 20
 """If the write-ahead log is larger, RocksDB flushes the data that still needs its oldest files."""
 
@@ -101,6 +102,8 @@ def options_of(family: FamilyOptions, memory: StoreMemory | None) -> Options:
     table.set_block_size(_BLOCK_BYTES)
     if family.filtered:
         table.set_bloom_filter(_FILTER_BITS, False)
+        options.set_memtable_whole_key_filtering(True)
+        options.set_memtable_prefix_bloom_ratio(_MEMTABLE_FILTER_SHARE)
     if memory is not None:
         memory.limit(options, table)
     options.set_block_based_table_factory(table)

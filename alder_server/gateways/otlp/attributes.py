@@ -1,20 +1,31 @@
 """Converts OTLP's lists of keys and values to plain JSON objects."""
 
 import base64
-from collections.abc import Callable, Sequence
-from functools import lru_cache
-from operator import itemgetter
+import secrets
+from collections.abc import Sequence
+from operator import attrgetter
 from typing import Any, Final
 
+import numpy as np
 import orjson
-from google.protobuf import message_factory
-from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from google.protobuf.message import Message
-from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
+import pyarrow as pa
+import pyarrow.compute as pc
+from google.protobuf.message import DecodeError
+from numpy.typing import NDArray
+from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValueList
+
+from alder_server.gateways.intake.checks import Object
+from alder_server.gateways.otlp.shallow_messages import Outline
 
 LEVELS_MAX: Final = 16
 """A key is split into at most this many levels."""
-_CACHED_MAX: Final = 4_096
+_PENDING_MAX: Final = 1 << 16
+_MALFORMED: Final = object()
+_SEPARATOR: Final = orjson.Fragment(b"\0")
+"""JSON escapes every NUL of its own."""
+_LAYOUT: Final = pa.list_(
+    pa.struct([("before", pa.binary()), ("index", pa.int32()), ("after", pa.binary())])
+)
 
 
 def plain(value: AnyValue) -> Any:
@@ -31,64 +42,95 @@ def plain(value: AnyValue) -> Any:
     return getattr(value, kind) if kind else None
 
 
-def parser(message: type[Message]) -> Callable[[bytes], Any]:
-    """Parses like ``message``, but leaves each attribute as bytes for :class:`Attributes`."""
-    files: dict[str, FileDescriptorProto] = {}
-    waiting: list[Any] = [message.DESCRIPTOR.file]
-    for file in waiting:
-        waiting += file.dependencies
-        files[file.name] = FileDescriptorProto.FromString(file.serialized_pb)
-    outer = [one for file in files.values() for one in file.message_type]
-    for kind in (*outer, *(inner for one in outer for inner in one.nested_type)):
-        for field in (one for one in kind.field if one.name == "attributes"):
-            field.type = field.TYPE_BYTES
-            field.ClearField("type_name")
-    return message_factory.GetMessages(list(files.values()))[
-        message.DESCRIPTOR.full_name
-    ].FromString
-
-
 class Attributes:
     """Nests attributes at the dots of their keys, so that SQL can say ``attributes.url.path``.
 
-    The records of a request repeat most attributes and lists of keys, so each is converted once.
+    It converts those of many records at once. Records repeat most attributes and lists of keys, so
+    only the distinct ones are handled in Python.
     """
 
     def __init__(self) -> None:
-        self._pair = lru_cache(_CACHED_MAX)(_pair)
-        self._layout = lru_cache(_CACHED_MAX)(_layout)
+        self._owners: list[Object] = []
+        self._pending: list[bytes] = []
+        self._bounds = [0]
 
-    def __call__(self, attributes: Sequence[bytes]) -> orjson.Fragment | None:
-        # Protobuf's lists are sliced faster than they are iterated.
-        if not (flat := dict(map(self._pair, attributes[:]))):
-            return None
-        template, in_order = self._layout(tuple(flat))
-        return orjson.Fragment(template % in_order(flat))
+    def add(self, owner: Object, attributes: Sequence[bytes]) -> Object:
+        """Returns ``owner``, which gets its member ``attributes`` from :meth:`convert`."""
+        if attributes:
+            self._owners.append(owner)
+            # Protobuf's lists are sliced faster than they are iterated.
+            self._pending += attributes[:]
+            self._bounds.append(count := len(self._pending))
+            if count > _PENDING_MAX:
+                self.convert()
+        return owner
+
+    def convert(self) -> None:
+        """If an attribute is malformed, :func:`json_text` will refuse its owner."""
+        if self._owners:
+            texts = _objects(self._pending, np.array(self._bounds, np.int32)).to_pylist()
+            for owner, text in zip(self._owners, texts, strict=True):
+                owner["attributes"] = orjson.Fragment(text) if text else _MALFORMED
+        self._owners, self._pending, self._bounds = [], [], [0]
 
 
 def json_text(value: object) -> bytes:
     """Copies the text, because orjson's own keeps a buffer of at least 4 KiB."""
-    return b"%b" % orjson.dumps(value)
+    try:
+        return b"%b" % orjson.dumps(value)
+    except orjson.JSONEncodeError:
+        raise DecodeError("an attribute is malformed or nested too deeply") from None
 
 
-def _pair(data: bytes) -> tuple[str, bytes]:
-    pair = KeyValue.FromString(data)
-    value = pair.value
-    return pair.key, json_text(value.string_value or value.int_value or plain(value))
+def _objects(serialized: list[bytes], bounds: NDArray[np.int32]) -> pa.Array:
+    """The JSON object for each range of attributes, or null if one of them is malformed."""
+    pairs = pa.array(serialized, pa.binary()).dictionary_encode()
+    keys, values = _pairs(pairs.dictionary.to_pylist())
+    row_keys = pa.array(keys, pa.string()).dictionary_encode().take(pairs.indices)
+    # Arrow can't find distinct lists, so each list of 32-bit key numbers is viewed as bytes.
+    buffers = [None, pa.py_buffer(bounds * 4), row_keys.indices.buffers()[1]]
+    encoded = pa.Array.from_buffers(pa.binary(), len(bounds) - 1, buffers).dictionary_encode()
+    names = row_keys.dictionary.to_pylist()
+    layouts = [
+        _layout([names[key] for key in memoryview(one).cast("i")])
+        for one in encoded.dictionary.to_pylist()
+    ]
+    members = pa.array(layouts, _LAYOUT).take(encoded.indices)
+    before, places, after = members.values.flatten()
+    sent = places.to_numpy() + bounds[members.value_parent_indices().to_numpy()]
+    texts = pa.array(values, pa.binary()).take(pairs.indices.take(sent))
+    texts = pc.binary_join_element_wise(before, texts, after, b"")
+    return pc.binary_join(pa.ListArray.from_arrays(members.offsets, texts), b"")
 
 
-def _layout(keys: tuple[str, ...]) -> tuple[bytes, Callable[[dict[str, bytes]], Any]]:
-    """A format string for the nested object, and a function that lists the values for it."""
-    root: dict[str, Any] = {}
+def _pairs(serialized: list[bytes]) -> tuple[list[str], Sequence[bytes | None]]:
+    """The key and the JSON value of each attribute. A malformed one has no value."""
+    try:
+        pairs = KeyValueList.FromString(Outline(first=serialized).SerializeToString()).values[:]
+    except DecodeError:
+        if len(serialized) == 1:
+            return [secrets.token_hex()], [None]  # No later attribute replaces it.
+        found = [_pairs([one]) for one in serialized]
+        return [keys[0] for keys, _ in found], [values[0] for _, values in found]
+    separated: list[object] = [_SEPARATOR] * (2 * len(pairs) - 1)
+    values = map(attrgetter("value"), pairs)
+    separated[::2] = [one.string_value or one.int_value or plain(one) for one in values]
+    return [one.key for one in pairs], orjson.dumps(separated)[1:-1].split(b",\0,")
+
+
+def _layout(keys: list[str]) -> list[tuple[bytes, int, bytes]]:
+    """For each value of the nested object: the text before it, its index, and the text after it."""
+    root: Object = {}
     others = set(keys)
     for number, key in enumerate(keys):
         parents, name = _path(key, others)
         inner = root
         for parent in parents:
             inner = inner.setdefault(parent, {})
-        inner[name] = orjson.Fragment(b"\0%d\0" % number)  # JSON escapes a NUL in a key.
-    parts = orjson.dumps(root).replace(b"%", b"%%").split(b"\0")
-    return b"%b".join(parts[::2]), itemgetter(*(keys[int(one)] for one in parts[1::2]))
+        inner[name] = orjson.Fragment(b"\0%d\0" % number)
+    *parts, end = orjson.dumps(root).split(b"\0")
+    after = [b""] * (len(parts) // 2 - 1) + [end]
+    return list(zip(parts[::2], map(int, parts[1::2]), after, strict=True))
 
 
 def _path(key: str, others: set[str]) -> tuple[list[str], str]:

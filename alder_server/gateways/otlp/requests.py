@@ -4,12 +4,11 @@ A request has resources, which have scopes, which have records. Each record is p
 So a malformed record costs no other, and records are counted before they take memory.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import orjson
-from google.protobuf import descriptor_pb2, message_factory
 from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1.common_pb2 import InstrumentationScope
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
@@ -18,27 +17,20 @@ from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError
 from alder_server.gateways.intake.checks import LIMITS, Object, parsed
 from alder_server.gateways.intake.collections import RECORDS_MAX
-from alder_server.gateways.otlp.attributes import Attributes, json_text, parser
+from alder_server.gateways.otlp.attributes import Attributes, json_text
+from alder_server.gateways.otlp.shallow_messages import Outline, shallow
 from alder_server.gateways.otlp.signals import Signal, present
 
 REQUEST_BYTES_MAX: Final = 20 << 20
 RECORD_BYTES_MAX: Final = 4 << 20
 DOCUMENTS_BYTES_MAX: Final = 100 << 20
 """Every document repeats its resource, so the documents can be far larger than the request."""
-
-
-def _outline_class() -> Any:
-    """A message class that leaves the fields 1 and 2 unparsed. It fits all three outer levels."""
-    file = descriptor_pb2.FileDescriptorProto(name="outline.proto")
-    fields = file.message_type.add(name="Outline").field
-    for number, name in enumerate(("first", "second"), 1):
-        fields.add(name=name, number=number, type="TYPE_BYTES", label="LABEL_REPEATED")
-    return message_factory.GetMessages([file])["Outline"]
-
-
-_outline: Final = _outline_class().FromString
-_parse_resource: Final = parser(Resource)
-_parse_scope: Final = parser(InstrumentationScope)
+_CHUNK_BYTES: Final = 512 << 10
+"""Records of about this size together are converted at once."""
+_REJECTIONS: Final = (DecodeError, AlderError, ValueError)
+_outline: Final = Outline.FromString
+_parse_resource: Final = shallow(Resource.DESCRIPTOR).FromString
+_parse_scope: Final = shallow(InstrumentationScope.DESCRIPTOR).FromString
 
 
 @dataclass(slots=True)
@@ -50,34 +42,58 @@ class Converted:
     rejected: int = 0
     problem: str = ""
 
+    def add(self, signal: Signal, chunk: list[tuple[bytes, Object]]) -> None:
+        """Converts records, each with the fields that it shares with others."""
+        attributes, documents = Attributes(), []
+        for record, shared in chunk:
+            try:
+                document = signal.document(_limited(record), attributes)
+                document |= shared
+                documents.append(document)
+            except _REJECTIONS as error:
+                self._reject(error)
+        attributes.convert()
+        for document in documents:
+            try:
+                text = json_text(document)
+                self.size_bytes += len(text)
+                # Protobuf's own limit on nesting keeps a short document within all limits.
+                if len(text) > LIMITS.document_fields_max:
+                    parsed(text)
+                self.documents.append(text)
+            except _REJECTIONS as error:
+                self._reject(error)
+            if self.size_bytes > DOCUMENTS_BYTES_MAX:
+                break
+        check_limit(self.size_bytes, DOCUMENTS_BYTES_MAX, "bytes as documents")
+
+    def _reject(self, error: Exception) -> None:
+        self.rejected += 1
+        self.problem = self.problem or str(error)
+
 
 def converted(signal: Signal, data: bytes) -> Converted:
     """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the request as a whole is unacceptable."""
     check_limit(len(data), REQUEST_BYTES_MAX, "bytes")
-    result, attributes = Converted(), Attributes()
     try:
-        scopes = list(_scopes(data, attributes))
+        scopes = _scopes(data)
     except DecodeError as error:
         raise invalid(f"the request is not a valid OTLP message: {error}") from None
+    result, chunk, size_bytes = Converted(), [], 0
     for shared, records in scopes:
-        for record in records:
-            try:
-                text = json_text(signal.document(_limited(record), attributes) | shared)
-                result.size_bytes += len(text)
-                # Protobuf's own limit on nesting keeps a short document within all limits.
-                if len(text) > LIMITS.document_fields_max:
-                    parsed(text)
-                result.documents.append(text)
-            except (DecodeError, AlderError, ValueError, orjson.JSONEncodeError) as error:
-                result.rejected += 1
-                result.problem = result.problem or str(error)
-            check_limit(result.size_bytes, DOCUMENTS_BYTES_MAX, "bytes as documents")
+        for record in records[:]:
+            chunk.append((record, shared))
+            size_bytes += len(record)
+            if size_bytes >= _CHUNK_BYTES:
+                result.add(signal, chunk)
+                chunk, size_bytes = [], 0
+    result.add(signal, chunk)
     return result
 
 
-def _scopes(data: bytes, attributes: Attributes) -> Iterator[tuple[Object, Sequence[bytes]]]:
-    """Yields the fields that the records of a scope share, and those records."""
-    count = 0
+def _scopes(data: bytes) -> list[tuple[Object, Sequence[bytes]]]:
+    """For each scope, the fields that its records share, and those records."""
+    count, attributes, found = 0, Attributes(), []
 
     def counted(parts: Sequence[bytes]) -> Sequence[bytes]:
         nonlocal count
@@ -86,13 +102,16 @@ def _scopes(data: bytes, attributes: Attributes) -> Iterator[tuple[Object, Seque
         return parts
 
     for outer in map(_outline, counted(_outline(data).first)):
-        resource = attributes(_parse_resource(_head(outer)).attributes)
+        resource = attributes.add({}, _parse_resource(_head(outer)).attributes)
         for inner in map(_outline, counted(outer.second)):
             one = _parse_scope(_head(inner))
-            scope = present(
-                name=one.name, version=one.version, attributes=attributes(one.attributes)
-            )
-            yield present(resource=resource, scope=_written(scope)), counted(inner.second)
+            scope = attributes.add(present(name=one.name, version=one.version), one.attributes)
+            found.append((resource, scope, counted(inner.second)))
+    attributes.convert()
+    return [
+        (present(resource=resource.get("attributes"), scope=_written(scope)), records)
+        for resource, scope, records in found
+    ]
 
 
 def _head(outline: Any) -> bytes:

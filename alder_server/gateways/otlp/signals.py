@@ -10,7 +10,8 @@ from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from alder_server.gateways.intake.checks import Object
-from alder_server.gateways.otlp.attributes import Attributes, parser, plain
+from alder_server.gateways.otlp.attributes import Attributes, plain
+from alder_server.gateways.otlp.shallow_messages import shallow
 
 TIME_PATH: Final = "time_ns"
 SPAN_PARTS_MAX: Final = 10_000
@@ -21,8 +22,8 @@ _LEVELS: Final = dict(
 )
 _KINDS: Final = dict(enumerate(("internal", "server", "client", "producer", "consumer"), 1))
 _STATUSES: Final = dict(enumerate(("unset", "ok", "error")))
-_parse_log: Final = parser(LogRecord)
-_parse_span: Final = parser(Span)
+_parse_log: Final = shallow(LogRecord.DESCRIPTOR).FromString
+_parse_span: Final = shallow(Span.DESCRIPTOR).FromString
 
 
 class Signal(NamedTuple):
@@ -65,8 +66,7 @@ def _log(data: bytes, attributes: Attributes) -> Object:
         document["span_id"] = span_id.hex()
     if flags := record.flags:
         document["flags"] = flags
-    if nested := attributes(record.attributes):
-        document["attributes"] = nested
+    attributes.add(document, record.attributes)
     if dropped := record.dropped_attributes_count:
         document["dropped_attributes_count"] = dropped
     if (body := plain(record.body)) is not None:
@@ -86,33 +86,31 @@ def _span(data: bytes, attributes: Attributes) -> Object:
         status=_STATUSES.get(span.status.code),
         status_message=span.status.message,
         parent_span_id=span.parent_span_id.hex(),
-        **_link(span, attributes),
-        events=[_event(one, attributes) for one in events[:]],
-        links=[_link(one, attributes) for one in links[:]],
+        **_link(span),
+        events=[attributes.add(_event(one), one.attributes) for one in events[:]],
+        links=[attributes.add(_link(one), one.attributes) for one in links[:]],
         dropped_events_count=span.dropped_events_count,
         dropped_links_count=span.dropped_links_count,
     )
     if span.end_time_unix_nano:
         document["duration_ns"] = span.end_time_unix_nano - span.start_time_unix_nano
-    return document
+    return attributes.add(document, span.attributes)
 
 
-def _link(link: Any, attributes: Attributes) -> Object:
+def _link(link: Any) -> Object:
     return present(
         trace_id=link.trace_id.hex(),
         span_id=link.span_id.hex(),
         trace_state=link.trace_state,
         flags=link.flags,
-        attributes=attributes(link.attributes),
         dropped_attributes_count=link.dropped_attributes_count,
     )
 
 
-def _event(event: Any, attributes: Attributes) -> Object:
+def _event(event: Any) -> Object:
     return present(
         time_ns=event.time_unix_nano,
         name=event.name,
-        attributes=attributes(event.attributes),
         dropped_attributes_count=event.dropped_attributes_count,
     )
 

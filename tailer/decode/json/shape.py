@@ -7,7 +7,7 @@ an allowed form, then that document is valid JSON with the same keys. Its values
 without parsing.
 
 A document has a shape only if it has no escapes, no control characters and no duplicate keys, and
-if its numbers have at most 18 digits before and 17 after the point. The only whitespace between
+if its numbers are below 9e18 with at most 17 digits after the point. The only whitespace between
 tokens may be one space after a colon or a comma, except in a list that is stored as JSON text.
 These limits ensure that a sliced value is exactly what a parser would return. A number can be a
 hole only if its end can be computed from the position of the next quote or of the document's end.
@@ -22,9 +22,11 @@ from tailer.decode.json.key_tree import Node
 
 HOLES_MAX: Final = 512
 TEXT_BYTES_MAX: Final = 64 << 10
+_DIGITS: Final = r"(?:[1-8][0-9]{0,18}|9[0-9]{0,17})"
+"""Always fits in 64 bits, and includes timestamps in nanoseconds."""
 STRING: Final = r'[^"\\\x00-\x1f\x7f]*'
-INTEGER: Final = r"(?:0|-?[1-9][0-9]{0,17})"
-NUMBER: Final = r"-?(?:0|[1-9][0-9]{0,17})(?:\.[0-9]{1,17})?"
+INTEGER: Final = rf"(?:0|-?{_DIGITS})"
+NUMBER: Final = rf"-?(?:0|{_DIGITS})(?:\.[0-9]{{1,17}})?"
 """Regular expressions for the values that may fill the holes of a shape (a text template).
 
 ``INTEGER`` accepts only the canonical form of each integer.

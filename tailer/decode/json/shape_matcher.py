@@ -42,7 +42,7 @@ _PAUSE_MAX: Final = 16
 _BLOCK_BYTES: Final = 1 << 16
 _WINDOW_BYTES: Final = 32
 """The fixed text of a document template is compared in pieces of this many bytes."""
-_NUMBER_BYTES_MAX: Final = 37
+_NUMBER_BYTES_MAX: Final = 38
 _QUOTE, _BACKSLASH, _SPACE, _DELETE = 34, 92, 32, 127
 _LINE_END: Final = b"\r\n"
 

@@ -1,7 +1,6 @@
 """Converts actions to the log records that have the same effect on a collection."""
 
 import json
-import re
 import secrets
 from collections.abc import Sequence
 from itertools import compress
@@ -21,6 +20,7 @@ from alder_server.gateways.intake.checks import Checks, parsed, value_at
 ID_PATH: Final = paths.join(["_id"])
 TIME_PATH: Final = "@timestamp"
 _UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", "detect_noop"})
+_MODE_NAME: Final = orjson.dumps(patch_modes.MEMBER)
 _PATCH: Final = "{"
 _EXACT: Final = json.JSONDecoder(
     parse_int=orjson.Fragment, parse_float=orjson.Fragment, parse_constant=orjson.Fragment
@@ -44,8 +44,7 @@ class Records:
         self._collection = collection
         self._checks = Checks(collection)
         self._key = self._checks.required.get(collection.key_path, [])
-        names = (re.escape(orjson.dumps(one)) for one in (*self._key[:1], patch_modes.MEMBER))
-        self._may_have_names = re.compile(b"|".join(names)).search
+        self._name = orjson.dumps(self._key[0]) if self._key else _MODE_NAME
         self.values: list[bytes] = []
         self.keys: list[str | None] = []
         self.items: list[int] = []
@@ -108,7 +107,10 @@ class Records:
         """Puts the mode and the key in front of the members, whose text stays as it is."""
         head = mode.encode()
         # Most documents have neither, and need not be parsed here. An escape could hide a name.
-        is_plain = source[:2] == b'{"' and not (b"\\" in source or self._may_have_names(source))
+        is_plain = (
+            source[:2] == b'{"'
+            and source.find(b"\\") == source.find(self._name) == source.find(_MODE_NAME) == -1
+        )
         document = {} if is_plain else parsed(source)
         if patch_modes.MEMBER in document and self._collection.settings.merge:
             raise ValueError(f"the field {patch_modes.MEMBER} is reserved; rename it")

@@ -37,11 +37,11 @@ async def reply(call: Call, value: object, status: int = 200, **headers: str) ->
 
 def item_of(action: Action, error: AlderError | None = None) -> dict[str, Any]:
     """The result of one action."""
-    item = {"_index": action.index_name, "_id": None if action.id is None else str(action.id)}
+    id_ = None if action.id is None else str(action.id)
     if error is not None:
-        return item | _failure(error)
+        return {"_index": action.index_name, "_id": id_} | _failure(error)
     status, result = _RESULTS[action.kind]
-    return item | {"status": status, "result": result}
+    return {"_index": action.index_name, "_id": id_, "status": status, "result": result}
 
 
 def error_response(error: AlderError, request: Request) -> Response:

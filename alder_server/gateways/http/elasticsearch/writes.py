@@ -85,8 +85,11 @@ class _Write:
 
     def items(self) -> bytes:
         """The JSON array with the result of each item."""
-        results = {one: {one.kind: item_of(one)} for one in set(self.actions)}
-        items = [results[one] for one in self.actions]
+        items, previous = [], None
+        for action in self.actions:
+            if action is not previous:
+                result, previous = {action.kind: item_of(action)}, action
+            items.append(result)
         for item, error in self.errors.items():
             items[item] = {self.actions[item].kind: item_of(self.actions[item], error)}
         return orjson.dumps(items)

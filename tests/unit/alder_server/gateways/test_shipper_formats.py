@@ -16,7 +16,7 @@ from alder.errors import AlderError
 from alder_server.gateways.http.elasticsearch.actions import Action, split
 from alder_server.gateways.http.elasticsearch.records import ID_PATH, Records
 from alder_server.gateways.intake.checks import Checks
-from alder_server.gateways.otlp import requests
+from alder_server.gateways.otlp import attributes, requests
 from alder_server.gateways.otlp.json_encoding import from_json
 from alder_server.gateways.otlp.requests import converted
 from alder_server.gateways.otlp.signals import LOGS, TRACES
@@ -122,21 +122,36 @@ def test_a_damaged_request_gives_objects_or_is_refused(read, valid) -> None:
                 assert isinstance(json.loads(text), dict)
 
 
-def test_no_attribute_is_lost_by_nesting() -> None:
+def test_no_attribute_is_lost_by_nesting(monkeypatch) -> None:
+    monkeypatch.setattr(requests, "_CHUNK_BYTES", 20_000)
+    monkeypatch.setattr(attributes, "_PENDING_MAX", 100)
+
     def flat(value, *keys):
         if not isinstance(value, dict):
             return [(".".join(keys), value)]
         return [pair for key, one in value.items() for pair in flat(one, *keys, key)]
 
     chance = random.Random(2)
-    for _ in range(volume.cases(1_000)):
-        pairs = [
-            ("".join(chance.choices('a..%"', k=chance.choice([0, 1, 2, 3, 300]))), n)
-            for n in range(8)
+    layouts = [
+        [
+            "".join(chance.choices('a..%"\0,', k=chance.choice([0, 1, 2, 3, 300])))
+            for _ in range(n % 9)
         ]
-        sent = [{"key": key, "value": {"int_value": n}} for key, n in pairs]
-        [text] = converted(LOGS, logs({"attributes": sent})).documents
-        assert sorted(flat(json.loads(text)["attributes"])) == sorted(dict(pairs).items())
+        for n in range(volume.cases(1_000))
+    ]
+    rows = [[(key, chance.randrange(9)) for key in keys] for keys in layouts for _ in range(2)]
+    sent = ([{"key": key, "value": {"int_value": n}} for key, n in pairs] for pairs in rows)
+    texts = converted(LOGS, logs(*({"attributes": one} for one in sent))).documents
+    for text, pairs in zip(texts, rows, strict=True):
+        assert sorted(flat(json.loads(text).get("attributes", {}))) == sorted(dict(pairs).items())
+
+
+def test_a_malformed_attribute_costs_only_its_record() -> None:
+    good, bad = ({"key": "", "value": {"string_value": one}} for one in (",\0,", "???"))
+    data = logs(*({"attributes": one} for one in ([good], [bad, good], [good])))
+    found = converted(LOGS, data.replace(b"???", b"\xff" * 3))
+    assert (found.documents, found.rejected) == ([b'{"attributes":{"":",\\u0000,"}}'] * 2, 1)
+    assert "malformed" in found.problem
 
 
 def test_a_bad_record_costs_no_other() -> None:

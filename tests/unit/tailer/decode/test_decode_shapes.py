@@ -33,7 +33,7 @@ def values_like(kind: str) -> st.SearchStrategy[str]:
     """JSON values that are mostly of one kind, so that many documents share a shape."""
     usual = {
         "text": st.sampled_from(['"a"', '""', '"some longer text, with: all {sorts} [of] it"']),
-        "number": st.sampled_from(["0", "7", "-12", "123456789012345678", "1.5", "-0.25"]),
+        "number": st.sampled_from(["0", "7", "-12", "8999999999999999999", "1.5", "-0.25"]),
         "true": st.just("true"),
         "null": st.just("null"),
         "texts": st.sampled_from(['["a","b"]', '["","longer"]', '["a","b","c"]']),
@@ -116,7 +116,7 @@ def fitting(shapes: Shapes, batch: list[bytes]) -> list[int]:
 def test_documents_that_differ_in_values_only_have_one_shape(rows_min: int) -> None:
     others = [
         LEARNED.replace(b'"x"', '"é, {longer}: [text]"'.encode()).replace(b'"w"', b'""'),
-        LEARNED.replace(b":1}", b":-123456789012345678}").replace(b",7,", b",-70,"),
+        LEARNED.replace(b":1}", b":-8999999999999999999}").replace(b",7,", b",-70,"),
         LEARNED.replace(b":1}", b":0.125}").replace(b'"v"', b'""'),
     ]
     batch = [b'{"a":1}', *others, b"{}", LEARNED, b'{"a":"x"}']
@@ -154,6 +154,7 @@ def test_a_line_ending_is_not_part_of_a_shape(learned: bytes, rows_min: int) -> 
         (b":1}", b":1e5}"),
         (b":1}", b":1,2}"),
         (b":1}", b":12345678901234567890}"),
+        (b":1}", b":9223372036854775808}"),
         (b":1}", b":null}"),
         (b",7,", b",7.0,"),
         (b",7,", b",-0,"),
