@@ -1,6 +1,6 @@
 """Keeps a collection equal to a PostgreSQL table.
 
-The server is told to discard its log only up to an LSN that is stored in Alder's log. So a slot
+The server may discard its log only up to an LSN that is stored in Alder's log. So a slot
 that is ahead of the stored LSN shows that changes are missing, for example after a restore.
 Whenever changes can't continue from the stored state, the connector appends a truncation and a new
 snapshot.

@@ -65,7 +65,7 @@ def kill_and_check(pg, server, rng, number):
         else:
             server.restart(rng.choice(list(server.processes)))
         with server.connect() as db:
-            for _ in range(5):
+            for _ in range(volume.size(2, 5)):
                 [(committed,)] = pg.sql("SELECT count(*) FROM pgbench_history")
                 [(count, *sums)] = db.execute(TOTALS, min_lsn=pg.lsn(), timeout_s=120).fetchall()
                 assert count >= committed

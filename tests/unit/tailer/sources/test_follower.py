@@ -214,3 +214,12 @@ def test_a_compressed_file_takes_two_passes_and_none_after_a_restart(log, monkey
     log.restart()
     assert log.settled() == lines
     assert len(passes) == 2
+
+
+def test_an_unfinished_line_counts_as_unread(log: Followed) -> None:
+    log.write(b"first\n")
+    log.settled()
+    log.write(b"sec")
+    assert (log.poll(), log.follower.unread_bytes()) == (["first"], 3)
+    log.write(b"ond\n")
+    assert (log.settled(), log.follower.unread_bytes()) == (["first", "second"], 0)
