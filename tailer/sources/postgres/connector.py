@@ -11,6 +11,7 @@ import logging
 import time
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -38,6 +39,12 @@ _FETCH_BYTES: Final = 4_096
 """What a query for one row counts in a batch, so that the server gets its reply in time."""
 _ROUND_S_MIN: Final = 0.02
 """The server sends a message for each commit to any table, so rounds must be spaced out."""
+_PAUSE_FACTOR: Final = 8
+_PAUSE_S_MAX: Final = 0.5
+"""Indexing a small batch costs several times as much as appending it, whatever its size.
+
+So a pause is a multiple of the last round, and batches grow when the machine is busy.
+"""
 
 
 class TableConnector(Connector):
@@ -54,6 +61,7 @@ class TableConnector(Connector):
         """No ALTER TABLE up to this LSN has changed rows without events."""
         self._awaited: list[int] = []
         self._wake = asyncio.Event()
+        self._asked = Signal()
         self._progressed = Signal()
 
     async def run(self, log: ConnectorLog) -> None:
@@ -82,6 +90,7 @@ class TableConnector(Connector):
         wanted = request.lsn, request.next_offset, request.earliest
         self._awaited.append(request.lsn)
         self._wake.set()
+        self._asked.notify()
         try:
             while self._checked_lsn < request.lsn or not (found := self._commits.find(*wanted)):
                 await self._progressed.wait()
@@ -163,7 +172,7 @@ class TableConnector(Connector):
             changes, exact_from = await self._changes(database, table, reader, messages)
             events = None
             if changes.rows:
-                texts = columns_of_rows(changes.rows)
+                texts = await asyncio.to_thread(columns_of_rows, changes.rows)
                 events = await self._records(table, texts, changes.operations)
             is_due = begun_s >= check_s
             if is_due or any(self._checked_lsn < lsn <= reader.lsn for lsn in self._awaited):
@@ -183,7 +192,16 @@ class TableConnector(Connector):
                 check_s = begun_s + _CHECK_S
                 await self._read_slot(database)
             self._note_progress(reader.lsn, has_appended=bool(events))
-            await asyncio.sleep(begun_s + _ROUND_S_MIN - time.monotonic())
+            if replication.is_drained and not messages:
+                await self._pause(time.monotonic() - begun_s)
+
+    async def _pause(self, round_s: float) -> None:
+        """Lets changes accumulate, unless a query waits for them."""
+        await asyncio.sleep(_ROUND_S_MIN - round_s)
+        if not self._awaited:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(_PAUSE_FACTOR * round_s, _PAUSE_S_MAX)):
+                    await self._asked.wait()
 
     async def _changes(
         self, database: Database, table: Table, reader: ChangeReader, messages: deque[bytes]

@@ -31,6 +31,8 @@ class Replication:
         self._slot = slot
         self._wake = wake
         self.is_copying = False
+        self.is_drained = False
+        """Whether the last batch had all messages that had arrived."""
 
     async def server(self) -> str:
         """Identifies the history that LSNs belong to. A failover or a restore changes it."""
@@ -90,6 +92,7 @@ class Replication:
                 break
             messages.append(bytes(data))
             left -= size + added_bytes
+        self.is_drained = left > 0
         return messages
 
     async def _start(self, command: str) -> None:
