@@ -12,7 +12,8 @@ purging never affects the result of a later patch.
 
 The patches of a key are applied one by one in Python, because each patch needs the result of the
 previous patch. DuckDB's merge patch function would need one more statement for each repetition of a
-key. Numbers are copied as text, so that no digit is lost.
+key. Numbers are copied as text, so that no digit is lost. Keys that a push only replaces or deletes
+need no earlier document, and are handled together in Arrow.
 """
 
 import json
@@ -25,12 +26,13 @@ import numpy as np
 import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
 from alder.contract.interfaces import DocumentColumns
 from alder.contract.key_count import key_count
 from alder.contract.patch_modes import CREATE, MODES, REPLACE, UPDATE
-from leaf.rows.key_map import UNNUMBERED
+from leaf.rows.key_map import UNNUMBERED, Mask, distinct_keys
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
 
 _NUMBER: Final = struct.Struct(">q")
@@ -60,46 +62,78 @@ class Patched:
     overflow: bool
 
 
+@dataclass(frozen=True, slots=True)
 class Patches:
-    """Applies the merge patches of one shard. Not thread-safe."""
+    """Applies the merge patches of one shard. Not thread-safe.
 
-    def __init__(
-        self,
-        documents: DocumentColumns,
-        read: Callable[[Sequence[bytes]], list[bytes | None]],
-    ) -> None:
-        """Prepares to apply patches. The function ``read`` fetches each key's current document."""
-        self._documents = documents
-        self._read = read
+    The function ``read`` fetches each key's current document. ``versioned`` is True if rows have
+    version numbers.
+    """
+
+    documents: DocumentColumns
+    read: Callable[[Sequence[bytes]], list[bytes | None]]
+    versioned: bool
 
     def apply(self, stream: int, rows: PushedRows) -> Patched:
         """Applies the patches in a push. Raises CORRUPT if a stored document is damaged."""
-        table = rows.table
-        distinct = table.column("_key").combine_chunks().dictionary_encode()
-        names = stored_names(stream, distinct.dictionary)
-        states = list(map(KeyDocument.stored, self._read(names)))
+        keys, owners = distinct_keys(rows.table.column("_key").combine_chunks())
+        patches = rows.table.column("_doc").combine_chunks()
+        needs_base = np.zeros(len(keys), np.bool_)
+        needs_base[owners[~self._replaces(patches)]] = True
+        texts = pc.binary_replace_slice(patches.cast(pa.binary()), 0, len(REPLACE), "{")
+        lasts = np.zeros(len(keys), np.int64)
+        np.maximum.at(lasts, owners, np.arange(len(owners)))
+        values = pc.binary_join_element_wise(
+            KeyDocument(0).value(), texts.take(lasts).fill_null(b""), b""
+        ).to_pylist()
+        names, reasons = stored_names(stream, keys), {}
+        if based := np.flatnonzero(needs_base).tolist():
+            stored = self.read([names[key] for key in based])
+            states = dict(zip(based, map(KeyDocument.stored, stored), strict=True))
+            is_patched = needs_base[owners]
+            patched, reasons = self._patched(rows, np.flatnonzero(is_patched), owners, states)
+            texts = pc.replace_with_mask(texts, pa.array(is_patched), patched)
+            for key, state in states.items():
+                values[key] = state.value()
+        living = dict(zip(names, values, strict=True))
+        refused = _quarantined(rows, reasons)
+        if len(reasons) == len(texts):
+            return Patched(None, refused, living, False)
+        if reasons:
+            kept = np.delete(np.arange(len(texts)), list(reasons))
+            rows, texts = rows.taken(kept), texts.take(kept)
+        made, overflow = with_documents(rows, texts.cast(pa.string()), self.documents)
+        return Patched(made, refused, living, overflow)
+
+    def _replaces(self, patches: pa.Array) -> Mask:
+        """The rows that replace or delete their key's document, whatever it is."""
+        if self.versioned or not self.documents.has_patch_modes:
+            return np.zeros(len(patches), np.bool_)
+        return np.asarray(pc.starts_with(patches, REPLACE).fill_null(True))
+
+    def _patched(
+        self,
+        rows: PushedRows,
+        chosen: NDArray[np.int64],
+        owners: NDArray[np.int64],
+        states: Mapping[int, "KeyDocument"],
+    ) -> tuple[pa.Array, dict[int, str]]:
+        """Applies the chosen rows to ``states``. Returns their documents, and refusals by row."""
         texts: list[bytes | None] = []
         reasons: dict[int, str] = {}
-        patches = table.column("_doc").to_pylist()
-        for place, (key, patch, number) in enumerate(
-            zip(distinct.indices.to_pylist(), patches, rows.numbers.tolist(), strict=True)
+        for row, key, patch, number in zip(
+            chosen.tolist(),
+            owners[chosen].tolist(),
+            rows.table.column("_doc").take(chosen).to_pylist(),
+            rows.numbers[chosen].tolist(),
+            strict=True,
         ):
             try:
-                texts.append(states[key].applied(patch, number, self._documents))
+                texts.append(states[key].applied(patch, number, self.documents))
             except _RefusedError as error:
-                reasons[place] = str(error)
+                reasons[row] = str(error)
                 texts.append(None)
-        living = {name: state.value() for name, state in zip(names, states, strict=True)}
-        refused = _quarantined(rows, reasons)
-        kept = np.ones(len(texts), dtype=bool)
-        kept[list(reasons)] = False
-        if not kept.any():
-            return Patched(None, refused, living, False)
-        documents = pa.array(texts, pa.binary()).cast(pa.string()).filter(pa.array(kept))
-        made, overflow = with_documents(
-            rows.taken(np.flatnonzero(kept)), documents, self._documents
-        )
-        return Patched(made, refused, living, overflow)
+        return pa.array(texts, pa.binary()), reasons
 
 
 def name_prefix(stream: int) -> bytes:
@@ -113,8 +147,8 @@ def stored_names(stream: int, keys: pa.Array) -> list[bytes]:
     Current documents are kept separately for each source partition; ``stream`` is the partition's
     index in the shard.
     """
-    prefix = name_prefix(stream)
-    return [prefix + name for name in keys.cast(pa.binary()).to_pylist()]
+    names: list[bytes] = pc.binary_join_element_wise(name_prefix(stream), keys, b"").to_pylist()
+    return names
 
 
 def with_documents(
@@ -135,7 +169,8 @@ def with_documents(
     columns, overflow = made.columns(documents.filter(is_document), log_times[alive], types)
     places = np.full(len(documents), -1)
     places[alive] = np.arange(len(alive))
-    columns = columns.take(pa.array(places, mask=places < 0))
+    if len(alive) < len(documents):
+        columns = columns.take(pa.array(places, mask=places < 0))
     times = pc.coalesce(columns.column("_time").combine_chunks(), table.column("_log_time"))
     found = {"_time": times, "_log_time": table.column("_log_time"), "_doc": documents}
     found["_key"] = table.column("_key")

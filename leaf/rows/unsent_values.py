@@ -32,7 +32,7 @@ from alder.contract.change_events import (
     Placeholders,
 )
 from alder.contract.interfaces import DocumentColumns
-from leaf.rows.key_map import UNNUMBERED
+from leaf.rows.key_map import UNNUMBERED, distinct_keys
 from leaf.rows.merge_patches import (
     NOT_UPDATED,
     Json,
@@ -75,8 +75,8 @@ class UnsentValues:
         documents = rows.table.column("_doc").combine_chunks()
         forms = PLACEHOLDERS if self.documents.exact_changes else FIRST_PLACEHOLDERS
         lacks = pc.fill_null(pc.match_substring_regex(documents, forms.pattern), False)
-        distinct = rows.table.column("_key").combine_chunks().dictionary_encode()
-        names = stored_names(stream, distinct.dictionary)
+        keys, owners = distinct_keys(rows.table.column("_key").combine_chunks())
+        names = stored_names(stream, keys)
         if lacks.true_count or self.versioned or rows.changes is not None:
             states = list(map(KeyDocument.stored, self.read(names)))
         else:
@@ -85,7 +85,7 @@ class UnsentValues:
         refusals: dict[int, tuple[str, bytes]] = {}
         for place, (key, number, is_part, document, change) in enumerate(
             zip(
-                distinct.indices.to_pylist(),
+                owners.tolist(),
                 rows.numbers.tolist(),
                 lacks.to_pylist(),
                 documents.cast(pa.binary()).to_pylist(),

@@ -39,6 +39,7 @@ from leaf.rows.key_map import (
     Version,
     Versions,
     decode,
+    distinct_keys,
     encode,
     encoded,
     parsed,
@@ -79,9 +80,8 @@ def resolve(
     version number and log time. ``streams`` lists the shard's source partitions, including the
     pushed partition. Raises AlderError(CORRUPT) if the key map is damaged.
     """
-    distinct = keys.dictionary_encode()
-    names: list[bytes] = distinct.dictionary.cast(pa.binary()).to_pylist()
-    owners = distinct.indices.to_numpy().astype(np.int64)
+    distinct, owners = distinct_keys(keys)
+    names: list[bytes] = distinct.to_pylist()
     known = parsed(lookup(names), int(streams_of(versions[:1, ROW_ID])[0]))
     is_spread = known.spread[owners]
     block, lasts, of = _of_one_stream(versions[~is_spread], owners[~is_spread], known)
@@ -104,8 +104,7 @@ def _of_one_stream(
     Returns the new tombstones, the latest row or deletion for each key, and the index of each of
     these keys.
     """
-    mine = np.unique(owners)
-    mine = mine[known.known[mine]]
+    mine = np.flatnonzero(known.known & (np.bincount(owners, minlength=len(known.known)) > 0))
     rows, owners = np.concatenate([known.lasts[mine], versions]), np.concatenate([mine, owners])
     order = np.argsort(owners, kind="stable")
     rows, owners = rows[order], owners[order]

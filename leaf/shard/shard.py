@@ -100,11 +100,8 @@ class Shard:
         if documents is not None:
             read = partial(store.get_many, keyspace.LIVING)
             made, kept = documents(recovered.schema.fields), self._collection
-            self._patches = (
-                Patches(made, read)
-                if kept.merge
-                else UnsentValues(made, read, versioned=bool(kept.version_path))
-            )
+            kind = Patches if kept.merge else UnsentValues
+            self._patches = kind(made, read, versioned=bool(kept.version_path))
         self.store: Final = store
         self.partial_store = PartialStore(store, keyed)
         self.quarantine = Quarantine(self._replica, self._writer.records, self._writer.write_all)

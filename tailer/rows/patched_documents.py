@@ -61,9 +61,11 @@ class MergedDocuments:
         if types is not None:
             kept = documents.take(pa.array(decoded.kept))
             decoded = with_sent_types(decoded, kept, types, self._engine)
-        places = np.full(len(documents), -1)
-        places[decoded.kept] = np.arange(len(decoded.kept))
-        fields = decoded.batch.take(pa.array(places, mask=places < 0))
+        fields = decoded.batch
+        if len(decoded.kept) < len(documents):
+            places = np.full(len(documents), -1)
+            places[decoded.kept] = np.arange(len(decoded.kept))
+            fields = fields.take(pa.array(places, mask=places < 0))
         times = event_times(fields, self._time_path, log_times_us, self._rules, self._engine)
         table = pa.table(
             [pa.array(times).view(pa.timestamp("us")), *fields.columns],

@@ -23,6 +23,7 @@ from alder.catalog.model import (
     Shard,
 )
 from alder.catalog.positions import PartitionKey, PositionVector
+from alder.contract.patch_modes import CREATE, MODES, REPLACE, UPDATE
 from alder.v1 import leaf_pb2
 from leaf.query.shard_read import horizon_of
 from leaf.rows.push_acceptance import PushHeader
@@ -51,10 +52,13 @@ class Record:
     time_us: int
     key: str
     document: Document | None
+    mode: str = "{"
 
     @property
     def value(self) -> bytes:
-        return b"" if self.document is None else json.dumps(self.document).encode()
+        return (
+            b"" if self.document is None else (self.mode + json.dumps(self.document)[1:]).encode()
+        )
 
 
 Log = dict[PartitionKey, list[Record]]
@@ -78,9 +82,9 @@ def random_log(chance: random.Random, records: int, settings: CollectionSettings
             document["gone"] = True
         if chance.random() < 0.08:
             document = None
-        log[stream].append(
-            Record(EPOCH_US + number * 1_000 - chance.randrange(3_000), key, document)
-        )
+        time_us = EPOCH_US + number * 1_000 - chance.randrange(3_000)
+        mode = chance.choice(MODES) if settings.merge and chance.random() < 0.4 else "{"
+        log[stream].append(Record(time_us, key, document, mode))
     return log
 
 
@@ -132,7 +136,7 @@ class Model:
             document = None
         if document is not None and self.settings.merge:
             is_late = made.number is not None and number < made.number
-            document = patched({} if is_late else made.document, document)
+            document = applied(record.mode, None if is_late else made.document, document)
             text = json.dumps(document, separators=(",", ":"), ensure_ascii=False)
             if len(text.encode()) > LIMITS.document_size_bytes_max:
                 self.refused += 1
@@ -151,6 +155,14 @@ class Model:
             if offset < cut[stream] and (key not in last or last[key][0] < order):
                 last[key] = (order, stream, offset, document)
         return {k: (s, o, d) for k, (_, s, o, d) in last.items() if d is not None}
+
+
+def applied(mode: str, current: Document | None, sent: Document) -> Document | None:
+    if mode == CREATE:
+        return current or sent
+    if mode == UPDATE and current is None:
+        return None
+    return sent if mode == REPLACE else patched(current, sent)
 
 
 def patched(target: object, patch: object) -> Any:
