@@ -5,7 +5,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime
@@ -41,8 +41,7 @@ def protocols(world: World) -> Row:
     events, port, folder = world.options.events, free_port(), world.scratch / "shippers"
     row = Row("T9", f"{events:,} log events through _bulk and OTLP, to fully queryable")
     lines, bulks, with_ids, protobufs = zip(*map(_bodies, _batches(events)), strict=True)
-    few = protobufs[: max(1, len(protobufs) // 10)]
-    jsons = [orjson.dumps(MessageToDict(LOGS.request.FromString(one))) for one in few]
+    jsons = [orjson.dumps(MessageToDict(LOGS.request.FromString(one))) for one in protobufs]
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, folder)
         alder = world.new_alder(folder, f"--http-port={port}")
@@ -60,10 +59,7 @@ def protocols(world: World) -> Row:
             "_bulk with ids": (bulk, with_ids),
             "OTLP as JSON": (partial(_post, pool, "/v1/logs", "json"), jsons),
         }
-        loads = {
-            name: (partial(_send, send, bodies), min(events, len(bodies) * BATCH))
-            for name, (send, bodies) in ways.items()
-        }
+        loads = {name: partial(_send, *way) for name, way in ways.items()}
         rates = _rates(world, alder, row, loads)
     theirs = _opensearch_rates(world, {"_bulk": bulks, "_bulk with ids": with_ids})
     for name, rate in rates.items():
@@ -76,7 +72,7 @@ def protocols(world: World) -> Row:
         row.compare(name, "events/s", rate, peers, verdicts)
     row.notes += [
         f"{_CLIENTS} clients send prepared requests of {BATCH:,} events with 8 fields; _bulk goes "
-        "through opensearch-py; OTLP as JSON sends a tenth of the events",
+        "through opensearch-py",
         "opensearch: the best round, strings as keywords, translog synced, one refresh at the end",
     ]
     return row
@@ -97,9 +93,7 @@ def access_log(world: World) -> Row:
                 lines.writelines(orjson.dumps(one) + b"\n" for one in batch)
         command = [sys.executable, "-m", "alder", "ingest", "--server", alder.target, "--create"]
         run = partial(subprocess.run, check=True, capture_output=True)
-        loads = {
-            name: (partial(run, [*command, _NAME, path]), events) for name, path in files.items()
-        }
+        loads = {name: partial(run, [*command, _NAME, path]) for name, path in files.items()}
         ours, plain = _rates(world, alder, row, loads).values()
     row.compare("access log", "events/s", ours, None, [at_least(">= 0.5 x JSON", ours, plain, 0.5)])
     row.compare(_LINES, "events/s", plain)
@@ -108,12 +102,13 @@ def access_log(world: World) -> Row:
 
 
 def _rates(
-    world: World, alder: Alder, row: Row, loads: dict[str, tuple[Callable[[], object], int]]
+    world: World, alder: Alder, row: Row, loads: Mapping[str, Callable[[], object]]
 ) -> dict[str, float]:
     """Runs the loads in turns, and returns the best rate of each."""
+    events = world.options.events
     runs: dict[str, list[tuple[float, float]]] = {name: [] for name in loads}
     for _ in range(world.options.load_rounds):
-        for name, (load, events) in loads.items():
+        for name, load in loads.items():
             alder.await_idle()
             begun_s, spent_s = time.perf_counter(), alder.processor_s()
             load()

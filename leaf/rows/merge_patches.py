@@ -86,7 +86,8 @@ class Patches:
         values = pc.binary_join_element_wise(
             KeyDocument(0).value(), texts.take(lasts).fill_null(b""), b""
         ).to_pylist()
-        names, reasons = stored_names(stream, keys), {}
+        names = stored_names(stream, keys)
+        reasons: dict[int, str] = {}
         if based := np.flatnonzero(needs_base).tolist():
             stored = self.read([names[key] for key in based])
             states = dict(zip(based, map(KeyDocument.stored, stored), strict=True))

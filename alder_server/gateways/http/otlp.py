@@ -1,6 +1,5 @@
 """OTLP over HTTP. Responses and errors have the encoding of the request."""
 
-import asyncio
 from collections.abc import Mapping
 from functools import partial
 from typing import Final
@@ -15,23 +14,24 @@ from alder.errors import AlderError
 from alder_server.gateways.http.call import Call, Endpoint, media_type
 from alder_server.gateways.http.errors import JSON, OUTCOMES, error_headers, json_response
 from alder_server.gateways.intake.collections import check_may_append, for_shippers
+from alder_server.gateways.otlp.encoding import Encoding
 from alder_server.gateways.otlp.export import COLLECTION_HEADER, export
-from alder_server.gateways.otlp.json_encoding import from_json
+from alder_server.gateways.otlp.json_encoding import JsonEncoding
+from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import REQUEST_BYTES_MAX
 from alder_server.gateways.otlp.signals import LOGS, TRACES, Signal
 
 PROTOBUF: Final = "application/x-protobuf"
+_ENCODINGS: Final[Mapping[str, Encoding]] = {PROTOBUF: ProtobufEncoding(), JSON: JsonEncoding()}
 
 
 async def _answer(signal: Signal, call: Call) -> None:
     name = call.request.headers.get(COLLECTION_HEADER, signal.collection)
     await check_may_append(call.backend, call.identity, name)
-    if media_type(call.request) not in (JSON, PROTOBUF):
+    if (encoding := _ENCODINGS.get(media_type(call.request))) is None:
         raise unsupported(f"unsupported Content-Type; send {PROTOBUF} or {JSON}")
     data = await call.data(REQUEST_BYTES_MAX)
-    if media_type(call.request) == JSON:
-        data = await asyncio.to_thread(from_json, signal, data)
-    response = await export(call.backend, call.identity, signal, name, data, call.hold)
+    response = await export(call.backend, call.identity, signal, encoding, name, data, call.hold)
     await call.respond(_encoded(response, call.request, 200, {}))
 
 

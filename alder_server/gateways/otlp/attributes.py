@@ -10,15 +10,16 @@ import numpy as np
 import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
-from google.protobuf.message import DecodeError
 from numpy.typing import NDArray
-from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValueList
+from opentelemetry.proto.common.v1.common_pb2 import AnyValue
 
 from alder_server.gateways.intake.checks import Object
-from alder_server.gateways.otlp.shallow_messages import Outline
+from alder_server.gateways.otlp.encoding import MALFORMED, Encoding
 
 LEVELS_MAX: Final = 16
 """A key is split into at most this many levels."""
+_DEPTH_MAX: Final = 64
+"""With the levels of its key, a value of this depth is within the limit for documents."""
 _PENDING_MAX: Final = 1 << 16
 _MALFORMED: Final = object()
 _SEPARATOR: Final = orjson.Fragment(b"\0")
@@ -28,15 +29,17 @@ _LAYOUT: Final = pa.list_(
 )
 
 
-def plain(value: AnyValue) -> Any:
+def plain(value: AnyValue, depth: int = 0) -> Any:
     """The JSON value. The keys of a map stay as they are, because they are the user's data."""
     if text := value.string_value:
         return text
+    if depth > _DEPTH_MAX:
+        raise ValueError(f"a value is nested deeper than {_DEPTH_MAX} levels")
     kind = value.WhichOneof("value")
     if kind == "array_value":
-        return [plain(one) for one in value.array_value.values]
+        return [plain(one, depth + 1) for one in value.array_value.values]
     if kind == "kvlist_value":
-        return {one.key: plain(one.value) for one in value.kvlist_value.values}
+        return {one.key: plain(one.value, depth + 1) for one in value.kvlist_value.values}
     if kind == "bytes_value":
         return base64.b64encode(value.bytes_value).decode()
     return getattr(value, kind) if kind else None
@@ -49,7 +52,8 @@ class Attributes:
     only the distinct ones are handled in Python.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, encoding: Encoding) -> None:
+        self._encoding = encoding
         self._owners: list[Object] = []
         self._pending: list[bytes] = []
         self._bounds = [0]
@@ -68,7 +72,8 @@ class Attributes:
     def convert(self) -> None:
         """If an attribute is malformed, :func:`json_text` will refuse its owner."""
         if self._owners:
-            texts = _objects(self._pending, np.array(self._bounds, np.int32)).to_pylist()
+            bounds = np.array(self._bounds, np.int32)
+            texts = _objects(self._encoding, self._pending, bounds).to_pylist()
             for owner, text in zip(self._owners, texts, strict=True):
                 owner["attributes"] = orjson.Fragment(text) if text else _MALFORMED
         self._owners, self._pending, self._bounds = [], [], [0]
@@ -79,13 +84,13 @@ def json_text(value: object) -> bytes:
     try:
         return b"%b" % orjson.dumps(value)
     except orjson.JSONEncodeError:
-        raise DecodeError("an attribute is malformed or nested too deeply") from None
+        raise ValueError("a value is malformed or nested too deeply") from None
 
 
-def _objects(serialized: list[bytes], bounds: NDArray[np.int32]) -> pa.Array:
+def _objects(encoding: Encoding, serialized: list[bytes], bounds: NDArray[np.int32]) -> pa.Array:
     """The JSON object for each range of attributes, or null if one of them is malformed."""
-    pairs = pa.array(serialized, pa.binary()).dictionary_encode()
-    keys, values = _pairs(pairs.dictionary.to_pylist())
+    pairs = encoding.array(serialized).dictionary_encode()
+    keys, values = _pairs(encoding, pairs.dictionary.to_pylist())
     row_keys = pa.array(keys, pa.string()).dictionary_encode().take(pairs.indices)
     # Arrow can't find distinct lists, so each list of 32-bit key numbers is viewed as bytes.
     buffers = [None, pa.py_buffer(bounds * 4), row_keys.indices.buffers()[1]]
@@ -103,18 +108,19 @@ def _objects(serialized: list[bytes], bounds: NDArray[np.int32]) -> pa.Array:
     return pc.binary_join(pa.ListArray.from_arrays(members.offsets, texts), b"")
 
 
-def _pairs(serialized: list[bytes]) -> tuple[list[str], Sequence[bytes | None]]:
+def _pairs(encoding: Encoding, serialized: list[bytes]) -> tuple[list[str], Sequence[bytes | None]]:
     """The key and the JSON value of each attribute. A malformed one has no value."""
     try:
-        pairs = KeyValueList.FromString(Outline(first=serialized).SerializeToString()).values[:]
-    except DecodeError:
+        pairs = encoding.pairs(serialized)
+        found = map(attrgetter("value"), pairs)
+        plain_values = [one.string_value or one.int_value or plain(one) for one in found]
+    except MALFORMED:
         if len(serialized) == 1:
             return [secrets.token_hex()], [None]  # No later attribute replaces it.
-        found = [_pairs([one]) for one in serialized]
-        return [keys[0] for keys, _ in found], [values[0] for _, values in found]
+        singles = [_pairs(encoding, [one]) for one in serialized]
+        return [keys[0] for keys, _ in singles], [values[0] for _, values in singles]
     separated: list[object] = [_SEPARATOR] * (2 * len(pairs) - 1)
-    values = map(attrgetter("value"), pairs)
-    separated[::2] = [one.string_value or one.int_value or plain(one) for one in values]
+    separated[::2] = plain_values
     return [one.key for one in pairs], orjson.dumps(separated)[1:-1].split(b",\0,")
 
 

@@ -15,6 +15,8 @@ from alder.v1.catalog_pb2 import CreateCollectionRequest
 from alder_server.gateways.backend import Backend, sized_work
 from alder_server.gateways.held_bodies import HeldBodies
 from alder_server.gateways.intake import collections
+from alder_server.gateways.otlp.encoding import Encoding
+from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import converted
 from alder_server.gateways.otlp.signals import LOGS, TIME_PATH, TRACES, Signal
 
@@ -25,6 +27,7 @@ async def export(
     backend: Backend,
     caller: Identity,
     signal: Signal,
+    encoding: Encoding,
     name: str,
     data: bytes,
     hold: Callable[[int], None],
@@ -34,7 +37,7 @@ async def export(
     ``hold`` counts the request's bytes against the memory limit of its transport.
     """
     hold(len(data))
-    found = await asyncio.to_thread(converted, signal, data)
+    found = await asyncio.to_thread(converted, signal, encoding, data)
     hold(len(data) + found.size_bytes)
     if found.documents:
         wanted = CreateCollectionRequest(name=name, time_path=TIME_PATH)
@@ -60,7 +63,7 @@ async def _answer(
     name, hold = headers.get(COLLECTION_HEADER, signal.collection), partial(held.hold, object())
     try:
         await collections.check_may_append(backend, caller, name)
-        return await export(backend, caller, signal, name, data, hold)
+        return await export(backend, caller, signal, ProtobufEncoding(), name, data, hold)
     except AlderError as error:
         # Exporters disagree on whether to retry RESOURCE_EXHAUSTED, so it is never sent.
         if collections.is_temporary(error):

@@ -1,75 +1,155 @@
-"""Converts a request from OTLP's JSON encoding to its binary encoding.
+"""OTLP's JSON encoding, parsed into classes that stand in for protobuf's.
 
-Protobuf's own JSON parser would read the hexadecimal ids as Base64, and is several times slower.
+Protobuf's own JSON parser would read the hexadecimal ids as Base64, and is many times slower.
 """
 
 import base64
-from collections.abc import Callable
-from functools import cache, partial
-from typing import Any, Final
+import re
+from collections.abc import Callable, Sequence
+from functools import cache
+from typing import Annotated, Any, Final
 
-import orjson
-from google.protobuf.message import EncodeError
+import msgspec
+import pyarrow as pa
+from google.protobuf.descriptor import Descriptor
+from msgspec import Meta, Raw
+from opentelemetry.proto.logs.v1.logs_pb2 import SeverityNumber
+from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
 from alder.common_errors import invalid
-from alder_server.gateways.intake.checks import Object
-from alder_server.gateways.otlp.requests import check_limit
-from alder_server.gateways.otlp.signals import Signal
+from alder_server.gateways.otlp.encoding import check_limit
 
 CONTAINERS_MAX: Final = 1_000_000
-_Convert = Callable[[Any], Any] | None
+COMMAS_MAX: Final = 2_000_000
+"""Bounds the length of lists, whose elements take memory before they can be counted."""
+_ENUMS: Final[dict[str, dict[str, Any]]] = {
+    "severityNumber": dict(SeverityNumber.items()),
+    "kind": dict(Span.SpanKind.items()),
+    "code": dict(Status.StatusCode.items()),
+}
+_WORD_START: Final = re.compile("_([a-z])")
 
 
-def from_json(signal: Signal, text: bytes) -> bytes:
-    """Raises AlderError(INVALID_ARGUMENT, LIMIT)."""
-    check_limit(text.count(b"{") + text.count(b"["), CONTAINERS_MAX, "objects and arrays")
-    try:
-        value = orjson.loads(text)
-        arguments = _arguments(signal.request.DESCRIPTOR, value)
-        data = signal.request(**arguments).SerializeToString()
-    except (ValueError, TypeError, OverflowError, RecursionError, EncodeError) as error:
-        raise invalid(f"the request is not valid OTLP JSON: {error}") from None
-    if not arguments and any(value.values()):
-        expected = signal.request.DESCRIPTOR.fields[0].json_name
-        raise invalid(f"the request lacks {expected}; send plain JSON to /v1/collections instead")
-    return data
+class JsonEncoding:
+    """Implements :class:`alder_server.gateways.otlp.encoding.Encoding`."""
+
+    def resources(self, request: Descriptor, data: bytes) -> Sequence[bytes]:
+        check_limit(data.count(b"{") + data.count(b"["), CONTAINERS_MAX, "objects and arrays")
+        check_limit(data.count(b","), COMMAS_MAX, "commas")
+        members, name = _parser(dict[str, Raw])(data), request.fields[0].json_name
+        if name not in members:
+            members = _parser(dict[str, Raw])(_normalized(data))
+        if name not in members and any(msgspec.json.decode(data).values()):
+            raise invalid(f"the request lacks {name}; send plain JSON to /v1/collections instead")
+        return _parser(list[Raw] | None)(members.get(name, b"null")) or ()
+
+    def parts(self, message: Descriptor, data: bytes) -> tuple[bytes, Sequence[bytes]]:
+        members = _parser(dict[str, Raw])(data)
+        head, rest = (members.get(one.json_name, b"null") for one in message.fields[:2])
+        return b"{}" if bytes(head) == b"null" else head, _parser(list[Raw] | None)(rest) or ()
+
+    def parser(self, message: Descriptor) -> Callable[[bytes], Any]:
+        return _parser(_message_class(message))
+
+    def array(self, attributes: list[bytes]) -> pa.Array:
+        return pa.array(list(map(bytes, attributes)), pa.binary())
+
+    def pairs(self, attributes: list[bytes]) -> Sequence[Any]:
+        found: list[_KeyValue] = _parser(list[_KeyValue])(b"[%b]" % b",".join(attributes))
+        return found
 
 
-def _arguments(message: Any, value: object) -> Object:
-    """The arguments for a message's constructor, which checks types. Ignores unknown members."""
-    if type(value) is not dict:
-        raise TypeError(f"{message.name} must be an object")
-    fields, found = _fields(message), {}
-    for key, member in value.items():
-        if key in fields and member is not None:
-            name, convert = fields[key]
-            found[name] = convert(member) if convert else member
-    return found
+class _Message(msgspec.Struct, rename="camel", gc=False):
+    """Messages form no cycles, and tracking them would cost a third of the time."""
+
+
+class _Id(bytes):
+    """Bytes that are sent in hexadecimal."""
+
+
+class _Base64(bytes):
+    """Bytes that are sent in either Base64 alphabet, with or without padding."""
+
+
+class _AnyValue(_Message):
+    string_value: str | None = None
+    int_value: Annotated[int, Meta(ge=-(1 << 63), le=(1 << 63) - 1)] | None = None
+    double_value: float | None = None
+    bool_value: bool | None = None
+    array_value: "_ArrayValue | None" = None
+    kvlist_value: "_KeyValueList | None" = None
+    bytes_value: _Base64 | None = None
+
+    def WhichOneof(self, _: str) -> str | None:
+        return next((one for one in self.__struct_fields__ if getattr(self, one) is not None), None)
+
+
+class _KeyValue(_Message):
+    key: str = ""
+    value: _AnyValue = msgspec.field(default_factory=_AnyValue)
+
+
+class _ArrayValue(_Message):
+    values: Sequence[_AnyValue] = ()
+
+
+class _KeyValueList(_Message):
+    values: Sequence[_KeyValue] = ()
 
 
 @cache
-def _fields(message: Any) -> dict[str, tuple[str, _Convert]]:
-    return {
-        key: (one.name, _convert(one))
-        for one in message.fields
-        for key in (one.json_name, one.name)
-    }
+def _message_class(message: Descriptor) -> type:
+    if message.name == "AnyValue":
+        return _AnyValue
+    fields = [(one.name, *_type_and_default(one)) for one in message.fields]
+    return msgspec.defstruct(message.name, fields, bases=(_Message,))
 
 
-def _convert(field: Any) -> _Convert:
+def _type_and_default(field: Any) -> tuple[Any, Any]:
+    kind: Any
     if field.message_type:
-        one = partial(_arguments, field.message_type)
-        return (lambda values: list(map(one, values))) if field.is_repeated else one
-    if field.type == field.TYPE_BYTES:
-        return bytes.fromhex if field.name.endswith("_id") else _base64
-    if field.type in (field.TYPE_STRING, field.TYPE_BOOL, field.TYPE_ENUM):
-        return None
-    return float if field.type == field.TYPE_DOUBLE else _integer
+        kind = Raw if field.name == "attributes" else _message_class(field.message_type)
+        default = msgspec.field(default_factory=kind)
+    elif field.type in (field.TYPE_STRING, field.TYPE_BYTES):
+        kind, default = (str, "") if field.type == field.TYPE_STRING else (_Id, b"")
+    else:
+        kind, default = Annotated[int, Meta(ge=0)], 0
+    return (list[kind], ()) if field.is_repeated else (kind, default)
 
 
-def _base64(text: str) -> bytes:
-    return base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)
+@cache
+def _parser(kind: Any) -> Callable[[bytes], Any]:
+    # Without `strict`, a number may be a string, which is how OTLP sends those of 64 bits.
+    decode = msgspec.json.Decoder(kind, strict=False, dec_hook=_decoded_bytes).decode
+
+    def parse(data: bytes) -> Any:
+        try:
+            return decode(data)
+        except msgspec.ValidationError:
+            return decode(_normalized(data))
+
+    return parse
 
 
-def _integer(value: Any) -> Any:
-    return int(value) if type(value) is str or value % 1 == 0 else value
+def _decoded_bytes(kind: type, text: Any) -> bytes:
+    if kind is _Id:
+        return _Id.fromhex(text)
+    return _Base64(base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True))
+
+
+def _normalized(data: bytes) -> bytes:
+    """Rewrites what generic protobuf libraries send: nulls, names of enums and original names."""
+
+    def rewritten(value: Any, name: str = "") -> Any:
+        if type(value) is dict:
+            members = ((_camel_case(key), one) for key, one in value.items() if one is not None)
+            return {key: rewritten(one, key) for key, one in members}
+        if type(value) is list:
+            return list(map(rewritten, value))
+        return _ENUMS[name].get(value, value) if name in _ENUMS else value
+
+    return msgspec.json.encode(rewritten(msgspec.json.decode(data)))
+
+
+def _camel_case(name: str) -> str:
+    return _WORD_START.sub(lambda found: found[1].upper(), name) if "_" in name else name

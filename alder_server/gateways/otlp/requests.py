@@ -9,16 +9,13 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import orjson
-from google.protobuf.message import DecodeError
-from opentelemetry.proto.common.v1.common_pb2 import InstrumentationScope
-from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError
 from alder_server.gateways.intake.checks import LIMITS, Object, parsed
 from alder_server.gateways.intake.collections import RECORDS_MAX
 from alder_server.gateways.otlp.attributes import Attributes, json_text
-from alder_server.gateways.otlp.shallow_messages import Outline, shallow
+from alder_server.gateways.otlp.encoding import MALFORMED, Encoding, check_limit
 from alder_server.gateways.otlp.signals import Signal, present
 
 REQUEST_BYTES_MAX: Final = 20 << 20
@@ -27,10 +24,7 @@ DOCUMENTS_BYTES_MAX: Final = 100 << 20
 """Every document repeats its resource, so the documents can be far larger than the request."""
 _CHUNK_BYTES: Final = 512 << 10
 """Records of about this size together are converted at once."""
-_REJECTIONS: Final = (DecodeError, AlderError, ValueError)
-_outline: Final = Outline.FromString
-_parse_resource: Final = shallow(Resource.DESCRIPTOR).FromString
-_parse_scope: Final = shallow(InstrumentationScope.DESCRIPTOR).FromString
+_REJECTIONS: Final = (*MALFORMED, AlderError)
 
 
 @dataclass(slots=True)
@@ -42,12 +36,13 @@ class Converted:
     rejected: int = 0
     problem: str = ""
 
-    def add(self, signal: Signal, chunk: list[tuple[bytes, Object]]) -> None:
+    def add(self, signal: Signal, encoding: Encoding, chunk: list[tuple[bytes, Object]]) -> None:
         """Converts records, each with the fields that it shares with others."""
-        attributes, documents = Attributes(), []
+        attributes, documents = Attributes(encoding), []
+        parse = encoding.parser(signal.record)
         for record, shared in chunk:
             try:
-                document = signal.document(_limited(record), attributes)
+                document = signal.document(parse(_limited(record)), attributes)
                 document |= shared
                 documents.append(document)
             except _REJECTIONS as error:
@@ -57,7 +52,7 @@ class Converted:
             try:
                 text = json_text(document)
                 self.size_bytes += len(text)
-                # Protobuf's own limit on nesting keeps a short document within all limits.
+                # The limit on the nesting of values keeps a short document within all limits.
                 if len(text) > LIMITS.document_fields_max:
                     parsed(text)
                 self.documents.append(text)
@@ -72,12 +67,12 @@ class Converted:
         self.problem = self.problem or str(error)
 
 
-def converted(signal: Signal, data: bytes) -> Converted:
+def converted(signal: Signal, encoding: Encoding, data: bytes) -> Converted:
     """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the request as a whole is unacceptable."""
     check_limit(len(data), REQUEST_BYTES_MAX, "bytes")
     try:
-        scopes = _scopes(data)
-    except DecodeError as error:
+        scopes = _scopes(signal, encoding, data)
+    except MALFORMED as error:
         raise invalid(f"the request is not a valid OTLP message: {error}") from None
     result, chunk, size_bytes = Converted(), [], 0
     for shared, records in scopes:
@@ -85,15 +80,17 @@ def converted(signal: Signal, data: bytes) -> Converted:
             chunk.append((record, shared))
             size_bytes += len(record)
             if size_bytes >= _CHUNK_BYTES:
-                result.add(signal, chunk)
+                result.add(signal, encoding, chunk)
                 chunk, size_bytes = [], 0
-    result.add(signal, chunk)
+    result.add(signal, encoding, chunk)
     return result
 
 
-def _scopes(data: bytes) -> list[tuple[Object, Sequence[bytes]]]:
+def _scopes(
+    signal: Signal, encoding: Encoding, data: bytes
+) -> list[tuple[Object, Sequence[bytes]]]:
     """For each scope, the fields that its records share, and those records."""
-    count, attributes, found = 0, Attributes(), []
+    count, attributes, found = 0, Attributes(encoding), []
 
     def counted(parts: Sequence[bytes]) -> Sequence[bytes]:
         nonlocal count
@@ -101,23 +98,25 @@ def _scopes(data: bytes) -> list[tuple[Object, Sequence[bytes]]]:
         check_limit(count, RECORDS_MAX, "records, scopes and resources")
         return parts
 
-    for outer in map(_outline, counted(_outline(data).first)):
-        resource = attributes.add({}, _parse_resource(_head(outer)).attributes)
-        for inner in map(_outline, counted(outer.second)):
-            one = _parse_scope(_head(inner))
+    request: Any = signal.request.DESCRIPTOR
+    outer = request.fields[0].message_type
+    inner = outer.fields[1].message_type
+    parse_resource, parse_scope = (
+        encoding.parser(one.fields[0].message_type) for one in (outer, inner)
+    )
+    for with_scopes in counted(encoding.resources(request, data)):
+        head, scopes = encoding.parts(outer, with_scopes)
+        resource = attributes.add({}, parse_resource(_limited(head)).attributes)
+        for with_records in counted(scopes):
+            head, records = encoding.parts(inner, with_records)
+            one = parse_scope(_limited(head))
             scope = attributes.add(present(name=one.name, version=one.version), one.attributes)
-            found.append((resource, scope, counted(inner.second)))
+            found.append((resource, scope, counted(records)))
     attributes.convert()
     return [
         (present(resource=resource.get("attributes"), scope=_written(scope)), records)
         for resource, scope, records in found
     ]
-
-
-def _head(outline: Any) -> bytes:
-    """Protobuf merges the occurrences of a field that is not a list."""
-    check_limit(len(outline.first), RECORDS_MAX, "scopes and resources")
-    return _limited(b"".join(outline.first))
 
 
 def _written(fields: Object) -> orjson.Fragment | None:
@@ -128,9 +127,3 @@ def _limited(data: bytes) -> bytes:
     if len(data) > RECORD_BYTES_MAX:
         raise over_limit(f"a record, scope or resource exceeds {RECORD_BYTES_MAX >> 20} MiB")
     return data
-
-
-def check_limit(count: int, limit: int, what: str) -> None:
-    """Raises AlderError(LIMIT) if a request has too many of ``what``."""
-    if count > limit:
-        raise over_limit(f"the request has more than {limit:,} {what}; export smaller batches")

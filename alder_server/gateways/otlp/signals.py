@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
+from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2
@@ -11,7 +12,6 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from alder_server.gateways.intake.checks import Object
 from alder_server.gateways.otlp.attributes import Attributes, plain
-from alder_server.gateways.otlp.shallow_messages import shallow
 
 TIME_PATH: Final = "time_ns"
 SPAN_PARTS_MAX: Final = 10_000
@@ -22,8 +22,6 @@ _LEVELS: Final = dict(
 )
 _KINDS: Final = dict(enumerate(("internal", "server", "client", "producer", "consumer"), 1))
 _STATUSES: Final = dict(enumerate(("unset", "ok", "error")))
-_parse_log: Final = shallow(LogRecord.DESCRIPTOR).FromString
-_parse_span: Final = shallow(Span.DESCRIPTOR).FromString
 
 
 class Signal(NamedTuple):
@@ -34,7 +32,8 @@ class Signal(NamedTuple):
     request: type[Message]
     response: type[Message]
     rejected: str
-    document: Callable[[bytes, Attributes], Object]
+    record: Descriptor
+    document: Callable[[Any, Attributes], Object]
 
 
 def present(**fields: Any) -> Object:
@@ -42,8 +41,7 @@ def present(**fields: Any) -> Object:
     return {name: value for name, value in fields.items() if value}
 
 
-def _log(data: bytes, attributes: Attributes) -> Object:
-    record = _parse_log(data)
+def _log(record: Any, attributes: Attributes) -> Object:
     document: Object = {}
     observed_ns = record.observed_time_unix_nano
     number, text = record.severity_number, record.severity_text
@@ -74,8 +72,7 @@ def _log(data: bytes, attributes: Attributes) -> Object:
     return document
 
 
-def _span(data: bytes, attributes: Attributes) -> Object:
-    span = _parse_span(data)
+def _span(span: Any, attributes: Attributes) -> Object:
     events, links = span.events, span.links
     if len(events) + len(links) > SPAN_PARTS_MAX:
         raise ValueError(f"a span has more than {SPAN_PARTS_MAX:,} events and links")
@@ -121,6 +118,7 @@ LOGS: Final = Signal(
     logs_service_pb2.ExportLogsServiceRequest,
     logs_service_pb2.ExportLogsServiceResponse,
     "rejected_log_records",
+    LogRecord.DESCRIPTOR,
     _log,
 )
 TRACES: Final = Signal(
@@ -129,5 +127,6 @@ TRACES: Final = Signal(
     trace_service_pb2.ExportTraceServiceRequest,
     trace_service_pb2.ExportTraceServiceResponse,
     "rejected_spans",
+    Span.DESCRIPTOR,
     _span,
 )

@@ -3,8 +3,9 @@
 import codecs
 import re
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final
 
+import msgspec
 import orjson
 
 from alder.common_errors import invalid, over_limit
@@ -20,7 +21,7 @@ _KNOWN: Final = frozenset(
 """All but the first two are ignored: they don't change which documents are stored."""
 
 
-class Action(NamedTuple):
+class Action(msgspec.Struct, frozen=True, gc=False):
     """An action line. ``problem`` says why its item must fail."""
 
     kind: str

@@ -4,9 +4,12 @@ import json
 import secrets
 from collections.abc import Sequence
 from itertools import compress
-from typing import Any, Final
+from typing import Final
 
 import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+from msgspec.structs import replace
 
 from alder.catalog import paths
 from alder.catalog.model import Collection
@@ -20,7 +23,6 @@ from alder_server.gateways.intake.checks import Checks, parsed, value_at
 ID_PATH: Final = paths.join(["_id"])
 TIME_PATH: Final = "@timestamp"
 _UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", "detect_noop"})
-_MODE_NAME: Final = orjson.dumps(patch_modes.MEMBER)
 _PATCH: Final = "{"
 _EXACT: Final = json.JSONDecoder(
     parse_int=orjson.Fragment, parse_float=orjson.Fragment, parse_constant=orjson.Fragment
@@ -44,7 +46,7 @@ class Records:
         self._collection = collection
         self._checks = Checks(collection)
         self._key = self._checks.required.get(collection.key_path, [])
-        self._name = orjson.dumps(self._key[0]) if self._key else _MODE_NAME
+        self._around_id = _around_id(self._key)
         self.values: list[bytes] = []
         self.keys: list[str | None] = []
         self.items: list[int] = []
@@ -56,13 +58,13 @@ class Records:
         errors: dict[int, str] = {}
         owners, values = [], []
         generates_ids = self._key == ["_id"]
-        for item in items:
+        for item, is_plain in zip(items, self._are_plain(items, sources), strict=True):
             action = actions[item]
             if action.id is None and generates_ids:
-                action = actions[item] = action._replace(id=secrets.token_urlsafe(15))
+                action = actions[item] = replace(action, id=secrets.token_urlsafe(15))
             try:
-                is_keyed = self._key or action.id is not None
-                for value in self._keyed(action, sources[item]) if is_keyed else (sources[item],):
+                is_keyed, source = self._key or action.id is not None, sources[item]
+                for value in self._keyed(action, source, is_plain) if is_keyed else (source,):
                     owners.append(item)
                     values.append(value)
             except ValueError as error:
@@ -80,7 +82,19 @@ class Records:
         made = {problem: invalid(problem) for problem in set(errors.values())}
         return {item: made[problem] for item, problem in errors.items()}
 
-    def _keyed(self, action: Action, source: bytes) -> list[bytes]:
+    def _are_plain(self, items: Sequence[int], sources: Sequence[bytes]) -> list[bool]:
+        """True for the documents that surely have neither key nor mode, and so need no parsing."""
+        if not self._key:
+            return [False] * len(items)
+        texts = pa.array([sources[item] for item in items], pa.binary())
+        # An escape could hide a name.
+        names = b"\\", orjson.dumps(self._key[0]), orjson.dumps(patch_modes.MEMBER)
+        pattern = "|".join("".join(f"\\x{byte:02x}" for byte in name) for name in names)
+        has_name = pc.match_substring_regex(texts, pattern)
+        found: list[bool] = pc.and_not(pc.starts_with(texts, '{"'), has_name).to_pylist()
+        return found
+
+    def _keyed(self, action: Action, source: bytes, is_plain: bool) -> list[bytes]:
         name, merges = self._collection.name, self._collection.settings.merge
         if not self._key:
             raise ValueError(
@@ -97,33 +111,34 @@ class Records:
                     f"{action.kind} with an _id needs a collection with --merge, which {name} "
                     "lacks; use the action index"
                 )
-            return [self._record(_PATCH, action.id, source)]
+            return [self._record(_PATCH, action.id, source, is_plain)]
         if action.kind == "update":
             return [self._record(mode, action.id, text) for mode, text in _patches(source)]
         mode = patch_modes.REPLACE if action.kind == "index" else patch_modes.CREATE
-        return [self._record(mode, action.id, source)]
+        return [self._record(mode, action.id, source, is_plain)]
 
-    def _record(self, mode: str, id_: str | int | None, source: bytes) -> bytes:
+    def _record(
+        self, mode: str, id_: str | int | None, source: bytes, is_plain: bool = False
+    ) -> bytes:
         """Puts the mode and the key in front of the members, whose text stays as it is."""
         head = mode.encode()
-        # Most documents have neither, and need not be parsed here. An escape could hide a name.
-        is_plain = (
-            source[:2] == b'{"'
-            and source.find(b"\\") == source.find(self._name) == source.find(_MODE_NAME) == -1
-        )
         document = {} if is_plain else parsed(source)
         if patch_modes.MEMBER in document and self._collection.settings.merge:
             raise ValueError(f"the field {patch_modes.MEMBER} is reserved; rename it")
         if id_ is not None and self._key[0] not in document:
-            member: Any = id_
-            for key in reversed(self._key):
-                member = {key: member}
-            head += orjson.dumps(member)[1:-1] + (b"," if is_plain or document else b"")
+            head += orjson.dumps(id_).join(self._around_id) + (
+                b"," if is_plain or document else b""
+            )
         elif id_ is not None:
             own = value_at(document, self._key)
             if type(own) not in (str, int) or str(own) != str(id_):
                 raise ValueError(f"the document's key, {self._collection.key_path}, must equal _id")
         return head + source[1:]
+
+
+def _around_id(key: list[str]) -> tuple[bytes, bytes]:
+    """The texts before and after an id, which make it the member at this path."""
+    return b"{".join(orjson.dumps(name) + b":" for name in key), b"}" * (len(key) - 1)
 
 
 def _patches(source: bytes) -> list[tuple[str, bytes]]:

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 import volume
+from google.protobuf.json_format import MessageToDict, Parse
 
 from alder.auth.tokens import in_header
 from alder.catalog import CollectionSettings
@@ -17,7 +18,8 @@ from alder_server.gateways.http.elasticsearch.actions import Action, split
 from alder_server.gateways.http.elasticsearch.records import ID_PATH, Records
 from alder_server.gateways.intake.checks import Checks
 from alder_server.gateways.otlp import attributes, requests
-from alder_server.gateways.otlp.json_encoding import from_json
+from alder_server.gateways.otlp.json_encoding import JsonEncoding
+from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import converted
 from alder_server.gateways.otlp.signals import LOGS, TRACES
 from leaf.rows.merge_patches import KeyDocument
@@ -32,6 +34,8 @@ SPANS = b"""{"resourceSpans":[{"resource":{"attributes":[{"key":"a.b","value":{"
 "scopeSpans":[{"scope":{"name":"s"},"spans":[{"parentSpanId":"0A","kind":2,"status":{"code":2},
 "links":[{"traceId":"0b"}],"attributes":[{"key":"v","value":{"arrayValue":{"values":[{},
 {"boolValue":false},{"stringValue":""},{"bytesValue":"/w=="},{"doubleValue":"NaN"}]}}}]}]}]}]}"""
+SPANS_AS_PROTOBUF = Parse(SPANS, TRACES.request()).SerializeToString()
+JSON, PROTOBUF = JsonEncoding(), ProtobufEncoding()
 
 
 def records_of(body: bytes, rules: int = RULES_NEWEST) -> list[bytes]:
@@ -49,7 +53,7 @@ def logs(*records: dict, **resource) -> bytes:
 
 
 def spans_of(text: bytes) -> list[bytes]:
-    return converted(TRACES, from_json(TRACES, text)).documents
+    return converted(TRACES, JSON, text).documents
 
 
 @pytest.mark.parametrize(
@@ -108,7 +112,7 @@ def test_a_span_from_json() -> None:
     [
         (records_of, BULK),
         (spans_of, SPANS),
-        (lambda data: converted(TRACES, data).documents, from_json(TRACES, SPANS)),
+        (lambda data: converted(TRACES, PROTOBUF, data).documents, SPANS_AS_PROTOBUF),
     ],
     ids=["bulk", "json", "protobuf"],
 )
@@ -141,7 +145,7 @@ def test_no_attribute_is_lost_by_nesting(monkeypatch) -> None:
     ]
     rows = [[(key, chance.randrange(9)) for key in keys] for keys in layouts for _ in range(2)]
     sent = ([{"key": key, "value": {"int_value": n}} for key, n in pairs] for pairs in rows)
-    texts = converted(LOGS, logs(*({"attributes": one} for one in sent))).documents
+    texts = converted(LOGS, PROTOBUF, logs(*({"attributes": one} for one in sent))).documents
     for text, pairs in zip(texts, rows, strict=True):
         assert sorted(flat(json.loads(text).get("attributes", {}))) == sorted(dict(pairs).items())
 
@@ -149,7 +153,7 @@ def test_no_attribute_is_lost_by_nesting(monkeypatch) -> None:
 def test_a_malformed_attribute_costs_only_its_record() -> None:
     good, bad = ({"key": "", "value": {"string_value": one}} for one in (",\0,", "???"))
     data = logs(*({"attributes": one} for one in ([good], [bad, good], [good])))
-    found = converted(LOGS, data.replace(b"???", b"\xff" * 3))
+    found = converted(LOGS, PROTOBUF, data.replace(b"???", b"\xff" * 3))
     assert (found.documents, found.rejected) == ([b'{"attributes":{"":",\\u0000,"}}'] * 2, 1)
     assert "malformed" in found.problem
 
@@ -160,17 +164,105 @@ def test_a_bad_record_costs_no_other() -> None:
         deep = {"array_value": {"values": [deep]}}
     bodies = deep, {"string_value": "?" * 3}, {"string_value": "x" * (4 << 20)}, {"int_value": 0}
     data = logs(*({"body": one} for one in bodies), {}).replace(b"???", b"\xff" * 3)
-    found = converted(LOGS, data)
+    found = converted(LOGS, PROTOBUF, data)
     assert (found.documents, found.rejected) == ([b'{"body":0}', b"{}"], 3)
     assert spans_of(SPANS.replace(b'"links":[', b'"links":[' + b"{}," * 10_000)) == []
+
+
+def random_message(chance, descriptor, depth=0) -> dict:
+    """Arguments for a message, with any of its fields."""
+
+    def value(field):
+        if field.message_type:
+            return random_message(chance, field.message_type, depth + 1)
+        if field.enum_type:
+            return chance.choice(field.enum_type.values).number
+        return chance.choice(
+            {
+                field.TYPE_STRING: ["", "a", "a.b", "a_b", "null", "1", "SPAN_KIND_SERVER", 'é"\0'],
+                field.TYPE_BYTES: [b"", b"\xfb\xff", chance.randbytes(8)],
+                field.TYPE_BOOL: [False, True],
+                field.TYPE_DOUBLE: [0.0, 1.0, 0.1, 1e300, float("nan"), float("-inf")],
+                field.TYPE_INT64: [0, -(1 << 63), (1 << 63) - 1],
+                field.TYPE_FIXED64: [0, 1_700_000_000_000_000_001, (1 << 63) - 1],
+            }.get(field.type, [0, 7])
+        )
+
+    fields = [one for one in descriptor.fields if not one.name.endswith("_strindex")]
+    chosen = [one for one in fields if chance.random() < (0.8 if depth < 9 else 0)]
+    if descriptor.oneofs:
+        chosen = chance.sample(chosen, min(1, len(chosen)))
+    return {
+        one.name: [value(one) for _ in range(chance.randrange(3))]
+        if one.is_repeated
+        else value(one)
+        for one in chosen
+    }
+
+
+def as_otlp(value, has_nulls: bool, name=""):
+    """Gives protobuf's JSON the hexadecimal ids of OTLP, and perhaps nulls for what is empty."""
+    if has_nulls and value in ([], {}, "") and name and not name.lower().endswith("value"):
+        return None
+    if isinstance(value, dict):
+        return {key: as_otlp(one, has_nulls, key) for key, one in value.items()}
+    if isinstance(value, list):
+        return [as_otlp(one, has_nulls) for one in value]
+    return base64.b64decode(value).hex() if name.endswith(("Id", "_id")) else value
+
+
+@pytest.mark.parametrize("signal", [LOGS, TRACES], ids=["logs", "traces"])
+def test_both_encodings_give_the_same_documents(signal) -> None:
+    chance, compared = random.Random(3), 0
+    options = "always_print_fields_with_no_presence", "preserving_proto_field_name"
+    for _ in range(volume.size(150, 5_000)):
+        request = signal.request(**random_message(chance, signal.request.DESCRIPTOR))
+        style = {one: chance.random() < 0.3 for one in (*options, "use_integers_for_enums")}
+        sent = as_otlp(MessageToDict(request, **style), chance.random() < 0.3)
+        text = json.dumps(sent, indent=chance.choice([None, 1])).encode()
+        expected = converted(signal, PROTOBUF, request.SerializeToString())
+        assert converted(signal, JSON, text) == expected
+        compared += len(expected.documents)
+    assert compared > 40
+
+
+@pytest.mark.parametrize(
+    "bad",
+    [
+        *(b"1", b"null", b'{"spanId":"xy"}', b'{"spanId":1}', b'{"timeUnixNano":"-1"}'),
+        *(b'{"timeUnixNano":%d}' % (1 << 64), b'{"severityText":"\xff"}', b'{"attributes":[1]}'),
+        *(
+            template % value
+            for template in (b'{"body":%b}', b'{"attributes":[{"key":"k","value":%b}]}')
+            for value in (
+                *(b'{"intValue":"%d"}' % (1 << 63), b'{"intValue":1.5}', b'{"bytesValue":"?"}'),
+                *(b'{"arrayValue":{"values":[' * n + b"{}" + b"]}}" * n for n in (65, 250)),
+            )
+        ),
+    ],
+    ids=lambda bad: bad[:60],
+)
+def test_a_bad_record_in_json_costs_no_other(bad) -> None:
+    good = b'{"attributes":[{"key":"k","value":{"intValue":1}}]}'
+    text = b'{"resourceLogs":[{"scopeLogs":[{"logRecords":[%b,%b,%b]}]}]}' % (good, bad, good)
+    found = converted(LOGS, JSON, text)
+    assert (found.documents, found.rejected) == ([b'{"attributes":{"k":1}}'] * 2, 1)
+
+
+@pytest.mark.parametrize("text", [b"", b"[]", b"null", b'{"a":1}', b'{"a":' * 100_000], ids=len)
+def test_other_json_is_refused(text) -> None:
+    with pytest.raises(AlderError, match=r"not a valid OTLP|lacks resourceLogs"):
+        converted(LOGS, JSON, text)
 
 
 def test_requests_that_would_expand_are_refused(monkeypatch) -> None:
     monkeypatch.setattr(requests, "DOCUMENTS_BYTES_MAX", 10_000)
     with pytest.raises(AlderError, match="bytes as documents"):
-        converted(LOGS, logs(*[{}] * 20, attributes=[{"key": "x" * 1_000}]))
+        converted(LOGS, PROTOBUF, logs(*[{}] * 20, attributes=[{"key": "x" * 1_000}]))
     with pytest.raises(AlderError, match="objects and arrays"):
-        from_json(LOGS, b"[" * 1_000_001)
+        converted(LOGS, JSON, b"[" * 1_000_001)
+    with pytest.raises(AlderError, match="commas"):
+        converted(LOGS, JSON, b'{"resourceLogs":[%b0]}' % (b"0," * 2_000_001))
     with pytest.raises(AlderError, match="400,000 lines"):
         split(b"\n" * 400_001, "t")
 
