@@ -205,6 +205,45 @@ def test_lost_changes_cause_a_new_snapshot(small, loss):
     small.check()
 
 
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "ALTER PUBLICATION {0} SET (publish = 'insert'); COMMIT; DELETE FROM @ WHERE id = 1; COMMIT;"
+        "ALTER PUBLICATION {0} SET (publish = 'insert, update, delete, truncate')",
+        "CREATE TABLE @_new (LIKE @ INCLUDING ALL); INSERT INTO @_new VALUES (5, 'e');"
+        "ALTER TABLE @ RENAME TO @_old; ALTER TABLE @_new RENAME TO @",
+    ],
+    ids=["publication", "table"],
+)
+def test_a_replacement_while_paused_causes_a_new_snapshot(small, statement):
+    [(slot,)] = small.write("SELECT slot_name FROM pg_replication_slots")
+    with small.paused():
+        small.write(statement.format(slot))
+    small.check()
+
+
+def test_a_failover_causes_a_new_snapshot(small, pg):
+    pg.stop()
+    (pg.folder / "data/standby.signal").touch()
+    pg.start(promote=True)
+    small.check()
+    assert small.records() == 6
+
+
+def test_row_policies_cannot_leave_rows_out_of_a_snapshot(t, pg):
+    t.write(
+        f"CREATE USER limited REPLICATION PASSWORD '{pg.password}';"
+        "CREATE TABLE @ (id int PRIMARY KEY); INSERT INTO @ VALUES (1);"
+        "GRANT SELECT ON @ TO limited; ALTER TABLE @ ENABLE ROW LEVEL SECURITY;"
+        "CREATE PUBLICATION own FOR TABLE @"
+    )
+    t.follow("&publication=own", user="limited")
+    try:
+        assert "row-level security" in t.error()
+    finally:
+        t.write("DROP PUBLICATION own")
+
+
 def test_the_slot_advances_while_the_table_is_idle_but_not_while_paused(small, server):
     small.write("CREATE TABLE @_other AS SELECT generate_series(1, 100) AS n")
     passed = "SELECT 1 FROM pg_replication_slots WHERE confirmed_flush_lsn >= '{}'".format

@@ -32,7 +32,7 @@ class SourceDatabase:
         self.start()
         self.sql(f"ALTER USER app PASSWORD '{self.password}'")
 
-    def start(self) -> None:
+    def start(self, promote: bool = False) -> None:
         # The unusual defaults must not change the text of the values that Alder reads.
         settings = (
             "wal_level=logical fsync=off max_wal_senders=30 max_replication_slots=30 "
@@ -40,6 +40,8 @@ class SourceDatabase:
         )
         where = "-h", "127.0.0.1", "-p", str(self.port), "-k", self.folder
         self._server = self._spawn("postgres", *where, *(f"--{one}" for one in settings.split()))
+        if promote:
+            eventually(lambda: self.sql("SELECT pg_promote()"), "it", psycopg.OperationalError)
         eventually(self.lsn, "PostgreSQL", psycopg.OperationalError)
 
     def kill(self) -> None:
