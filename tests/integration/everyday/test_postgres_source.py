@@ -182,6 +182,14 @@ def test_large_values_survive_updates_and_key_changes(t, server, identity):
         assert server.alder("verify", t.name).returncode == 0
 
 
+def test_a_transaction_of_many_batches_appears_at_once(small):
+    small.write("INSERT INTO @ SELECT g, repeat('x', 200) FROM generate_series(3, 60000) g")
+    counts = set()
+    while 60_000 not in counts:
+        counts.update(*small.read("SELECT count(*) FROM @", "0/1"))
+    assert counts <= {2, 60_000}
+
+
 def test_changes_without_events_cause_a_new_snapshot(small):
     for statement, columns in (
         ("ADD n int DEFAULT 7", "id, n"),
@@ -191,6 +199,8 @@ def test_changes_without_events_cause_a_new_snapshot(small):
         ("DROP n, ADD n int", "id, n"),
     ):
         small.write(f"ALTER TABLE @ {statement}")
+        # The stream passes the statement's LSN before the table is checked again.
+        small.write("SELECT pg_sleep(0.1)")
         small.check(columns)
 
 
@@ -208,7 +218,8 @@ def test_lost_changes_cause_a_new_snapshot(small, loss):
 @pytest.mark.parametrize(
     "statement",
     [
-        "ALTER PUBLICATION {0} SET (publish = 'insert'); COMMIT; DELETE FROM @ WHERE id = 1; COMMIT;"
+        "ALTER PUBLICATION {0} SET (publish = 'insert'); COMMIT;"
+        "DELETE FROM @ WHERE id = 1; COMMIT;"
         "ALTER PUBLICATION {0} SET (publish = 'insert, update, delete, truncate')",
         "CREATE TABLE @_new (LIKE @ INCLUDING ALL); INSERT INTO @_new VALUES (5, 'e');"
         "ALTER TABLE @ RENAME TO @_old; ALTER TABLE @_new RENAME TO @",

@@ -83,7 +83,9 @@ def random_log(chance: random.Random, records: int, settings: CollectionSettings
         if chance.random() < 0.08:
             document = None
         time_us = EPOCH_US + number * 1_000 - chance.randrange(3_000)
-        mode = chance.choice(MODES) if settings.merge and chance.random() < 0.4 else "{"
+        # A third of the keys are mostly replaced, so that a push often does nothing else to them.
+        modes = (*MODES, "{", "{", "{", *[REPLACE] * (12 if int(key[1:]) < 4 else 0))
+        mode = chance.choice(modes) if settings.merge else "{"
         log[stream].append(Record(time_us, key, document, mode))
     return log
 

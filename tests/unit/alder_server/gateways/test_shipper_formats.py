@@ -4,8 +4,10 @@ import base64
 import json
 import random
 from contextlib import suppress
-from types import SimpleNamespace
+from datetime import datetime
 
+import numpy as np
+import pyarrow as pa
 import pytest
 import volume
 from google.protobuf.json_format import MessageToDict, Parse
@@ -22,7 +24,10 @@ from alder_server.gateways.otlp.json_encoding import JsonEncoding
 from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import converted
 from alder_server.gateways.otlp.signals import LOGS, TRACES
-from leaf.rows.merge_patches import KeyDocument
+from leaf.rows.merge_patches import KeyDocument, Patches
+from leaf.rows.pushed_rows import PushedRows
+from tailer.decode import DecodeLimits
+from tailer.rows.patched_documents import MergedDocuments
 
 BULK = b"""{"index":{"_id":"a"}}
 {"n": 1.10}
@@ -90,9 +95,12 @@ def test_one_bad_document_among_many_is_found(key, text) -> None:
 
 def test_earlier_rules_have_no_patch_modes() -> None:
     assert records_of(BULK, rules=5) == [b""]
-    limits = SimpleNamespace(has_patch_modes=False, size_bytes_max=99, fields_max=9)
-    patched = KeyDocument(0, b'{"a":1}').applied('{"$patch":"replace","b":2}', 0, limits)
-    assert patched == b'{"a":1,"$patch":"replace","b":2}'
+    documents = MergedDocuments(DecodeLimits(), Collection("t", 1, "id", rules=5), ())
+    patches = Patches(documents, lambda _: [KeyDocument(0, b'{"a":1}').value()], versioned=False)
+    row = {"_key": "k", "_doc": '{"$patch":"replace","b":2}', "_log_time": datetime(2024, 1, 1)}
+    zero = np.zeros(1, np.int64)
+    patched = patches.apply(0, PushedRows(zero, pa.Table.from_pylist([row]), zero))
+    assert patched.rows.table["_doc"].to_pylist() == ['{"a":1,"$patch":"replace","b":2}']
 
 
 def test_a_span_from_json() -> None:

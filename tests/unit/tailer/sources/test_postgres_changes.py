@@ -33,8 +33,8 @@ def text(rng) -> str:
 
 def transaction(rng, lsn):
     """The messages of a transaction, and the changes that they mean."""
-    keepalive = struct.pack(">cQq?", b"k", lsn - 1, 0, False)
-    messages, changes = [keepalive, message(b"B", struct.pack(">QqI", lsn - 1, 0, 9))], []
+    idle, keepalive = (struct.pack(">cQq?", b"k", lsn - back, 0, False) for back in (2, 1))
+    messages, changes = [idle, message(b"B", struct.pack(">QqI", lsn - 1, 0, 9))], []
     for _ in range(rng.randrange(6)):
         oid, old = rng.choice([7, 7, 8]).to_bytes(4), [b"0", None]
         row = [b"%d" % rng.randint(1, 99), rng.choice([None, UNSENT, text(rng).encode()])]
