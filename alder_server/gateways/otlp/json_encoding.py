@@ -27,6 +27,7 @@ _ENUMS: Final[dict[str, dict[str, Any]]] = {
     "kind": dict(Span.SpanKind.items()),
     "code": dict(Status.StatusCode.items()),
 }
+_INT64_END: Final = 1 << 63
 _WORD_START: Final = re.compile("_([a-z])")
 
 
@@ -73,7 +74,7 @@ class _Base64(bytes):
 
 class _AnyValue(_Message):
     string_value: str | None = None
-    int_value: Annotated[int, Meta(ge=-(1 << 63), le=(1 << 63) - 1)] | None = None
+    int_value: Annotated[int, Meta(ge=-_INT64_END, le=_INT64_END - 1)] | None = None
     double_value: float | None = None
     bool_value: bool | None = None
     array_value: "_ArrayValue | None" = None
@@ -142,6 +143,9 @@ def _normalized(data: bytes) -> bytes:
 
     def rewritten(value: Any, name: str = "") -> Any:
         if type(value) is dict:
+            # JavaScript's exporter sends every number without a fraction as an integer.
+            if type(number := value.get("intValue")) in (int, float) and not _is_int64(number):
+                return {"doubleValue": number}
             members = ((_camel_case(key), one) for key, one in value.items() if one is not None)
             return {key: rewritten(one, key) for key, one in members}
         if type(value) is list:
@@ -149,6 +153,10 @@ def _normalized(data: bytes) -> bytes:
         return _ENUMS[name].get(value, value) if name in _ENUMS else value
 
     return msgspec.json.encode(rewritten(msgspec.json.decode(data)))
+
+
+def _is_int64(number: float) -> bool:
+    return -_INT64_END <= number < _INT64_END
 
 
 def _camel_case(name: str) -> str:

@@ -257,6 +257,13 @@ def test_a_bad_record_in_json_costs_no_other(bad) -> None:
     assert (found.documents, found.rejected) == ([b'{"attributes":{"k":1}}'] * 2, 1)
 
 
+@pytest.mark.parametrize("number", [10**20, -(10**19), 1e300])
+def test_javascript_may_send_a_large_number_as_an_integer(number) -> None:
+    records = [{"body": {"intValue": number}}]
+    text = json.dumps({"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]})
+    assert json.loads(*converted(LOGS, JSON, text.encode()).documents) == {"body": number}
+
+
 @pytest.mark.parametrize("text", [b"", b"[]", b"null", b'{"a":1}', b'{"a":' * 100_000], ids=len)
 def test_other_json_is_refused(text) -> None:
     with pytest.raises(AlderError, match=r"not a valid OTLP|lacks resourceLogs"):
