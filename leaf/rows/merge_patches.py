@@ -80,6 +80,7 @@ class Patches:
         patches = rows.table.column("_doc").combine_chunks()
         needs_base = np.zeros(len(keys), np.bool_)
         needs_base[owners[~self._replaces(patches)]] = True
+        # Every row is first taken for a replacement. Keys that need a base are corrected below.
         texts = pc.binary_replace_slice(patches.cast(pa.binary()), 0, len(REPLACE), "{")
         lasts = np.zeros(len(keys), np.int64)
         np.maximum.at(lasts, owners, np.arange(len(owners)))

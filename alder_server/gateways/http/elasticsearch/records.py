@@ -126,9 +126,8 @@ class Records:
         if patch_modes.MEMBER in document and self._collection.settings.merge:
             raise ValueError(f"the field {patch_modes.MEMBER} is reserved; rename it")
         if id_ is not None and self._key[0] not in document:
-            head += orjson.dumps(id_).join(self._around_id) + (
-                b"," if is_plain or document else b""
-            )
+            comma = b"," if is_plain or document else b""
+            head += orjson.dumps(id_).join(self._around_id) + comma
         elif id_ is not None:
             own = value_at(document, self._key)
             if type(own) not in (str, int) or str(own) != str(id_):
