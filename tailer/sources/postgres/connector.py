@@ -27,7 +27,7 @@ from tailer.sources.model import ReadLimits
 from tailer.sources.postgres.commits import Commits
 from tailer.sources.postgres.connections import connected
 from tailer.sources.postgres.database import Database, Slot
-from tailer.sources.postgres.pgoutput import ChangeReader, Changes, describes_table
+from tailer.sources.postgres.pgoutput import ChangeReader, Changes, described_width
 from tailer.sources.postgres.records import added_bytes, columns_of_csv, columns_of_rows, records
 from tailer.sources.postgres.replication import Replication
 from tailer.sources.postgres.state import NeedsSnapshot, State, Table
@@ -35,6 +35,8 @@ from tailer.sources.postgres.state import NeedsSnapshot, State, Table
 logger = logging.getLogger(__name__)
 _CHECK_S: Final = 1.0
 """How often the table's definition and the lag are read, and an idle slot is advanced."""
+_VISIBLE_S_MAX: Final = 5.0
+"""A commit is sent before other sessions see it. A column missing for longer was dropped."""
 _FETCH_BYTES: Final = 4_096
 """What a query for one row counts in a batch, so that the server gets its reply in time."""
 _ROUND_S_MIN: Final = 0.02
@@ -166,8 +168,8 @@ class TableConnector(Connector):
                 messages += await replication.receive(added_bytes(table.columns), wait_s)
                 if not replication.is_copying:
                     raise unavailable("PostgreSQL has ended the replication; reconnecting")
-                if describes_table(messages):
-                    table = await self._checked(database, table)
+                if width := described_width(messages, table.oid):
+                    table = await self._checked(database, table, width)
             begun_s = time.monotonic()
             changes, exact_from = await self._changes(database, table, reader, messages)
             events = None
@@ -227,10 +229,15 @@ class TableConnector(Connector):
         self._state = state
         return end
 
-    async def _checked(self, database: Database, before: Table) -> Table:
-        table = await database.table()
-        table.check_continues(before)
-        return table
+    async def _checked(self, database: Database, before: Table, width: int = 0) -> Table:
+        """Reads the definition again, and waits a while for it to have ``width`` columns."""
+        until_s = time.monotonic() + _VISIBLE_S_MAX
+        while True:
+            table = await database.table()
+            table.check_continues(before)
+            if len(table.columns) >= width or time.monotonic() >= until_s:
+                return table
+            await asyncio.sleep(_ROUND_S_MIN)
 
     async def _read_slot(self, database: Database) -> Slot:
         asked_s = time.monotonic()

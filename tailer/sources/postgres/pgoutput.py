@@ -38,9 +38,11 @@ class Changes:
     wants_reply: bool = False
 
 
-def describes_table(messages: Iterable[bytes]) -> bool:
-    """True if a table's definition may have changed in these messages."""
-    return any(one.startswith(b"R", _KIND_AT) for one in messages)
+def described_width(messages: Iterable[bytes], oid: int) -> int:
+    """The most columns that these messages give the table; 0 if none of them describes it."""
+    start = b"R" + oid.to_bytes(4)
+    found = (one for one in messages if one.startswith(start, _KIND_AT))
+    return max((_U16(one, _columns_at(one))[0] for one in found), default=0)
 
 
 class ChangeReader:
@@ -77,7 +79,7 @@ class ChangeReader:
                     self._add(found, "t", [None] * len(table.columns))
             elif kind == b"R":
                 if _U32(data, body)[0] == table.oid:
-                    _check_relation(data, body + 4, table)
+                    _check_relation(data, table)
             elif data.startswith(b"k"):
                 # A keepalive says how far the server has read, also through other tables' changes.
                 found.wants_reply |= data[17] != 0
@@ -135,8 +137,13 @@ def _row(data: bytes, at: int, width: int) -> tuple[Row, int]:
     return row, at
 
 
-def _check_relation(data: bytes, at: int, table: Table) -> None:
-    at = data.index(0, data.index(0, at) + 1) + 2  # Skips schema, name and replica identity.
+def _columns_at(relation: bytes) -> int:
+    """Skips the table's id, schema, name and replica identity."""
+    return relation.index(0, relation.index(0, _KIND_AT + 5) + 1) + 2
+
+
+def _check_relation(data: bytes, table: Table) -> None:
+    at = _columns_at(data)
     (count,) = _U16(data, at)
     at += 2
     if count > len(table.columns):

@@ -3,6 +3,7 @@
 import itertools
 import json
 import math
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -180,6 +181,18 @@ def test_large_values_survive_updates_and_key_changes(t, server, identity):
     assert t.records() == 811
     if identity == "DEFAULT":
         assert server.alder("verify", t.name).returncode == 0
+
+
+def test_an_added_column_may_arrive_before_its_commit_is_visible(small):
+    change = "SET synchronous_commit = on; ALTER TABLE @ ADD n int; UPDATE @ SET n = 5 WHERE id = 1"
+    waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+    with ThreadPoolExecutor() as threads:
+        commit = threads.submit(small.write, change)
+        eventually(lambda: small.write(f"SELECT 1 {waiting}"), "the commit")
+        small.write(f"SELECT pg_sleep(0.7); SELECT pg_cancel_backend(pid) {waiting}")
+        commit.result()
+    small.check()
+    assert small.records() == 4
 
 
 def test_a_transaction_of_many_batches_appears_at_once(small):

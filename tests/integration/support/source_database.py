@@ -34,9 +34,11 @@ class SourceDatabase:
 
     def start(self, promote: bool = False) -> None:
         # The unusual defaults must not change the text of the values that Alder reads.
+        # With synchronous_commit = on, a commit stays invisible until its wait is cancelled.
         settings = (
             "wal_level=logical fsync=off max_wal_senders=30 max_replication_slots=30 "
-            "timezone=Asia/Kolkata datestyle=ISO,DMY extra_float_digits=0 bytea_output=escape"
+            "timezone=Asia/Kolkata datestyle=ISO,DMY extra_float_digits=0 bytea_output=escape "
+            "synchronous_standby_names=absent synchronous_commit=local"
         )
         where = "-h", "127.0.0.1", "-p", str(self.port), "-k", self.folder
         self._server = self._spawn("postgres", *where, *(f"--{one}" for one in settings.split()))
