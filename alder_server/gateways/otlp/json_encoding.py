@@ -144,7 +144,8 @@ def _normalized(data: bytes) -> bytes:
     def rewritten(value: Any, name: str = "") -> Any:
         if type(value) is dict:
             # JavaScript's exporter sends every number without a fraction as an integer.
-            if type(number := value.get("intValue")) in (int, float) and not _is_int64(number):
+            number = value.get("intValue")
+            if isinstance(number, int | float) and not -_INT64_END <= number < _INT64_END:
                 return {"doubleValue": number}
             members = ((_camel_case(key), one) for key, one in value.items() if one is not None)
             return {key: rewritten(one, key) for key, one in members}
@@ -153,10 +154,6 @@ def _normalized(data: bytes) -> bytes:
         return _ENUMS[name].get(value, value) if name in _ENUMS else value
 
     return msgspec.json.encode(rewritten(msgspec.json.decode(data)))
-
-
-def _is_int64(number: float) -> bool:
-    return -_INT64_END <= number < _INT64_END
 
 
 def _camel_case(name: str) -> str:

@@ -29,7 +29,9 @@ def test_by_default_nothing_is_loaded():
 import sys, alder_server.commands.serve
 from alder.runtime.traces import *
 with exporting(), client_span(None), server_span("a", "", "") as span:
-    assert span is None and "opentelemetry" not in sys.modules
+    loaded = {name.split(".")[1] for name in sys.modules if name.startswith("opentelemetry.")}
+    # The server needs the message classes to receive OTLP, but neither the API nor the SDK.
+    assert span is None and loaded <= {"proto"}, loaded
 """
     subprocess.run(
         [sys.executable, "-c", program], check=True, env=os.environ | {"ALDER_TRACES": ""}
