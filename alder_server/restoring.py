@@ -19,6 +19,7 @@ from alder.cluster.jobs import Job, JobState, Step
 from alder.errors import AlderError
 from alder.v1.backup_pb2 import BackupManifest
 from alder_log.offline import rewriting
+from controller.alerts.edits import restarted
 from controller.changes import Change, PutCollection, PutJob, PutNode
 from controller.store import CatalogStore
 from leaf.node import restored
@@ -91,6 +92,8 @@ def _prepare_catalog(path: Path, plan: Plan) -> None:
             for job in state.jobs.values()
             if not job.has_ended
         ]
+        # The restored log may end before the position of an alert.
+        changes += [restarted(alert, state) for alert in state.alerts.values()]
         catalog.commit(state, changes)
 
 

@@ -211,6 +211,7 @@ class Catalog:
                 self._publish((await self._store.load()).with_liveness(self._live))
                 continue
             self._publish(after)
+            self.state = after  # The progress of alerts has no new snapshot to publish.
             return after
         raise conflict("other requests kept changing the catalog meanwhile; try again")
 

@@ -7,7 +7,7 @@ from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.cluster.jobs import Job
-from alder.v1 import catalog_pb2, cluster_pb2
+from alder.v1 import alert_pb2, catalog_pb2, cluster_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +90,30 @@ class PutAccess:
     access: AccessList
 
 
+@dataclass(frozen=True, slots=True)
+class PutAlert:
+    """Adds an alert, or replaces the one with the same name."""
+
+    alert: alert_pb2.Alert = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class PutAlertProgress(PutAlert):
+    """Replaces an alert without a new revision, which every node would have to process."""
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveAlert:
+    """Removes an alert."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class PurgeJournal:
+    """Removes the earlier contents of the catalog from SQLite's journal, for an erasure."""
+
+
 Change = (
     PutCollection
     | RemoveCollection
@@ -102,6 +126,9 @@ Change = (
     | RemoveDefinition
     | NewOrigin
     | PutAccess
+    | PutAlert
+    | RemoveAlert
+    | PurgeJournal
 )
 
 
@@ -113,9 +140,14 @@ class CatalogState:
     next_collection_id: int = 1
     jobs: Mapping[int, Job] = field(default_factory=dict)
     auto_balance: cluster_pb2.AutoBalance = field(default_factory=cluster_pb2.AutoBalance)
+    alerts: Mapping[str, alert_pb2.Alert] = field(default_factory=dict, repr=False)
 
     def applied(self, changes: Sequence[Change]) -> "CatalogState":
-        """Returns the state after a commit of these changes. The revision increases by one."""
+        """Returns the state after a commit of these changes.
+
+        The revision increases by one, unless the changes are only the progress of alerts.
+        """
+        alerts = dict(self.alerts)
         collections = dict(self.snapshot.collections)
         nodes = dict(self.snapshot.nodes)
         definitions = dict(self.snapshot.definitions)
@@ -147,6 +179,12 @@ class CatalogState:
                     origins = origins.with_next(next_collection_id, origin)
                 case PutAccess():
                     access = change.access
+                case PutAlert(alert):
+                    alerts[alert.name] = alert
+                case RemoveAlert(name):
+                    alerts.pop(name, None)
+        if changes and all(isinstance(one, PutAlertProgress) for one in changes):
+            return replace(self, alerts=alerts)
         snapshot = Snapshot(
             self.snapshot.revision + 1,
             collections,
@@ -159,7 +197,7 @@ class CatalogState:
         if _tailers(snapshot) != _tailers(self.snapshot):
             assignment = max(assignment + 1, snapshot.revision)
         snapshot = replace(snapshot, assignment=assignment)
-        return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
+        return CatalogState(snapshot, next_collection_id, jobs, auto_balance, alerts)
 
     def with_liveness(self, live: Callable[[str], bool]) -> "CatalogState":
         """Returns a copy of a newly loaded state, with each node's liveness set by ``live(id)``.

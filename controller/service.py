@@ -16,6 +16,7 @@ from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_validator import LogValidator
 from alder.v1 import catalog_pb2
 from controller.access.service import Access
+from controller.alerts.service import AlertRequests
 from controller.catalog import Catalog, Store
 from controller.collections.service import CollectionRequests
 from controller.duplicates import Duplicates
@@ -27,7 +28,7 @@ from controller.nodes import announced, other_holder
 from controller.settings import ControllerSettings
 
 
-class Controller(CollectionRequests):
+class Controller(CollectionRequests, AlertRequests):
     """The control plane. Use between :meth:`start` and :meth:`close`, on one event loop."""
 
     def __init__(
@@ -45,7 +46,8 @@ class Controller(CollectionRequests):
         self._liveness = Liveness(settings.lease_s, monotonic_s)
         self._duplicates = Duplicates(settings.lease_s, monotonic_s)
         catalog = Catalog(store, settings.snapshot_bytes_max, self._liveness.holds)
-        super().__init__(catalog, log, settings)
+        CollectionRequests.__init__(self, catalog, log, settings)
+        AlertRequests.__init__(self, catalog, settings, monotonic_s)
         self._monotonic_s = monotonic_s
         self._revisions_in_use: dict[str, int] = {}
         self.checkpoint = self._catalog.checkpoint

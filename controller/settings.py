@@ -33,6 +33,7 @@ class ControllerSettings:
     collections_max: int = 1_000
     sources_max: int = 64
     definitions_max: int = 1_000
+    alerts_max: int = 100
     versions_max: int = 256
     definition_bytes_max: int = 65_536
     view_depth_max: int = 16

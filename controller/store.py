@@ -1,4 +1,4 @@
-"""The catalog on disk: a SQLite file with one row per collection, view, saved query, node and job.
+"""The catalog on disk: a SQLite file with one row per collection, definition, node, job and alert.
 
 A commit is one transaction. It succeeds only if the catalog's revision has not changed since the
 changes were computed. If two writers start from the same revision, the second writer has to retry.
@@ -27,28 +27,31 @@ from alder.catalog.origins import Origins
 from alder.cluster.jobs import Job
 from alder.common_errors import conflict, corrupt, unavailable, unsupported
 from alder.runtime.store.failures import gone
-from alder.v1 import access_pb2, catalog_pb2, cluster_pb2
+from alder.v1 import access_pb2, alert_pb2, catalog_pb2, cluster_pb2
 from controller.changes import (
     CatalogState,
     Change,
     NewOrigin,
+    PurgeJournal,
     PutAccess,
+    PutAlert,
     PutAutoBalance,
     PutCollection,
     PutDefinition,
     PutJob,
     PutNode,
+    RemoveAlert,
     RemoveCollection,
     RemoveDefinition,
     RemoveJob,
     RemoveNode,
 )
 
-CATALOG_FORMAT: Final = 4
+CATALOG_FORMAT: Final = 5
 """The format version of the catalog file, stored as SQLite's ``user_version``.
 
 Opening an older file upgrades it. Version 0 lacks the checksum, versions up to 2 lack the job
-tables, and versions up to 3 lack the table of users, roles and tokens.
+tables, versions up to 3 lack the table of users, roles and tokens, and those up to 4 lack alerts.
 """
 FIRST_REVISION: Final = 1
 """The revision of a new catalog.
@@ -68,6 +71,7 @@ CREATE TABLE IF NOT EXISTS catalog (
 CREATE TABLE IF NOT EXISTS collections (name TEXT PRIMARY KEY, message BLOB NOT NULL) STRICT;
 CREATE TABLE IF NOT EXISTS nodes (node_id TEXT PRIMARY KEY, message BLOB NOT NULL) STRICT;
 CREATE TABLE IF NOT EXISTS definitions (name TEXT PRIMARY KEY, message BLOB NOT NULL) STRICT;
+CREATE TABLE IF NOT EXISTS alerts (name TEXT PRIMARY KEY, message BLOB NOT NULL) STRICT;
 CREATE TABLE IF NOT EXISTS jobs (job_id INTEGER PRIMARY KEY, message BLOB NOT NULL) STRICT;
 CREATE TABLE IF NOT EXISTS auto_balance (
     one INTEGER PRIMARY KEY CHECK (one = 1), message BLOB NOT NULL
@@ -89,6 +93,7 @@ _KEYS: Final = {
     "collections": "name",
     "nodes": "node_id",
     "definitions": "name",
+    "alerts": "name",
     "jobs": "job_id",
     "auto_balance": "one",
     "access": "one",
@@ -138,6 +143,7 @@ class CatalogStore:
             definitions = self._load("definitions", catalog_pb2.Definition, Definition.from_proto)
             origins = Origins(dict(self._connection.execute("SELECT * FROM origins")))
             jobs = self._load("jobs", cluster_pb2.Job, Job.from_proto)
+            alerts = self._load("alerts", alert_pb2.Alert, lambda one: one)
             auto_balance = cluster_pb2.AutoBalance()
             for (message,) in self._connection.execute("SELECT message FROM auto_balance"):
                 auto_balance.ParseFromString(message)
@@ -147,7 +153,7 @@ class CatalogStore:
         snapshot = Snapshot(
             revision, collections, nodes, definitions, origins=origins, access=access
         )
-        return CatalogState(snapshot, next_collection_id, jobs, auto_balance)
+        return CatalogState(snapshot, next_collection_id, jobs, auto_balance, alerts)
 
     def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
         """Commits changes, and returns the new state once it is on disk.
@@ -159,6 +165,9 @@ class CatalogStore:
         with self._translated():
             if not self._path.exists() or self._path.stat().st_ino != self._inode:
                 raise gone(self._path)
+            # Otherwise the journal keeps its size, so that commits need no free space.
+            journal_bytes = 0 if PurgeJournal() in changes else -1
+            self._connection.execute(f"PRAGMA journal_size_limit = {journal_bytes}")
         with self._translated(), self._transaction("IMMEDIATE"):
             if self._numbers()[0] != expected.snapshot.revision:
                 raise conflict("the catalog changed meanwhile; try again")
@@ -172,6 +181,7 @@ class CatalogStore:
             *map(PutNode, state.snapshot.nodes.values()),
             *map(PutDefinition, state.snapshot.definitions.values()),
             *map(PutJob, state.jobs.values()),
+            *map(PutAlert, state.alerts.values()),
             PutAutoBalance(state.auto_balance),
             PutAccess(state.snapshot.access),
             NewOrigin(state.snapshot.origins.of(state.next_collection_id)),
@@ -213,13 +223,14 @@ class CatalogStore:
     def _prepare(self) -> None:
         execute = self._connection.execute
         (version,) = execute("PRAGMA user_version").fetchone()
-        if version not in (0, 2, 3, CATALOG_FORMAT):
+        if version not in (0, 2, 3, 4, CATALOG_FORMAT):
             raise unsupported(
                 f"{self._path} is stored in format {version}, but this version reads formats up "
                 f"to {CATALOG_FORMAT}; run the version that wrote it, or else {self._advice}"
             )
         execute("PRAGMA journal_mode = PERSIST")
         execute("PRAGMA synchronous = FULL")
+        execute("PRAGMA secure_delete = ON")  # Alerts hold values that may have to be erased.
         if version < CATALOG_FORMAT:
             self._connection.executescript(_SCHEMA)
         with self._transaction("IMMEDIATE"):
@@ -339,6 +350,12 @@ def _rows(change: Change, following: CatalogState) -> list[tuple[str, str | int,
             return [("definitions", definition.name, (definition.to_proto().SerializeToString(),))]
         case RemoveDefinition(name):
             return [("definitions", name, None)]
+        case PutAlert(alert):
+            return [("alerts", alert.name, (alert.SerializeToString(),))]
+        case RemoveAlert(name):
+            return [("alerts", name, None)]
+        case PurgeJournal():
+            return []
         case NewOrigin():
             origins = following.snapshot.origins.by_first_id
             return [("origins", first, (origin,)) for first, origin in origins.items()]

@@ -365,10 +365,10 @@ class Snapshot:
         return sorted(nodes, key=lambda node: node.node_id)
 
 
-def check_collection_name(name: str) -> None:
+def check_collection_name(name: str, what: str = "collection") -> None:
     """Raises AlderError(INVALID_ARGUMENT) unless ``name`` is a valid collection name."""
     if not _NAME.match(name):
         raise invalid(
-            f"{name!r} is not a valid collection name; use at most 63 letters, digits and "
+            f"{name!r} is not a valid {what} name; use at most 63 letters, digits and "
             "underscores, not beginning with a digit"
         )

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.contract.alerts import AlertCatalog
 from alder.contract.fragment_answer import FragmentAnswer, Take
 from alder.contract.log_read import ReadFields
 from alder.contract.push import PushFields
@@ -102,7 +103,7 @@ class MakeDocumentColumns(Protocol):
         ...
 
 
-class CatalogClient(Protocol):
+class CatalogClient(AlertCatalog, Protocol):
     """The controller's catalog: collections, views and nodes."""
 
     async def create_collection(

@@ -1,4 +1,5 @@
 from alder.v1 import access_pb2 as _access_pb2
+from alder.v1 import alert_pb2 as _alert_pb2
 from alder.v1 import erasure_pb2 as _erasure_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper

@@ -22,19 +22,20 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from alder.v1 import alert_pb2 as alder_dot_v1_dot_alert__pb2
 from alder.v1 import catalog_pb2 as alder_dot_v1_dot_catalog__pb2
 from alder.v1 import cluster_pb2 as alder_dot_v1_dot_cluster__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17\x61lder/v1/election.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x16\x61lder/v1/cluster.proto\"n\n\x0cLeaderRecord\x12\x0e\n\x06holder\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\r\n\x05token\x18\x03 \x01(\t\x12\x10\n\x08sequence\x18\x04 \x01(\x03\x12\x10\n\x08lease_ms\x18\x05 \x01(\x03\x12\r\n\x05parts\x18\x06 \x03(\t\"\xa2\x01\n\rStoredCatalog\x12+\n\x08snapshot\x18\x01 \x01(\x0b\x32\x19.alder.v1.CatalogSnapshot\x12\x1a\n\x12next_collection_id\x18\x02 \x01(\x03\x12\x1b\n\x04jobs\x18\x03 \x03(\x0b\x32\r.alder.v1.Job\x12+\n\x0c\x61uto_balance\x18\x04 \x01(\x0b\x32\x15.alder.v1.AutoBalanceb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17\x61lder/v1/election.proto\x12\x08\x61lder.v1\x1a\x14\x61lder/v1/alert.proto\x1a\x16\x61lder/v1/catalog.proto\x1a\x16\x61lder/v1/cluster.proto\"n\n\x0cLeaderRecord\x12\x0e\n\x06holder\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x03\x12\r\n\x05token\x18\x03 \x01(\t\x12\x10\n\x08sequence\x18\x04 \x01(\x03\x12\x10\n\x08lease_ms\x18\x05 \x01(\x03\x12\r\n\x05parts\x18\x06 \x03(\t\"\xc3\x01\n\rStoredCatalog\x12+\n\x08snapshot\x18\x01 \x01(\x0b\x32\x19.alder.v1.CatalogSnapshot\x12\x1a\n\x12next_collection_id\x18\x02 \x01(\x03\x12\x1b\n\x04jobs\x18\x03 \x03(\x0b\x32\r.alder.v1.Job\x12+\n\x0c\x61uto_balance\x18\x04 \x01(\x0b\x32\x15.alder.v1.AutoBalance\x12\x1f\n\x06\x61lerts\x18\x05 \x03(\x0b\x32\x0f.alder.v1.Alertb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'alder.v1.election_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LEADERRECORD']._serialized_start=85
-  _globals['_LEADERRECORD']._serialized_end=195
-  _globals['_STOREDCATALOG']._serialized_start=198
-  _globals['_STOREDCATALOG']._serialized_end=360
+  _globals['_LEADERRECORD']._serialized_start=107
+  _globals['_LEADERRECORD']._serialized_end=217
+  _globals['_STOREDCATALOG']._serialized_start=220
+  _globals['_STOREDCATALOG']._serialized_end=415
 # @@protoc_insertion_point(module_scope)

@@ -18,7 +18,7 @@ from alder.catalog.model import Snapshot
 from alder.common_errors import forbidden
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import GUARDED_CALL, IDENTITY, RECHECKS, Recheck
-from alder.v1 import access_pb2, catalog_pb2
+from alder.v1 import access_pb2, alert_pb2, catalog_pb2
 from alder_server.guard.audit import REFUSALS, TEXT_CHARACTERS_MAX, Event
 from alder_server.guard.authenticator import header_of
 from alder_server.guard.rules import Rule
@@ -87,6 +87,8 @@ class Call:
         if rule.field:
             self.names.add(name)
         if self.identity.node:
+            if isinstance(request, alert_pb2.CreateAlertRequest):
+                request.definition.publisher.SetInParent()
             return
         rule.check(self.identity, name, request)
         if rule.field:
@@ -101,7 +103,7 @@ class Call:
                         "refers to"
                     )
                     raise forbidden(message) from None
-        if isinstance(request, catalog_pb2.DefineRequest):
+        if isinstance(request, catalog_pb2.DefineRequest | alert_pb2.CreateAlertRequest):
             by = access_pb2.Publisher(user=self.identity.user, claimed_roles=self._claimed_roles())
             request.definition.publisher.CopyFrom(by)
 

@@ -12,7 +12,7 @@ from alder.catalog.definitions import unpinned
 from alder.common_errors import forbidden
 from alder.contract.erasures import ERASURE
 from alder.contract.row_deletions import MARKER
-from alder.v1 import catalog_pb2, cluster_pb2, log_pb2
+from alder.v1 import alert_pb2, catalog_pb2, cluster_pb2, log_pb2
 from alder_server.guard import visible
 
 Check = Callable[[Identity, str, Any], None]
@@ -111,7 +111,9 @@ def _change_sources(caller: Identity, name: str, request: catalog_pb2.ChangeSour
         _node()
 
 
-def _define(caller: Identity, name: str, request: catalog_pb2.DefineRequest) -> None:
+def _define(
+    caller: Identity, name: str, request: catalog_pb2.DefineRequest | alert_pb2.CreateAlertRequest
+) -> None:
     caller.require(DEFINE, name)
     for read in request.definition.reads:
         caller.require(QUERY, unpinned(read)[0])
@@ -173,6 +175,11 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.ChangeSources": Rule(
         _change_sources, "collection", is_change=True, trim=visible.collection
     ),
+    "Catalog.CreateAlert": Rule(_define, "name", is_change=True),
+    "Catalog.DropAlert": Rule(_needs(DEFINE), "name", is_change=True),
+    "Catalog.ListAlerts": ANY_USER,  # The controller lists only what the caller may see.
+    "Catalog.ClaimAlerts": NODES_ONLY,
+    "Catalog.UpdateAlert": NODES_ONLY,
     "Catalog.RegisterPartitions": NODES_ONLY,
     "Catalog.StoreVerdict": NODES_ONLY,
     "Catalog.Heartbeat": NODES_ONLY,

@@ -17,13 +17,15 @@ from alder.errors import AlderError
 from alder.v1.election_pb2 import StoredCatalog
 from controller.changes import CatalogState
 
-SHARED_FORMAT: Final = 2
-"""The format version of a catalog that has users or roles.
+SHARED_FORMAT: Final = 3
+"""The format version of a catalog that has alerts.
 
-Older releases reject this version. Otherwise they would silently drop the users and roles.
+Older releases reject this version. Otherwise they would silently drop the alerts.
 """
+_WITH_ACCESS: Final = 2
+"""The format version of a catalog that has users or roles, but no alerts."""
 _FIRST: Final = 1
-"""The format version of all values except a catalog with users or roles.
+"""The format version of all other values.
 
 Older releases can read this version, so controllers can be upgraded one by one.
 """
@@ -66,8 +68,9 @@ def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
             next_collection_id=state.next_collection_id,
             jobs=[job.to_proto() for job in state.jobs.values()],
             auto_balance=state.auto_balance,
+            alerts=state.alerts.values(),
         ),
-        SHARED_FORMAT if state.snapshot.access else _FIRST,
+        SHARED_FORMAT if state.alerts else _WITH_ACCESS if state.snapshot.access else _FIRST,
     )
 
 
@@ -76,4 +79,5 @@ def decode_state(data: bytes, url: str) -> CatalogState:
     stored = decode(StoredCatalog, data, url)
     jobs = {job.job_id: Job.from_proto(job) for job in stored.jobs}
     snapshot = Snapshot.from_proto(stored.snapshot)
-    return CatalogState(snapshot, stored.next_collection_id, jobs, stored.auto_balance)
+    alerts = {one.name: one for one in stored.alerts}
+    return CatalogState(snapshot, stored.next_collection_id, jobs, stored.auto_balance, alerts)

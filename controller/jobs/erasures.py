@@ -21,7 +21,9 @@ from alder.contract.erasures import ERASURE, ERASURES_PARTITION, Offsets, Record
 from alder.contract.interfaces import LogClient
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
+from controller.alerts import edits as alerts
 from controller.catalog import Catalog
+from controller.changes import CatalogState, Change
 from controller.collections import erasures
 from controller.jobs.survey import Survey
 from controller.placement.reports import Reports
@@ -129,7 +131,11 @@ class ErasureJobs:
                 self._erased.discard((topic_id, erasure.number))
 
     async def _put(self, collection: Collection, old: Erasure, new: Erasure) -> None:
-        await self.catalog.change(lambda now: erasures.updated(now.snapshot, collection, old, new))
+        def decide(now: CatalogState) -> Sequence[Change]:
+            changes = erasures.updated(now.snapshot, collection, old, new)
+            return changes and [*changes, *alerts.erased(now, collection.name)]
+
+        await self.catalog.change(decide)
 
 
 def _was_missed(readers: Sequence[Collection], reports: Reports, until: int) -> bool:

@@ -27,12 +27,13 @@ _RPCS = {
         "CreateToken RevokeToken ChangeRole ChangeUser DescribeAccess": ADMINS,
     },
     "Catalog": {
-        "Watch": ANY_USER,
+        "Watch ListAlerts": ANY_USER,
+        "CreateAlert DropAlert": DEFINE,
         "CreateCollection DropCollection Define Undefine Accelerate": DEFINE,
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
         "AllowDeletions Erase": ADMINS,
-        "RegisterPartitions StoreVerdict Heartbeat": NODES,
+        "RegisterPartitions StoreVerdict Heartbeat ClaimAlerts UpdateAlert": NODES,
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},
     "Cluster": {

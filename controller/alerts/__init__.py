@@ -1,0 +1,1 @@
+"""Alerts: their stored state, and their assignment to aggregators."""

@@ -1,0 +1,168 @@
+"""Computes the changes of stored alerts, and what users may see of them. Does no I/O."""
+
+from collections.abc import Iterable, Sequence
+from copy import deepcopy
+from typing import Final
+
+from alder.auth.model import Identity, Right
+from alder.catalog.definitions import unpinned
+from alder.catalog.model import Snapshot, check_collection_name
+from alder.common_errors import conflict, over_limit
+from alder.errors import AlderError, Reason
+from alder.v1 import alert_pb2
+from alder.v1.alert_pb2 import Alert, AlertNotification
+from controller.changes import CatalogState, Change, PurgeJournal, PutAlert, RemoveAlert
+from controller.settings import ControllerSettings
+
+HISTORY_MAX: Final = 20
+_ERROR_REMOVED: Final = "the query failed, and is being evaluated again"
+
+
+def created(
+    state: CatalogState,
+    request: alert_pb2.CreateAlertRequest,
+    secret: bytes,
+    settings: ControllerSettings,
+) -> Sequence[Change]:
+    """Creates or replaces an alert. Raises AlderError(INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS)."""
+    check_collection_name(request.name, "alert")
+    known, definition = state.alerts.get(request.name), request.definition
+    if definition.ByteSize() > settings.definition_bytes_max:
+        raise over_limit(
+            f"the alert has {definition.ByteSize()} bytes, the limit is "
+            f"{settings.definition_bytes_max}; move parts of its query into views"
+        )
+    if known is None and len(state.alerts) >= settings.alerts_max:
+        raise over_limit(
+            f"there are {len(state.alerts)} alerts, which is the limit (alerts_max); drop some, "
+            "or combine similar ones with GROUP BY"
+        )
+    if known is not None and not request.or_replace:
+        raise AlderError(
+            Reason.ALREADY_EXISTS,
+            f"the alert {request.name} exists; write CREATE OR REPLACE ALERT, or use another name",
+        )
+    # Another user must get neither the secret nor the rows of the previous publisher.
+    if known is None or known.definition.publisher.user != definition.publisher.user:
+        alert = Alert(name=request.name, secret=secret)
+    elif known.definition.reads != definition.reads:
+        alert = _without_values(known)
+    else:
+        alert = deepcopy(known)
+    alert.definition.CopyFrom(definition)
+    _note_reads(alert, state.snapshot)
+    return [restarted(alert, state)]
+
+
+def dropped(state: CatalogState, request: alert_pb2.DropAlertRequest) -> Sequence[Change]:
+    """Drops an alert. Raises AlderError(UNKNOWN_COLLECTION)."""
+    if request.name in state.alerts:
+        return [RemoveAlert(request.name)]
+    if request.if_exists:
+        return []
+    message = f"there is no alert {request.name!r}; see SHOW ALERTS"
+    raise AlderError(Reason.UNKNOWN_COLLECTION, message)
+
+
+def updated(
+    known: Alert | None, request: alert_pb2.UpdateAlertRequest, snapshot: Snapshot, now_us: int
+) -> Alert:
+    """Applies an aggregator's progress. Raises AlderError(CONFLICT) if that is out of date."""
+    if known is None or known.generation != request.generation:
+        raise conflict(f"the alert {request.name} was dropped or restarted")
+    alert = deepcopy(known)
+    if request.HasField("state"):
+        if request.version != alert.version:
+            raise conflict(f"the state of the alert {alert.name} has changed; read it again")
+        alert.version += 1
+        alert.state.CopyFrom(request.state)
+        _note_reads(alert, snapshot)
+        if request.HasField("notification"):
+            alert.sequence += 1
+            alert.pending.append(request.notification)
+            alert.pending[-1].sequence = alert.sequence
+    if alert.pending and alert.pending[0].id == request.sent:
+        alert.delivery_error = request.delivery_error
+        if not request.delivery_error:
+            alert.history.append(_summary(alert.pending.pop(0)))
+            alert.history[-1].delivered_us = now_us
+            del alert.history[:-HISTORY_MAX]
+    return alert
+
+
+def erased(state: CatalogState, collection: str) -> Sequence[Change]:
+    """Removes all values that alerts may have from a collection, for an erasure in it.
+
+    The restart keeps an aggregator from storing rows that it read before the erasure.
+    """
+    changes = [
+        restarted(_without_values(one), state)
+        for one in state.alerts.values()
+        if collection in {*one.has_read, *_read_through(one.definition.reads, state.snapshot)}
+    ]
+    return [*changes, PurgeJournal()]
+
+
+def restarted(alert: Alert, state: CatalogState) -> PutAlert:
+    """Makes an alert forget its position, and compare its keys with the current result."""
+    alert = deepcopy(alert)
+    alert.generation = state.snapshot.revision + 1
+    if alert.HasField("state"):
+        alert.state.position = ""
+    return PutAlert(alert)
+
+
+def shown(alert: Alert, caller: Identity, evaluated_us: int) -> Alert:
+    """What a user may see of an alert. Counts and errors reveal data, and a URL may be a secret."""
+    is_own = alert.definition.publisher.user == caller.user
+    if not is_own and not all(caller.may(Right.QUERY, name) for name in alert.has_read):
+        return Alert(name=alert.name)
+    visible = Alert(
+        name=alert.name,
+        definition=alert.definition,
+        pending=map(_summary, alert.pending),
+        history=alert.history,
+        delivery_error=alert.delivery_error,
+        evaluated_us=evaluated_us,
+    )
+    if alert.HasField("state"):
+        visible.state.CopyFrom(alert.state)
+        visible.state.ClearField("keys")
+    if not is_own and not caller.is_admin:
+        visible.definition.ClearField("webhook")
+    return visible
+
+
+def _summary(notification: AlertNotification) -> AlertNotification:
+    summary = deepcopy(notification)
+    for changes in summary.fired, summary.resolved:
+        changes.CopyFrom(alert_pb2.AlertChanges(count=changes.count))
+    return summary
+
+
+def _without_values(alert: Alert) -> Alert:
+    alert = deepcopy(alert)
+    for one in alert.pending:
+        one.fired.rows.clear()
+        one.resolved.rows.clear()
+    if alert.state.error:
+        alert.state.error = _ERROR_REMOVED  # An error can quote a value.
+    return alert
+
+
+def _note_reads(alert: Alert, snapshot: Snapshot) -> None:
+    existing = {*snapshot.collections, *snapshot.definitions}
+    earlier = existing.intersection(alert.has_read)
+    alert.has_read[:] = sorted(earlier | _read_through(alert.definition.reads, snapshot))
+
+
+def _read_through(reads: Iterable[str], snapshot: Snapshot) -> set[str]:
+    """These tables, and all that any version of the views among them reads."""
+    found: set[str] = set()
+    waiting = list(reads)
+    while waiting:
+        name = unpinned(waiting.pop())[0]
+        if name not in found and (view := snapshot.definitions.get(name)):
+            waiting += {read for version in view.versions for read in version.reads}
+        found.add(name)
+    return found
