@@ -26,12 +26,13 @@ from aggregator.execution.queries import Queries
 from aggregator.execution.unread_results import UnreadResults
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
-from aggregator.protection.running import Running, Stage
+from aggregator.protection.running import Progress, Running, Stage
 from aggregator.proving import VerifyRouter
 from aggregator.quarantine import Quarantine
 from aggregator.statement import privileges
 from aggregator.statement.syntax import check_size
 from aggregator.statement.table_name import TableName
+from aggregator.subscriptions.service import Resources, Subscriptions
 from alder.auth.model import Right
 from alder.cluster.membership import CatalogFollower
 from alder.common_errors import invalid
@@ -92,6 +93,9 @@ class Aggregator:
         self._gate = Gate(self._settings.admission, time.monotonic)
         self._quotas = QueryQuotas()
         self._accelerator = Accelerator(self._queries, directory, follower)
+        self.subscriptions = Subscriptions(
+            Resources(self._queries, follower, directory, self._gate, self._settings, wall_clock_us)
+        )
         self._server = Server(
             self._queries,
             follower,
@@ -103,6 +107,7 @@ class Aggregator:
             guarded_log or log,
             self._settings.export_to,
             directory,
+            self.subscriptions,
         )
         self.prover = VerifyRouter(self._queries, directory)
         self._late_binder = LateBinder(self._server)
@@ -122,13 +127,15 @@ class Aggregator:
         for task in self._background:
             task.cancel()
         await asyncio.gather(*self._background, return_exceptions=True)
+        await self.subscriptions.close()
         await self._slow_log.close()
         await self._queries.close()
 
     def revision_in_use(self) -> int:
         """The oldest catalog revision that a running query may still use to call leaves."""
         asking = (one for one in self._running.all() if one.progress.stage is not Stage.SENDING)
-        revisions = (one.progress.revision for one in asking)
+        revisions = [one.progress.revision for one in asking]
+        revisions += self.subscriptions.resources.revisions
         return min(revisions, default=self._follower.snapshot.revision)
 
     async def execute(
@@ -182,6 +189,31 @@ class Aggregator:
                     yield query_pb2.ExecuteResponse(arrow=piece)
             query.check()
             yield query_pb2.ExecuteResponse(trailer=trailer)
+
+    async def subscribe(
+        self, request: query_pb2.SubscribeRequest, timeout_s: float | None = None
+    ) -> AsyncGenerator[query_pb2.SubscribeResponse, None]:
+        """Yields a query's result and then its changes, until the caller stops or cancels it."""
+        request.query_id, progress = self._query_id(request), Progress(Stage.SENDING)
+        with (
+            self._running.listed(request.query_id, request.sql, CALLER.get(), progress) as query,
+            self._quotas.enforced(time_limit_s(self._limit(None))),
+        ):
+            async with aclosing(self.subscriptions.batches(request)) as batches:
+                while True:
+                    batch = await query.unless_cancelled(anext(batches))
+                    if batch.message is not None:
+                        yield batch.message
+                        continue
+                    last = query_pb2.SubscribeResponse(
+                        position=batch.position, snapshot=batch.snapshot
+                    )
+                    async with aclosing(self._unread.pieces(batch.rows, query.user)) as pieces:
+                        del batch  # Frees the rows if they move to a file.
+                        async for piece in pieces:
+                            query.check()
+                            yield query_pb2.SubscribeResponse(arrow=piece)
+                    yield last
 
     async def describe_statement(
         self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
@@ -273,7 +305,7 @@ class Aggregator:
             self._limit(timeout_s),
         )
 
-    def _query_id(self, request: query_pb2.ExecuteRequest) -> str:
+    def _query_id(self, request: query_pb2.ExecuteRequest | query_pb2.SubscribeRequest) -> str:
         given = request.query_id
         if not _QUERY_ID.fullmatch(given):
             raise invalid("invalid query_id; use at most 64 letters, digits, '-' and '_'")

@@ -10,6 +10,7 @@ from aggregator.acceleration import Accelerator
 from aggregator.execution.model import Answered, Run
 from aggregator.execution.queries import Queries
 from aggregator.protection.running import Running
+from aggregator.subscriptions.service import Subscriptions
 from alder.cluster.membership import CatalogFollower
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.cluster import ClusterClient
@@ -43,6 +44,7 @@ class Server:
     guarded_log: LogClient
     export_to: str | None
     directory: NodeDirectory
+    subscriptions: Subscriptions
 
 
 @dataclass(frozen=True, slots=True)

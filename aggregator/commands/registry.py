@@ -83,4 +83,9 @@ def _folded(sql: str) -> str:
 
 def _command(sql: str) -> Command | None:
     first = list(islice(tokens(sql), TOKENS_MAX))
+    if first and first[0].word == "SUBSCRIBE":
+        raise unsupported(
+            "SUBSCRIBE never ends, so it can't run as a query; use connection.subscribe() in "
+            "Python, COPY (SUBSCRIBE ...) TO STDOUT in PostgreSQL clients, or `alder sql`"
+        )
     return next(filter(None, (parse(sql, first) for parse in _PARSERS)), None)

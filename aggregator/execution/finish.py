@@ -50,10 +50,15 @@ class _Interruptible:
 
 
 async def finish(
-    engine: Engine, workers: Workers, plan: Plan, answers: Sequence[Gathered], zone: str
+    engine: Engine,
+    workers: Workers,
+    plan: Plan,
+    answers: Sequence[Gathered],
+    zone: str,
+    tables: Sequence[Input] = (),
 ) -> pa.Table:
     """Runs the last step of a plan over the tables gathered for it; see :func:`combine`."""
-    sql, inputs = plan.sql, []
+    sql, inputs = plan.sql, list(tables)
     in_one_step = _aggregates_in_one_step(plan, answers)
     for read, answer in zip(plan.reads, answers, strict=True):
         if in_one_step and read.read_class is PlanClass.PARTIALS:

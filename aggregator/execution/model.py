@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 
-from aggregator.engine.engine import EngineSettings
+from aggregator.engine.engine import EngineSettings, Input
 from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import WAIT_SHARE, Coverage, Missing, share_of
 from aggregator.gather.routing import Route
@@ -89,6 +89,10 @@ class Run:
     """The statement is an ERASE, which alone may read rows beyond retention and history."""
     depends_on_reader: bool = False
     """The statement or one of its views calls ``current_user()`` or reads a claim."""
+    incremental: bool = False
+    """The plan is for a subscription, which runs it over changed rows if it can."""
+    now_us: int | None = None
+    """The value of now(); None for the current time."""
 
     @property
     def zone(self) -> str:
@@ -164,10 +168,11 @@ class Cut:
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """A plan, and the cut that it reads."""
+    """A plan, the cut that it reads, and any tables that its SQL reads besides gathered ones."""
 
     plan: Plan
     at: Cut
+    tables: tuple[Input, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

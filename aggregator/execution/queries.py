@@ -17,7 +17,7 @@ import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input
 from aggregator.execution.attempts import Attempts
-from aggregator.execution.authorize import authorized
+from aggregator.execution.authorize import Authorized, authorized
 from aggregator.execution.cut import CutSelector
 from aggregator.execution.finish import combine
 from aggregator.execution.metadata import Metadata
@@ -101,7 +101,7 @@ class Queries:
         self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
         self._attempts = Attempts(self._metadata, self.scatter, self._plans, self.poison_statements)
         self._subqueries = Subqueries(
-            self._statements, self._plans, self._run_plan, self.scatter, self.left_s
+            self._statements, self._plans, self.run_plan, self.scatter, self.left_s
         )
 
     async def start(self) -> None:
@@ -122,12 +122,13 @@ class Queries:
         async def nothing_more(prepared: Prepared) -> Prepared:
             return prepared
 
-        return await self._with_retries(run, nothing_more, runs=False)
+        return await self.with_plan(run, await self.authorize(run), nothing_more, runs=False)
 
     async def answer(self, run: Run) -> Answered:
         """Runs a query."""
         try:
-            run.answered = await self._with_retries(run, lambda one: self._run_plan(run, one))
+            allowed = await self.authorize(run)
+            run.answered = await self.with_plan(run, allowed, lambda one: self.run_plan(run, one))
         except AlderError as error:
             if run.lent_by and error.reason in _VALUE_ERRORS:
                 await self.columns(run)  # If the error needs no rows, raise it in full.
@@ -287,7 +288,16 @@ class Queries:
         """
         return left_s(run, self._settings.margin_s)
 
-    async def _run_plan(self, run: Run, prepared: Prepared) -> Answered:
+    async def authorize(self, run: Run) -> Authorized:
+        """Parses a query, checks its privileges and expands its views. Raises AlderError."""
+        begin = time.monotonic()
+        run.progress.stage = Stage.PLANNING
+        allowed = await authorized(run, self._statements, self._metadata)
+        run.plan_us += since_us(begin)
+        return allowed
+
+    async def run_plan(self, run: Run, prepared: Prepared) -> Answered:
+        """Runs a plan once. Call it in a step of :meth:`with_plan`, which retries it."""
         try:
             answered = await self._plan_runner.run(run, prepared)
         except AlderError as error:
@@ -304,20 +314,20 @@ class Queries:
         result = in_zone(answered.result, prepared.plan.instants, run.zone)
         return replace(answered, result=result)
 
-    async def _with_retries(
-        self, run: Run, step: Callable[[Prepared], Awaitable[T]], runs: bool = True
+    async def with_plan(
+        self,
+        run: Run,
+        allowed: Authorized,
+        step: Callable[[Prepared], Awaitable[T]],
+        runs: bool = True,
     ) -> T:
         """Prepares a query and calls ``step`` with the prepared query.
 
         After an error, repeats the preparation and the step if another attempt can help. ``runs``:
         the step runs the plan.
         """
-        begin = time.monotonic()
-        run.progress.stage = Stage.PLANNING
         run.coverage = Coverage(Policy.from_proto(run.request.policy))
-        allowed = await authorized(run, self._statements, self._metadata)
         statement = allowed.statement
-        run.plan_us += since_us(begin)
 
         async def attempt(collections: Mapping[str, Collection]) -> T:
             allowed.check(collections.values())

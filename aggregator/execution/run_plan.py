@@ -122,9 +122,9 @@ class PlanRunner:
         run.scatter_us += since_us(begin)
         begin = time.monotonic()
         run.progress.stage = Stage.FINISHING
-        result = await self._finished(run, gathered.plan, gathered.answers)
-        run.finish_us += since_us(begin)
         prepared = replace(prepared, plan=gathered.plan)
+        result = await self._finished(run, prepared, gathered.answers)
+        run.finish_us += since_us(begin)
         return Answered(prepared, gathered.answers, result, gathered.notes)
 
     def _note_latest(self, run: Run, at: Cut, gathered: StagedAnswers) -> None:
@@ -140,8 +140,11 @@ class PlanRunner:
                 key = collection.collection_id
                 served[key] = served[key].with_scans(collection, at.states[key], answer)
 
-    async def _finished(self, run: Run, plan: Plan, answers: Sequence[Gathered]) -> pa.Table:
+    async def _finished(
+        self, run: Run, prepared: Prepared, answers: Sequence[Gathered]
+    ) -> pa.Table:
         """Runs the last step of a plan. Caches small results of constant statements."""
+        plan = prepared.plan
         if plan.constant:
             kept = self._constants.get((plan.sql, run.zone))
             if kept is not None:
@@ -149,7 +152,9 @@ class PlanRunner:
         direct = not run.request.no_direct_lookup
         result: pa.Table = finished_directly(plan, answers) if direct else None
         if result is None:
-            result = await finish(self._engine, self._finishing, plan, answers, run.zone)
+            result = await finish(
+                self._engine, self._finishing, plan, answers, run.zone, prepared.tables
+            )
         elif (
             self._engine.directory
             and result.get_total_buffer_size() > self._engine.settings.result_memory_bytes_max
@@ -216,6 +221,22 @@ def operators(run: Run, prepared: Prepared, scatter: Scatter) -> dict[str, list[
         leaves = max(len(collection.shards_by_leaf()), 1)
         statistics = Statistics(rows[read.collection] // leaves)
         found[read.table] = physical_plan(read.fragment, statistics, mode)
+    return found
+
+
+async def rollup_scans(
+    run: Run, prepared: Prepared, scatter: Scatter, timeout_s: float
+) -> dict[str, Sequence[leaf_pb2.ShardScan]]:
+    """For each aggregated table of a plan, which rollups its shards would use. Reads no rows."""
+    found: dict[str, Sequence[leaf_pb2.ShardScan]] = {}
+    for read in prepared.plan.reads:
+        if read.read_class is PlanClass.PARTIALS:
+            request = _request(run, prepared.at, read, None)
+            request.explained.CopyFrom(request.fragment)
+            nothing = leaf_pb2.Fragment(sql="SELECT 1 LIMIT 0", time_zone=request.explained.time_zone)
+            request.fragment.CopyFrom(nothing)
+            route, budget = prepared.at.route(read.collection), Budget(SMALL_BYTES, run.progress)
+            found[read.table] = (await scatter.run(route, request, timeout_s, budget)).scans
     return found
 
 

@@ -68,6 +68,7 @@ class Subqueries:
         inner = Run(
             run.query_id, request, sql, run.deadline_s, coverage=run.coverage, lent_by=run.lent_by
         )
+        inner.now_us = run.now_us
         asked = at.of(values_query.tables)
         plan = await self._plan(inner, values_query, asked)
         answered = await self._run_plan(inner, Prepared(plan, asked))
@@ -117,7 +118,16 @@ class Subqueries:
         begin = time.monotonic()
         collections = at.collections
         shares = all(map(self._scatter.shares_memory, collections.values()))
-        plan = await self._plans.plan(statement, run.request, collections, at.states, texts, shares)
+        plan = await self._plans.plan(
+            statement,
+            run.request,
+            collections,
+            at.states,
+            texts,
+            shares,
+            run.incremental,
+            run.now_us,
+        )
         run.plan_us += since_us(begin)
         return plan
 

@@ -41,7 +41,8 @@ class Split:
     several times. ``marker`` is then the name of a column that is 0 in the groups of the first
     argument; only the aggregate states of these groups are used. ``column_keys``: each column of
     the collection that is a key, with the key's name. ``having_sql``: a HAVING that can follow
-    ``leaf_sql`` if that reads all rows at once.
+    ``leaf_sql`` if that reads all rows at once. ``counts``: set only for a subscription; see
+    :meth:`Splitter.add_counts`.
     """
 
     table: str
@@ -61,6 +62,7 @@ class Split:
     marker: str = ""
     column_keys: tuple[tuple[str, str], ...] = ()
     having_sql: str = ""
+    counts: tuple[tuple[str, str], ...] = ()
 
     @property
     def partial(self) -> bool:
@@ -102,13 +104,14 @@ def _split(
         splitter.add_key(tree.named(key, ""))
     conditions = _conditions(node, splitter)
     splitter.sets = _sets(node, splitter)
-    if splitter.sets:
+    if splitter.sets and not distribution.incremental:
         distribution = UNKNOWN
     distribution = splitter.distribution = distribution.over(splitter.keys.values(), conditions)
     outer = _outer(node, items, splitter)
-    calls = list(splitter.states.values())
-    if not calls and not splitter.keys:
+    if not splitter.states and not splitter.keys:
         return None
+    counts = splitter.add_counts() if distribution.incremental else ()
+    calls = list(splitter.states.values())
     if splitter.distinct and any(one.final for one, _ in calls):
         # Final counts can be added up across leaves, but not across the groups of a DISTINCT
         # argument.
@@ -133,6 +136,7 @@ def _split(
         sets=splitter.sets,
         groupings=tuple(splitter.groupings.values()),
         marker=marker,
+        counts=counts,
         column_keys=tuple(
             (key["column_names"][-1], name)
             for name, key in splitter.keys.values()
@@ -206,7 +210,7 @@ def _with_ending(made: Split, outer: tree.Node, bound: Bound, parser: Parser) ->
         return made
     functions = {one.column: one.function for one in made.aggregates if not one.key}
     ordering = ""
-    if made.aggregation is not None and not made.distinct_keys:
+    if made.aggregation is not None and not (made.distinct_keys or made.counts):
         best = top(end, functions, parser, f"{bound.bindings.prefix}o")
         if best is not None and (made.distribution.groups_whole or searched(best, functions)):
             best.with_null_keys = (

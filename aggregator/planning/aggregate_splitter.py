@@ -83,6 +83,7 @@ class Splitter:
     distinct: dict[str, tuple[str, tree.Node]] = field(default_factory=dict)
     sets: tuple[tuple[str, ...], ...] = ()
     groupings: dict[str, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
+    _sums: list[tuple[str, tree.Node]] = field(default_factory=list)
     _digests: dict[str, str] = field(default_factory=dict)
 
     def add_key(self, node: tree.Node) -> None:
@@ -120,6 +121,17 @@ class Splitter:
             if tree.function_name(node) == "unnest":
                 raise NoSplitError
         return tree.mapped(node, self.outer)
+
+    def add_counts(self) -> tuple[tuple[str, str], ...]:
+        """Adds the counts that show when a group or a sum has lost all its rows.
+
+        Returns the column of each sum with that of its count, and "" with that of the group's.
+        """
+        counts = [("", self._aggregate(tree.function("count_star")))]
+        for column, call in self._sums:
+            count = {**tree.function("count", *tree.arguments(call)), "filter": call["filter"]}
+            counts.append((column, self._aggregate(count)))
+        return tuple(counts)
 
     def _finished(self, call: tree.Node) -> tree.Node:
         """Returns the expression that reads an aggregate's result from the final groups.
@@ -180,6 +192,8 @@ class Splitter:
     def _exported(
         self, node: tree.Node, name: str, column: str, arguments: list[tree.Node]
     ) -> tuple[Aggregate, tree.Node]:
+        if name == "sum":
+            self._sums.append((column, node))
         if name in NUMERIC:
             arguments = [tree.cast(argument, "DOUBLE") for argument in arguments]
         probes = []

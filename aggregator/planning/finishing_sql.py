@@ -10,6 +10,7 @@ not used.
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import duckdb
@@ -20,8 +21,10 @@ from aggregator.engine.tables import with_tables
 from aggregator.functions.allowed import SKETCHES
 from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, is_own_state
+from aggregator.planning.incremental import partials_merge
 from aggregator.reads import pushdown
 from aggregator.reads.distribution import INTEGERS, TopSearch
+from aggregator.reads.plan import PartialsMerge
 from alder.catalog.field_types import quote
 from alder.runtime import duckdb_engine
 
@@ -44,6 +47,7 @@ class Finished:
     types: tuple[str, ...] = ()
     search: TopSearch | None = None
     distinct_column: str = ""
+    merge: PartialsMerge | None = None
 
 
 class Types:
@@ -119,9 +123,12 @@ def _finished(
     search = None
     if split.aggregation is not None and not split.distribution.groups_whole:
         search = _search(split, types)
-    return Finished(
-        sql, restored, tuple(str(entry) for entry in whole.types), search, distinct_column
-    )
+    merge = None
+    if split.counts:
+        partials = cursor.sql(gathered[split.table])
+        stored = dict(zip(partials.columns, map(str, partials.types), strict=True))
+        merge = partials_merge(split, types, stored, empty.slice(0, 0), partial(_state, types))
+    return Finished(sql, restored, tuple(map(str, whole.types)), search, distinct_column, merge)
 
 
 def _distinct_column(split: Split, types: Mapping[str, str]) -> str:
@@ -161,11 +168,14 @@ def _final(aggregate: Aggregate, types: Mapping[str, str], marker: str) -> str:
     only = f" FILTER (WHERE {quote(marker)} = 0)" if marker else ""
     if is_own_state(aggregate.function, len(aggregate.types_of)):
         return f"{aggregate.function}({quote(aggregate.column)}){only}"
+    return f"finalize(combine_aggr({_state(types, aggregate)}){only})"
+
+
+def _state(types: Mapping[str, str], aggregate: Aggregate) -> str:
     signature, constants = [types[probe] for probe in aggregate.types_of], ""
     if aggregate.parameter:
         signature[1] = SKETCHES[aggregate.function] + ("[]" if signature[1].endswith("]") else "")
         constants = f", [NULL, CAST({aggregate.parameter} AS {signature[1]})]"
     arguments = ", ".join(f"'{one}'" for one in signature)
     column = aggregate.shared or aggregate.column
-    state = f"to_aggregate_state({column}, '{aggregate.function}', [{arguments}]{constants})"
-    return f"finalize(combine_aggr({state}){only})"
+    return f"to_aggregate_state({column}, '{aggregate.function}', [{arguments}]{constants})"

@@ -15,6 +15,7 @@ from aggregator.binding.binder import Bound, bind
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
 from aggregator.planning import join_strategy, statement_shapes
 from aggregator.planning.constant_folding import Folding
+from aggregator.planning.incremental import is_filter
 from aggregator.planning.inline_subqueries import inlined
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import ParsedStatement
@@ -26,7 +27,7 @@ from aggregator.statement.assumptions import Assumptions, KnownSpellings, String
 from aggregator.statement.bounded_functions import with_bounds
 from aggregator.statement.names import Names
 from aggregator.statement.syntax import SQL_BYTES_MAX
-from aggregator.statement.table_name import TableName
+from aggregator.statement.table_name import AsOf, TableName
 from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
 from alder.common_errors import unsupported
@@ -80,6 +81,8 @@ class _PlanRequest:
     nodes: Mapping[str, tree.Node]
     zone: str
     joins_on_leaves: bool
+    incremental: bool
+    now_us: int | None
 
     def known_spellings(self) -> dict[str, KnownSpellings]:
         """The remembered spellings, by table name."""
@@ -127,12 +130,14 @@ class PlanCache:
         states: Mapping[int, State],
         texts: Statistics,
         shares_memory: bool = False,
+        incremental: bool = False,
+        now_us: int | None = None,
     ) -> Plan | Missing:
         """Plans a statement for the collections' current schemas. Raises AlderError.
 
         If the plan needs text statistics that are not in ``texts``, or spellings that are not in
         ``states``, returns what is missing instead of a plan. ``shares_memory``: all leaves are in
-        this process.
+        this process. ``incremental`` and ``now_us``: see :class:`aggregator.execution.model.Run`.
         """
         zone = checked_zone(request.time_zone)
         is_large = sum(one.ByteSize() for one in request.parameters) > VALUES_BYTES_MAX
@@ -153,6 +158,10 @@ class PlanCache:
             for name, one in collections.items()
         )
         distributions = {name: _distribution(name, one) for name, one in collections.items()}
+        # Text statistics make the score of each row depend on all others.
+        incremental = incremental and not texts and not any(map(_as_of, collections))
+        if incremental:
+            distributions = dict.fromkeys(collections, Distribution(incremental=True))
         spec = _PlanRequest(
             parsed,
             request.plan_class,
@@ -164,6 +173,8 @@ class PlanCache:
             others,
             zone,
             join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
+            incremental,
+            now_us,
         )
         # A statement can repeat a parameter, and cache keys are built on the event loop.
         if is_large or sum(map(_size_bytes, values)) > SQL_BYTES_MAX:
@@ -174,6 +185,7 @@ class PlanCache:
             request.plan_class,
             zone,
             spec.joins_on_leaves,
+            incremental,
             parsed.accelerated,
             parsed.barriers,
             parsed.marks,
@@ -279,7 +291,8 @@ class PlanCache:
         return found[1]
 
     def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
-        fixed = security.with_fixed_clock(bound.node, self._wall_clock_us(), bool(spec.zone))
+        now_us = self._wall_clock_us() if spec.now_us is None else spec.now_us
+        fixed = security.with_fixed_clock(bound.node, now_us, bool(spec.zone))
         fixed = Folding(bound.bindings.field_of, self._threads.parser).folded(fixed)
         fixed = with_bounds(fixed, self._threads.parser)
         plan = self._threads.planner.plan(
@@ -295,6 +308,7 @@ class PlanCache:
             instants=bound.instants,
             warnings=bound.bindings.warnings(),
             members=tuple(bound.bindings.assumptions.resolved),
+            is_filter=spec.incremental and len(plan.reads) == 1 and is_filter(fixed),
         )
 
 
@@ -324,8 +338,12 @@ def _size_bytes(value: parameters.Value) -> int:
     return len(value[1]) if isinstance(value, tuple) else tree.checked_size(value)
 
 
+def _as_of(name: str) -> AsOf | None:
+    return TableName.decode(name).as_of
+
+
 def _reads_changes(name: str) -> bool:
-    as_of = TableName.decode(name).as_of
+    as_of = _as_of(name)
     return as_of is not None and as_of.except_at is not None
 
 

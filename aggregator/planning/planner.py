@@ -118,6 +118,7 @@ class Planner:
             finished.search,
             distinct_column=finished.distinct_column,
             join=JoinInput(group_keys=split.column_keys, having_sql=split.having_sql),
+            merge=finished.merge,
         )
         direct = None
         if split.direct is not None and not split.distinct_keys:

@@ -8,7 +8,7 @@ import enum
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeVar
 
 from alder.auth.model import Right
 from alder.common_errors import invalid
@@ -17,6 +17,7 @@ from alder.errors import AlderError, Reason, without_secrets
 from alder.rpc.caller import IDENTITY
 from alder.v1 import query_pb2
 
+T = TypeVar("T")
 SIBLING_S_MAX: Final = 10.0
 SQL_CHARACTERS_MAX: Final = 4_000
 """Longer SQL text is truncated in the list of queries."""
@@ -78,6 +79,16 @@ class RunningQuery:
         self._deadline = deadline
         if self._cancelled:
             self.cancel()
+
+    async def unless_cancelled(self, work: Awaitable[T]) -> T:
+        """Awaits work without a deadline. Raises AlderError(CANCELLED) after :meth:`cancel`."""
+        try:
+            async with asyncio.timeout(None) as deadline:
+                self.runs_until(deadline)
+                return await work
+        finally:
+            self._deadline = None
+            self.check()
 
     def cancel(self) -> None:
         """Cancels the query by making its deadline expire now."""

@@ -56,7 +56,7 @@ class Distribution:
     end of each range of hash slots. ``rules``: the version of the rules that turn a value into the
     text to hash. ``whole_key``: a group key such that all rows with the same key value are on one
     leaf. Rows whose key is NULL may be on several leaves; ``never_null`` says that there are no
-    such rows.
+    such rows. ``incremental``: a subscription adds and removes rows later, so no group is final.
     """
 
     sole: bool = False
@@ -67,6 +67,7 @@ class Distribution:
     field_of: Callable[[str], Field | None] = _no_field
     whole_key: str = ""
     never_null: bool = False
+    incremental: bool = False
 
     @property
     def groups_whole(self) -> bool:

@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+import pyarrow as pa
+
 from aggregator.reads.direct_finish import DirectFinish
 from aggregator.reads.distribution import TopSearch
 from aggregator.reads.join_reduction import Reduction
@@ -36,6 +38,19 @@ class JoinInput:
 
 
 @dataclass(frozen=True, slots=True)
+class PartialsMerge:
+    """How a subscription updates its partials (:mod:`aggregator.planning.incremental`).
+
+    ``add_sql`` merges the partials of added rows, and ``subtract_sql`` also those of removed rows.
+    ``empty`` has the columns of partials, and no rows.
+    """
+
+    add_sql: str
+    subtract_sql: str
+    empty: pa.Table = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True)
 class Read:
     """The request to the leaves for one reference to a collection.
 
@@ -59,6 +74,7 @@ class Read:
     joined: str = ""
     distinct_column: str = ""
     join: JoinInput = JoinInput()
+    merge: PartialsMerge | None = None
 
     @property
     def name(self) -> str:
@@ -82,7 +98,8 @@ class Plan:
     ``whole_sql``: the statement with its aggregates in one step, for use if their tables have rows
     instead of partials. In a plan of the class `partials`, that table is named `rows`.
     ``warnings``: what the statement probably gets wrong, although it can run. ``members``: the
-    members of lists to which a view with this statement is bound.
+    members of lists to which a view with this statement is bound. ``is_filter``: a subscription
+    may run the plan over the changed rows alone.
     """
 
     plan_class: PlanClass
@@ -99,6 +116,7 @@ class Plan:
     whole_sql: str = ""
     warnings: tuple[str, ...] = ()
     members: tuple[str, ...] = ()
+    is_filter: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +127,7 @@ class State:
     at any cut. ``openings``: by shard, a number that changes each time the replica is opened.
     ``incomplete``: by shard, why the replica can't serve queries yet. ``spellings``: what is
     remembered of the collection's strings; None if a leaf is too old to check spellings.
+    ``rewrites`` and ``only_appended``: see ShardPositions in ``leaf.proto``.
     """
 
     positions: Mapping[int, PositionVector]
@@ -118,3 +137,5 @@ class State:
     openings: Mapping[int, int] = field(default_factory=dict)
     incomplete: Mapping[int, str] = field(default_factory=dict)
     spellings: KnownSpellings | None = None
+    rewrites: tuple[int, ...] = ()
+    only_appended: bool = False

@@ -118,6 +118,7 @@ def vectors_of_text(text: str) -> dict[str, PositionVector]:
     AlderError(INVALID_ARGUMENT) if the text is malformed.
     """
     found: dict[str, PositionVector] = {}
+    text = text.partition("#")[0]  # The rest of a subscription's position is not about the cut.
     for part in text.split(";"):
         named = _NAMED.fullmatch(part)
         name, rest = (named[1], named[2]) if named is not None else (EVERY_COLLECTION, part)

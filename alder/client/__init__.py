@@ -34,6 +34,7 @@ from alder.client.model import (
 )
 from alder.client.results import CollectionInfo, ResultInfo
 from alder.client.settings import Settings
+from alder.client.subscriptions import Changes, Subscription
 from alder.client.token import Token
 from alder.client.values import (
     BINARY,
@@ -62,6 +63,7 @@ __all__ = [
     "ROWID",
     "STRING",
     "Binary",
+    "Changes",
     "Cluster",
     "ClusterStatus",
     "CollectionDescription",
@@ -88,6 +90,7 @@ __all__ = [
     "ResultInfo",
     "RunningQuery",
     "Settings",
+    "Subscription",
     "Time",
     "TimeFromTicks",
     "Timestamp",

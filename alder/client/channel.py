@@ -40,6 +40,7 @@ _READING_METHODS: Final = frozenset(
         "Query.list_quarantine",
         "Query.list_queries",
         "Query.status",
+        "Query.subscribe",
     }
 )
 RESTART_S: Final = 10.0

@@ -21,7 +21,7 @@ from alder.client.channel import Channel, resolve_target
 from alder.client.cluster.calls import Cluster
 from alder.client.conversion.tables import Table
 from alder.client.credentials import Given
-from alder.client.cursor import Cursor
+from alder.client.cursor import Cursor, request_of
 from alder.client.documents import Document, Target
 from alder.client.model import (
     ClusterStatus,
@@ -36,6 +36,7 @@ from alder.client.producers import Producer
 from alder.client.quarantine import QuarantineCalls
 from alder.client.results import ResultStream
 from alder.client.settings import Change, Settings
+from alder.client.subscriptions import Subscription
 from alder.client.token import Token
 from alder.errors import Reason
 from alder.runtime.traces import client_span
@@ -163,6 +164,30 @@ class Connection(QuarantineCalls):
         request.query_id = request.query_id or secrets.token_hex(16)
         with client_span(request):
             return ResultStream(self._open_channel().stream("Query.execute", request, deadline_s))
+
+    def subscribe(
+        self,
+        sql: str,
+        params: Parameters = None,
+        *,
+        position: Token | str | None = None,
+        snapshot: bool = True,
+    ) -> Subscription:
+        """Follows a SELECT. Returns an iterator over its result, and then over its changes.
+
+        ``position``: continue after the batch or query result that had this position. If
+        ``snapshot`` is false, only changes are sent. After a lost connection or a restart, the
+        subscription resumes by itself, unless the outage exceeds the connection's timeout.
+        """
+        query = request_of(self._settings, params)
+        request = query_pb2.SubscribeRequest(
+            sql=sql,
+            parameters=query.parameters,
+            time_zone=query.time_zone,
+            position=str(position or ""),
+            without_snapshot=not snapshot,
+        )
+        return Subscription(self._open_channel, request, self._timeout_s)
 
     def append(
         self,

@@ -332,6 +332,10 @@ class QueryService(Protocol):
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
     ) -> AsyncIterator[query_pb2.ExecuteResponse]: ...
 
+    def subscribe(
+        self, request: query_pb2.SubscribeRequest, timeout_s: float | None = None
+    ) -> AsyncIterator[query_pb2.SubscribeResponse]: ...
+
     async def describe_statement(
         self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeStatementResponse: ...

@@ -199,6 +199,32 @@ class ExecuteResponse(_message.Message):
     trailer: ExecuteTrailer
     def __init__(self, arrow: _Optional[bytes] = ..., trailer: _Optional[_Union[ExecuteTrailer, _Mapping]] = ...) -> None: ...
 
+class SubscribeRequest(_message.Message):
+    __slots__ = ("sql", "parameters", "position", "without_snapshot", "time_zone", "query_id")
+    SQL_FIELD_NUMBER: _ClassVar[int]
+    PARAMETERS_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
+    QUERY_ID_FIELD_NUMBER: _ClassVar[int]
+    sql: str
+    parameters: _containers.RepeatedCompositeFieldContainer[Parameter]
+    position: str
+    without_snapshot: bool
+    time_zone: str
+    query_id: str
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., position: _Optional[str] = ..., without_snapshot: _Optional[bool] = ..., time_zone: _Optional[str] = ..., query_id: _Optional[str] = ...) -> None: ...
+
+class SubscribeResponse(_message.Message):
+    __slots__ = ("arrow", "position", "snapshot")
+    ARROW_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    arrow: bytes
+    position: str
+    snapshot: bool
+    def __init__(self, arrow: _Optional[bytes] = ..., position: _Optional[str] = ..., snapshot: _Optional[bool] = ...) -> None: ...
+
 class DescribeStatementRequest(_message.Message):
     __slots__ = ("sql", "parameters", "time_zone")
     SQL_FIELD_NUMBER: _ClassVar[int]

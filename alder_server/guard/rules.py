@@ -147,6 +147,7 @@ fields that a transformation drops.
 RULES: Final[Mapping[str, Rule]] = {
     # The aggregator authorizes these: only it knows what a statement reads and who owns a query.
     "Query.Execute": ANY_USER,
+    "Query.Subscribe": ANY_USER,
     "Query.DescribeStatement": ANY_USER,
     "Query.DescribeCollection": Rule(_needs(), "name", trim=visible.collection),
     "Query.ListQueries": ANY_USER,

@@ -120,7 +120,10 @@ async def serve_users(
             )
     server = security.server(shared_port)
     otlp.add_services(server, backend)
-    return await serve(stack, listen, guarded, server)
+    address = await serve(stack, listen, guarded, server)
+    # Subscriptions end first, or the servers would wait for them in vain.
+    stack.push_async_callback(cast(Any, services[QUERY]).subscriptions.close)
+    return address
 
 
 @dataclass(frozen=True, slots=True)

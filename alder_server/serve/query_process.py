@@ -191,6 +191,16 @@ class CaughtUp:
                     response.trailer.stale_us = stale_us
                 yield response
 
+    async def subscribe(
+        self, request: query_pb2.SubscribeRequest, timeout_s: float | None = None
+    ) -> AsyncIterator[query_pb2.SubscribeResponse]:
+        """Catches up with the writer process, then runs :meth:`Aggregator.subscribe`."""
+        await self._catch_up()
+        async with aclosing(self.aggregator.subscribe(request, timeout_s)) as responses:
+            async for response in responses:
+                self.watermark.raise_to(self.process, self.leaves.shards.version)
+                yield response
+
     async def describe_statement(
         self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeStatementResponse:

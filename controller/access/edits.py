@@ -88,6 +88,8 @@ def change_role(access: AccessList, request: access_pb2.ChangeRoleRequest) -> No
                 "exactly as `alder role list` shows it"
             )
         grants.remove(one)
+    # A server whose users all have JWTs needs the seed too, for the positions of subscriptions.
+    access.salt_seed = access.salt_seed or secrets.token_bytes(32)
     changed = access.roles[name]
     set_grants(changed, grants)
     for quota, value in request.quotas.ListFields():

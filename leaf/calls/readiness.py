@@ -72,6 +72,11 @@ class Readiness:
         shards = [self._shards.get(key) for key in keys]
         return all(shard is None or shard.view.positions.reaches(wanted) for shard in shards)
 
+    def have_passed(self, keys: Sequence[ShardKey], cut: PositionVector) -> bool:
+        """True if each open shard is beyond the cut in some partition."""
+        shards = [self._shards.get(key) for key in keys]
+        return not any(cut.reaches(shard.view.positions) for shard in shards if shard)
+
     def is_any_stuck(self, keys: Sequence[ShardKey]) -> bool:
         """True if one of the shards can't advance until an operator acts, so no wait can help."""
         return any(shard.is_stuck for shard in map(self._shards.get, keys) if shard)

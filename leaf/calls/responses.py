@@ -95,6 +95,8 @@ def positions_response(
                 rows_stored=view.rows_stored,
                 opening=shards[key].opening,
                 incomplete=missing[key],
+                rewrites=view.rows_redriven + view.erasures.applied_until,
+                only_appended=not (view.tombstones.blocks or view.log_time.retain_us),
                 leader_epochs=[
                     leaf_pb2.LeaderEpoch(source=source, partition=number, leader_epoch=epoch)
                     for (source, number), epoch in view.leader_epochs.items()

@@ -49,6 +49,7 @@ class Recovered:
     tombstones: Tombstones
     rebuild_to: PositionVector = field(default_factory=PositionVector)
     erasures: ErasureState = field(default_factory=ErasureState)
+    rows_redriven: int = 0
 
     def acceptance(self, collection_id: int) -> AcceptanceState:
         """The initial state for accepting pushes. The epoch is set with the first push."""
@@ -80,6 +81,7 @@ class Recovered:
             log_time=LogTime.of(settings, [record.step_starts for record in self.streams]),
             leader_epochs=acceptance.leader_epochs,
             erasures=self.erasures,
+            rows_redriven=self.rows_redriven,
         )
 
 
@@ -172,6 +174,7 @@ def recover(store: Store, name: str, cache: PageCache) -> Recovered:
         Segment(SegmentBlocks(store, name, entry.segment, cache)) for entry in manifest.segments
     )
     erasures = ErasureState.decode(store.get(keyspace.META, keyspace.ERASURES_KEY) or b"")
+    marks = store.scan(keyspace.META, keyspace.SETTLED_PREFIX, prefix_end(keyspace.SETTLED_PREFIX))
     return Recovered(
         streams,
         counters,
@@ -182,6 +185,7 @@ def recover(store: Store, name: str, cache: PageCache) -> Recovered:
         tombstones,
         _rebuild_to(store),
         erasures,
+        sum(mark == keyspace.REDRIVEN for _, mark in marks),
     )
 
 

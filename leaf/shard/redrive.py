@@ -202,7 +202,8 @@ def put_redrive(batch: Batch, replica: ReplicaState, late: Redrive) -> tuple[Wri
         replica.tombstones_replaced += 1
     if late.write_set.tombstones is not None:
         tombstones = tombstones.added(late.write_set.tombstones)
-    view = replace(view, tombstones=tombstones)
+    redriven = before.rows_redriven + len(late.places)
+    view = replace(view, tombstones=tombstones, rows_redriven=redriven)
     write_set = replace(late.write_set, view=view)
     write_set.put(batch, before)
     return write_set, manifest

@@ -43,6 +43,7 @@ class ShardView:
     replica: int = field(default_factory=lambda: next(_REPLICAS))
     leader_epochs: Mapping[PartitionKey, int] = field(default_factory=dict)
     erasures: ErasureState = field(default_factory=ErasureState)
+    rows_redriven: int = 0
     number: int = field(default_factory=_SNAPSHOTS.__next__, init=False, compare=False)
 
     def with_all_stored(self) -> "ShardView":

@@ -1,0 +1,113 @@
+"""Plans how a subscription updates its result from the changed rows alone.
+
+The partials of added rows can always be merged into those that were kept. The partials of removed
+rows are subtracted from counts, and from sums and averages of integers and decimals. A minimum or
+maximum survives unless its own value is removed. In any other case the merge marks the group as
+stale, and the subscription reads all partials again. Floats are not subtracted, because a large
+value that has come and gone would leave its rounding error behind.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import pyarrow as pa
+
+from aggregator.engine.conversions import converted
+from aggregator.planning.aggregate_plan import Split
+from aggregator.planning.aggregate_splitter import Aggregate, is_own_state
+from aggregator.reads.distribution import INTEGERS
+from aggregator.reads.plan import PartialsMerge
+from aggregator.statement import tree
+from aggregator.statement.security import is_scan, is_volatile
+from alder.catalog.field_types import quote
+
+KEPT: Final = "__kept"
+ADDED: Final = "__added"
+REMOVED: Final = "__removed"
+STALE: Final = "__stale"
+_SIGN: Final = "__sign"
+_OF_ADDED: Final = f" FILTER (WHERE {_SIGN} > 0)"
+_OF_REMOVED: Final = f" FILTER (WHERE {_SIGN} < 0)"
+
+
+def is_filter(node: tree.Node) -> bool:
+    """True if each row of a bound query's result depends only on one row of one table."""
+    if is_volatile(node) or any(part.get("class") == "SUBQUERY" for part in tree.walk(node)):
+        return False
+    while node["type"] == "SELECT_NODE" and is_scan(node):
+        source = node["from_table"]
+        only_sorts = all(one["type"] == "ORDER_MODIFIER" for one in node["modifiers"])
+        if not only_sorts or node["sample"] or source["sample"] or node["cte_map"]["map"]:
+            break
+        if source["type"] != "SUBQUERY":
+            return bool(source["type"] == "BASE_TABLE")
+        node = source["subquery"]["node"]
+    return False
+
+
+def partials_merge(
+    split: Split,
+    types: Mapping[str, str],
+    stored: Mapping[str, str],
+    empty: pa.Table,
+    state_of: Callable[[Aggregate], str],
+) -> PartialsMerge | None:
+    """Builds the SQL that merges partials; None if they would not survive a copy to Arrow.
+
+    ``types``: the SQL types of keys and arguments. ``stored``: those of the partials' columns.
+    ``state_of`` gives the SQL that turns an aggregate's column into a state of DuckDB.
+    """
+    if converted("", list(types.values())):
+        return None
+    keys = [quote(one) for one in (*split.keys, *split.distinct_keys, split.marker) if one]
+    aggregates = [one for one in split.aggregates if one.is_sent]
+    counts = {column: _net(quote(count)) for column, count in split.counts}
+    columns = ", ".join(f"{quote(name)}::{kind} AS {quote(name)}" for name, kind in stored.items())
+
+    def select(items: Mapping[str, str], signs: Mapping[str, int], having: str = "") -> str:
+        parts = (f"SELECT {columns}, {sign} AS {_SIGN} FROM {one}" for one, sign in signs.items())
+        listed = ", ".join([*keys, *(f"{sql} AS {quote(name)}" for name, sql in items.items())])
+        groups = f" GROUP BY {', '.join(keys)}{having}" if keys else ""
+        return f"SELECT {listed} FROM ({' UNION ALL '.join(parts)}) AS parts{groups}"
+
+    added, subtracted, stale = {}, {}, []
+    for one in aggregates:
+        name, column = one.column, quote(one.column)
+        if is_own_state(one.function, len(one.types_of)):
+            added[name] = merged = f"{one.function}({column})"
+            stale.append(f"{merged}{_OF_REMOVED} = {merged}")
+            subtracted[name] = merged
+            continue
+        added[name] = f"combine_aggr({state_of(one)})"
+        if exact := _subtracted(one, types, counts):
+            subtracted[name] = f"CAST({exact} AS {stored[name]})"
+        else:
+            subtracted[name] = added[name] + _OF_ADDED
+            stale.append(f"{counts['']}{_OF_REMOVED} < 0")
+    if stale:
+        subtracted[STALE] = f"coalesce({' OR '.join(dict.fromkeys(stale))}, false)"
+    return PartialsMerge(
+        select(added, {KEPT: 1, ADDED: 1}),
+        select(subtracted, {KEPT: 1, ADDED: 1, REMOVED: -1}, f" HAVING {counts['']} > 0"),
+        empty,
+    )
+
+
+def _subtracted(aggregate: Aggregate, types: Mapping[str, str], counts: Mapping[str, str]) -> str:
+    """The SQL of a state without its removed rows; "" if that can't be exact."""
+    column = quote(aggregate.column)
+    if aggregate.function in {"count", "count_star"}:
+        return f"coalesce({_net(column)}, 0)"
+    kinds = [types[one] for one in aggregate.types_of]
+    if not all(one in INTEGERS | {"HUGEINT"} or one.startswith("DECIMAL") for one in kinds):
+        return ""
+    if aggregate.function == "sum":
+        return f"CASE WHEN {counts[aggregate.column]} > 0 THEN {_net(column)} END"
+    if aggregate.function in {"avg", "mean"}:
+        count, value = (f"coalesce({_net(f'{column}.{one}')}, 0)" for one in ("count", "value"))
+        return f"{{'count': {count}, 'value': {value}}}"
+    return ""
+
+
+def _net(value: str) -> str:
+    return f"sum({_SIGN} * parts.{value}::HUGEINT)"

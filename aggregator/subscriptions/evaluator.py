@@ -1,0 +1,189 @@
+"""Runs the evaluations of one subscribed query, under the same limits as any other query."""
+
+import asyncio
+import hashlib
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final, TypeVar
+
+import pyarrow as pa
+
+from aggregator.execution.authorize import Authorized
+from aggregator.execution.model import AggregatorSettings, Prepared, Run
+from aggregator.execution.queries import Queries
+from aggregator.protection.admission import Gate
+from aggregator.protection.query_quotas import time_limit_s
+from aggregator.statement.security import reads_clock
+from aggregator.subscriptions import changes
+from aggregator.subscriptions.evaluation import Evaluation, NotIncremental, State, off_loop
+from aggregator.subscriptions.position import Position
+from alder.cluster.membership import CatalogFollower
+from alder.contract.interfaces import NodeDirectory
+from alder.errors import AlderError, Reason
+from alder.rpc.caller import IDENTITY
+from alder.runtime.watchdog import WATCHDOG, Owner
+from alder.v1 import query_pb2
+
+T = TypeVar("T")
+TURN_S: Final = 0.05
+"""How long an evaluation makes the next one wait."""
+_CLIENT: Final = "subscriptions"
+"""All evaluations queue as one client, so that other clients get their turns."""
+
+
+class Outdated(Exception):
+    """The result at a state's cut has changed since, so a newer state is needed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Resources:
+    """What the evaluations of one process share. ``revisions``: the catalog revisions in use."""
+
+    queries: Queries
+    follower: CatalogFollower
+    directory: NodeDirectory
+    gate: Gate
+    settings: AggregatorSettings
+    wall_clock_us: Callable[[], int]
+    revisions: list[int] = field(default_factory=list)
+    _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    @asynccontextmanager
+    async def turn(self) -> AsyncIterator[None]:
+        """Lets short evaluations run one by one.
+
+        They need the same interpreter, so running them together would only let their cuts age.
+        """
+        await self._turn.acquire()
+
+        def release() -> None:
+            if not timer.cancelled():
+                timer.cancel()
+                self._turn.release()
+
+        timer = asyncio.get_running_loop().call_later(TURN_S, release)
+        self.revisions.append(revision := self.follower.snapshot.revision)
+        try:
+            yield
+        finally:
+            self.revisions.remove(revision)
+            release()
+
+
+def statement_id(run: Run, allowed: Authorized) -> str:
+    """A hash that is equal for two callers only if they get the same results and errors."""
+    parsed, request = allowed.statement, run.request
+    parameters = [one.SerializeToString(deterministic=True) for one in request.parameters]
+    views = parsed.marks, sorted(parsed.barriers), parsed.reader, run.lent_by
+    text = repr((parsed.statement.sql, parsed.tables, views, parameters, run.zone))
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+class Evaluator:
+    """Evaluates a statement that has passed the privilege check. Methods raise AlderError.
+
+    ``took_s`` is the duration of the last :meth:`advance`, without the time that it was queued.
+    """
+
+    def __init__(self, resources: Resources, run: Run, allowed: Authorized) -> None:
+        self._resources = resources
+        self._first = run
+        self._allowed = allowed
+        self._id = statement_id(run, allowed)
+        self._reads_clock = reads_clock(allowed.statement.statement.node)
+        self._incremental = not self._reads_clock
+        self.took_s = 0.0
+
+    async def advance(self, previous: State | None) -> State:
+        """Computes the state at the newest cut."""
+
+        async def step(evaluation: Evaluation) -> State:
+            begun_s = time.monotonic()
+            try:
+                return await evaluation.advance(previous)
+            finally:
+                self.took_s = time.monotonic() - begun_s
+
+        try:
+            return await self._evaluate(step, None, self._incremental)
+        except NotIncremental:
+            self._incremental = False
+        except AlderError as error:
+            # The previous cut may have left the history.
+            if error.reason is not Reason.OUT_OF_RANGE or previous is None:
+                raise
+            previous = None
+        return await self.advance(previous)
+
+    async def result(self, state: State) -> pa.Table:
+        """The whole result of a state. Raises Outdated."""
+        return await self._at(state, Evaluation.result) if state.is_filter else state.result
+
+    async def change(self, earlier: Position, state: State, has_rows: bool) -> pa.Table | None:
+        """The change from any earlier position to a state. Raises Outdated.
+
+        Returns None if the result at that position can't be reproduced. ``has_rows``: the
+        subscriber has that result, and not only changes.
+        """
+        if earlier.origin not in ("", state.position.origin):
+            return None
+        try:
+            if state.is_filter:
+                if has_rows and earlier.content not in ("", state.basis):
+                    return None
+                return await self._at(state, lambda one: one.change_since(earlier))
+            if earlier.content == state.position.content:
+                return state.no_change()
+            before = await self._evaluate(lambda one: one.advance(None), earlier, False)
+        except AlderError as error:
+            if error.reason in (Reason.OUT_OF_RANGE, Reason.LIMIT):
+                return None
+            raise
+        is_same = earlier.content in ("", before.position.content)
+        if not is_same or before.result.schema != state.result.schema:
+            return None
+        results = before.result, state.result
+        work = partial(changes.difference, *results, (before.keys, state.keys))
+        return await off_loop(work, *results)
+
+    async def _at(self, state: State, step: Callable[[Evaluation], Awaitable[T]]) -> T:
+        async def checked(evaluation: Evaluation) -> T:
+            if evaluation.basis != state.basis:
+                raise Outdated
+            return await step(evaluation)
+
+        return await self._evaluate(checked, state.position, True)
+
+    async def _evaluate(
+        self, step: Callable[[Evaluation], Awaitable[T]], at: Position | None, incremental: bool
+    ) -> T:
+        resources, first = self._resources, self._first
+        limit_s = time_limit_s(resources.settings.timeout_s_default)
+        request = query_pb2.ExecuteRequest()
+        request.CopyFrom(first.request)
+        for name, vector in at.cut.items() if at else ():
+            request.as_of.add(collection=name, positions=vector.to_proto())
+
+        async def attempt() -> T:
+            run = Run(first.query_id, request, first.sql, time.monotonic() + limit_s)
+            run.lent_by, run.incremental = first.lent_by, incremental
+            if self._reads_clock:
+                run.now_us = (at.now_us if at else None) or resources.wall_clock_us()
+
+            def planned(prepared: Prepared) -> Awaitable[T]:
+                return step(Evaluation(resources.queries, run, prepared, self._id))
+
+            return await resources.queries.with_plan(run, self._allowed, planned)
+
+        owner = Owner(IDENTITY.get().user, first.sql, first.query_id)
+        with suppress(TimeoutError), WATCHDOG.owned_by(owner):
+            async with resources.turn(), asyncio.timeout(limit_s):
+                with resources.gate.place(_CLIENT, limit_s) as place:
+                    return await place.run(attempt)
+        raise AlderError(
+            Reason.DEADLINE,
+            f"one evaluation of the subscribed query took more than {limit_s:g} s; read fewer rows",
+        )
