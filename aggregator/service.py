@@ -13,6 +13,9 @@ from typing import Final
 
 from aggregator import status
 from aggregator.acceleration import Accelerator
+from aggregator.alerts.runner import AlertRunner
+from aggregator.alerts.webhooks import Webhooks
+from aggregator.alerts.worker import NodeAccess, Services
 from aggregator.commands.dry_run import described
 from aggregator.commands.late_binding import LateBinder
 from aggregator.commands.model import Answer, Command, Server
@@ -45,7 +48,7 @@ from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.watchdog import WATCHDOG, Owner
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 
-__all__ = ["Aggregator", "AggregatorSettings"]
+__all__ = ["Aggregator", "AggregatorSettings", "NodeAccess"]
 LEAVES_SHARE: Final = 0.95
 """The fraction of a query's timeout that it may spend waiting for leaves.
 
@@ -68,6 +71,7 @@ class Aggregator:
         catalog: CatalogClient,
         cluster: ClusterClient | None = None,
         guarded_log: LogClient | None = None,
+        node: NodeAccess | None = None,
         spill: Path | None = None,
         siblings: Sequence[QueryService] = (),
         wall_clock_us: Callable[[], int] = lambda: time.time_ns() // 1000,
@@ -78,6 +82,7 @@ class Aggregator:
         ``siblings``: the aggregators in the other query processes of the same server. ``cluster``:
         the service that places replicas; without it, SET REPLICAS is refused. ``guarded_log``:
         the log behind the checks of the caller's privileges and quota, for statements that write.
+        Without ``node``, this aggregator evaluates no alerts.
         """
         self._follower = follower
         self._directory = directory
@@ -96,6 +101,10 @@ class Aggregator:
         self.subscriptions = Subscriptions(
             Resources(self._queries, follower, directory, self._gate, self._settings, wall_clock_us)
         )
+        webhooks = Webhooks(self._settings.webhook_hosts)
+        self._alerts = node and AlertRunner(
+            Services(node, follower, self._queries, self.subscriptions, self.execute, webhooks)
+        )
         self._server = Server(
             self._queries,
             follower,
@@ -108,6 +117,7 @@ class Aggregator:
             self._settings.export_to,
             directory,
             self.subscriptions,
+            webhooks,
         )
         self.prover = VerifyRouter(self._queries, directory)
         self._late_binder = LateBinder(self._server)
@@ -120,6 +130,8 @@ class Aggregator:
             asyncio.create_task(self._accelerator.run_forever(), name="aggregator-acceleration"),
             asyncio.create_task(self._late_binder.run_forever(), name="aggregator-binding"),
         ]
+        if self._alerts:
+            self._background.append(asyncio.create_task(self._alerts.run_forever()))
         await self._late_binder.wait_for_first_pass()
 
     async def close(self) -> None:

@@ -22,6 +22,7 @@ DETAILS_KEY: Final = "grpc-status-details-bin"
 _SECRET: Final = re.compile(
     r"(alder_[0-9a-f]{12}_)[0-9a-f]+|(://[^\s/:@]*:)[^\s@?\"]{1,200}(?=@)"
     r"|(?<![\w-])(eyJ)[\w-]+\.[\w-]+\.[\w-]+"  # A JWT begins with {" in Base64.
+    r"|((?i:WEBHOOK\s{0,99}'https?)://[\w.:\[\]-]+/)[^\s']+"
 )
 
 
@@ -163,8 +164,8 @@ def _unfilled(kind: type[AlderError], args: tuple[object, ...]) -> AlderError:
 
 
 def without_secrets(text: str) -> str:
-    """Redacts JWTs, passwords in URLs, and the secret part of access tokens."""
-    return _SECRET.sub(r"\1\2\3…", text)
+    """Redacts JWTs, passwords in URLs, paths of webhooks, and the secret part of tokens."""
+    return _SECRET.sub(r"\1\2\3\4…", text)
 
 
 def _clipped(text: str, size_bytes_max: int) -> str:

@@ -69,7 +69,7 @@ class Creation:
         return Answer.of_rows(DEFINED, [(self.name, response.version)])
 
 
-def select_text(reader: TokenReader) -> str:
+def select_text(reader: TokenReader, what: str = "a view or saved query") -> str:
     """Consumes the keyword ``AS`` and returns the text of the SELECT that follows it.
 
     Raises AlderError unless exactly one statement follows.
@@ -77,7 +77,7 @@ def select_text(reader: TokenReader) -> str:
     reader.expect("AS")
     found = statements(reader.rest())
     if len(found) != 1:
-        raise unsupported(f"a view or saved query must be one SELECT, not {len(found)} statements")
+        raise unsupported(f"{what} must be one SELECT, not {len(found)} statements")
     return found[0]
 
 

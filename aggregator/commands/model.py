@@ -7,6 +7,7 @@ from typing import ClassVar, Final, Protocol
 import pyarrow as pa
 
 from aggregator.acceleration import Accelerator
+from aggregator.alerts.webhooks import Webhooks
 from aggregator.execution.model import Answered, Run
 from aggregator.execution.queries import Queries
 from aggregator.protection.running import Running
@@ -23,6 +24,7 @@ Columns = Sequence[tuple[str, str]]
 _ARROW_TYPES: Final = {
     "VARCHAR": pa.string(),
     "VARCHAR[]": pa.list_(pa.string()),
+    "JSON": pa.string(),
     "BOOLEAN": pa.bool_(),
     "INTEGER": pa.int32(),
     "BIGINT": pa.int64(),
@@ -45,6 +47,7 @@ class Server:
     export_to: str | None
     directory: NodeDirectory
     subscriptions: Subscriptions
+    webhooks: Webhooks
 
 
 @dataclass(frozen=True, slots=True)

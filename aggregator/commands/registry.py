@@ -6,6 +6,8 @@ from itertools import islice
 from typing import Final
 
 from aggregator.commands import (
+    alert_replay,
+    alerts,
     check_index,
     describe,
     diff,
@@ -41,6 +43,8 @@ _PARSERS: Final[Sequence[Parse]] = (
     saved_queries.parse,
     diff.parse,
     replicas.parse,
+    alerts.parse,
+    alert_replay.parse,
 )
 
 
@@ -57,6 +61,8 @@ def command_of(sql: str) -> Command | None:
             explain.Explain()
             | views.CreateView()
             | saved_queries.CreateQuery()
+            | alerts.CreateAlert()
+            | alert_replay.ReplayAlert()
             | insert.Insert()
             | update.Update()
             | delete.Delete()

@@ -1,5 +1,7 @@
 """The privileges that each command needs. A SELECT inside a command is checked like any query."""
 
+from aggregator.commands.alert_replay import ReplayAlert
+from aggregator.commands.alerts import CreateAlert, DropAlert, ShowAlertHistory, ShowAlerts
 from aggregator.commands.check_index import CheckIndex
 from aggregator.commands.describe import Describe, ShowTables
 from aggregator.commands.diff import Diff
@@ -42,8 +44,12 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return []  # These list only what the caller may see.
         case ShowQueries() | Cancel():
             return []  # Only operators see the queries of other users.
-        case Explain() | Diff() | Execute():
+        case Explain() | Diff() | Execute() | ReplayAlert():
             return []  # The query that these run is checked instead.
+        case ShowAlerts() | ShowAlertHistory():
+            return []  # The controller lists only what the caller may see.
+        case CreateAlert(name=name) | DropAlert(name=name):
+            return [(Right.DEFINE, name)]
         case Describe(name=name):
             return [(Right.QUERY, name)]
         case CreateView(creation=creation) | CreateQuery(creation=creation):

@@ -67,7 +67,7 @@ async def as_of_cut(
         if as_of.except_at is not None:
             except_at = positions_of(vectors_of_text(as_of.except_at), collection)
         return AsOfCut(positions_of(vectors_of_text(as_of.text), collection), except_at=except_at)
-    moment_us = _microseconds(as_of.text)
+    moment_us = microseconds(as_of.text)
     files = frozenset(
         (source.name, entry.partition)
         for source in collection.sources
@@ -129,13 +129,13 @@ async def _log_positions(
         await asyncio.sleep(ahead_s)
 
 
-def _microseconds(text: str) -> int:
+def microseconds(text: str, clause: str = "AS OF TIMESTAMP") -> int:
     """Parses an ISO 8601 time into microseconds since 1970 UTC. Without an offset it is in UTC."""
     try:
         moment = datetime.fromisoformat(text.strip())
     except ValueError as error:
         raise invalid(
-            f"{text[:80]!r} is not a valid time; write AS OF TIMESTAMP '2026-01-31 "
+            f"{text[:80]!r} is not a valid time; write {clause} '2026-01-31 "
             "12:00:00.123456', in UTC or with an offset such as +02:00"
         ) from error
     zoned = moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)

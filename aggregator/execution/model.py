@@ -52,6 +52,7 @@ class AggregatorSettings:
     query_threads: int = 4
     known_values_bytes: int = 128 << 20
     export_to: str | None = None
+    webhook_hosts: str | None = None
 
 
 @dataclass(slots=True)

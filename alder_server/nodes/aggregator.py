@@ -4,7 +4,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
 
-from aggregator.service import Aggregator, AggregatorSettings
+from aggregator.service import Aggregator, AggregatorSettings, NodeAccess
 from alder.backup.checkpoints import CheckpointRouter
 from alder.config import NodeConfig, settings_from
 from alder.contract.checkpoints import CONTROLLER
@@ -66,6 +66,7 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         with_kafka(stack, config.log, log, follower),
         settings,
         catalog=security.service(CATALOG, catalog),
+        node=NodeAccess(catalog, requires_auth=security.guard is not None),
         guarded_log=security.service(LOG, log),
         cluster=security.service(CLUSTER, cluster),
         spill=Path(config.data) / SPILL if config.data else None,

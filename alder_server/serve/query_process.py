@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import grpc.aio
 
-from aggregator.service import Aggregator
+from aggregator.service import Aggregator, NodeAccess
 from alder.cluster.membership import CatalogFollower, Directory
 from alder.common_errors import unavailable
 from alder.errors import Unreachable
@@ -111,6 +111,7 @@ async def query_process(
         log,
         settings.aggregator,
         catalog=security.service(CATALOG, catalog),
+        node=NodeAccess(catalog, requires_auth=security.guard is not None),
         guarded_log=security.service(LOG, log),
         cluster=security.service(CLUSTER, cluster),
         spill=spill,

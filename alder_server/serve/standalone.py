@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from aggregator.service import Aggregator, AggregatorSettings
+from aggregator.service import Aggregator, AggregatorSettings, NodeAccess
 from alder.auth.node_secret import SECRET_FILE
 from alder.auth.settings import AuthSettings
 from alder.backup.checkpoints import CheckpointRouter
@@ -148,6 +148,7 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         log,
         server.settings.aggregator,
         catalog=security.service(CATALOG, catalog),
+        node=NodeAccess(catalog, requires_auth=security.guard is not None),
         guarded_log=security.service(LOG, log),
         cluster=security.service(CLUSTER, parts.cluster),
         spill=server.data / SPILL,

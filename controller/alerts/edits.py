@@ -96,18 +96,18 @@ def erased(state: CatalogState, collection: str) -> Sequence[Change]:
     The restart keeps an aggregator from storing rows that it read before the erasure.
     """
     changes = [
-        restarted(_without_values(one), state)
+        restarted(_without_values(one), state, keeps_position=True)
         for one in state.alerts.values()
         if collection in {*one.has_read, *_read_through(one.definition.reads, state.snapshot)}
     ]
     return [*changes, PurgeJournal()]
 
 
-def restarted(alert: Alert, state: CatalogState) -> PutAlert:
-    """Makes an alert forget its position, and compare its keys with the current result."""
+def restarted(alert: Alert, state: CatalogState, keeps_position: bool = False) -> PutAlert:
+    """Restarts an alert. Without a position, it compares its keys with the current result."""
     alert = deepcopy(alert)
     alert.generation = state.snapshot.revision + 1
-    if alert.HasField("state"):
+    if alert.state.position and not keeps_position:
         alert.state.position = ""
     return PutAlert(alert)
 

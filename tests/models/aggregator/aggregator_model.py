@@ -545,6 +545,11 @@ class CatalogModel:
         revision = self._change(definitions.undefined(self.follower.snapshot, request))
         return catalog_pb2.UndefineResponse(revision=revision)
 
+    async def create_alert(self, request: object, timeout_s: float | None = None) -> None:
+        raise AlderError(Reason.UNSUPPORTED, "this model stores no alerts")
+
+    drop_alert = list_alerts = create_alert
+
     async def accelerate(
         self, request: catalog_pb2.AccelerateRequest, timeout_s: float | None = None
     ) -> catalog_pb2.AccelerateResponse:

@@ -9,6 +9,7 @@ from aggregator_model import Cluster
 
 from aggregator import commands
 from aggregator.commands.registry import command_of
+from aggregator.service import AggregatorSettings
 from alder.auth.model import Grant, Identity, Right
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
@@ -28,6 +29,11 @@ NEEDS = {
     "CREATE VIEW a AS FROM ev": "define:a query:ev",
     "CREATE QUERY b AS FROM ev": "define:b query:ev",
     "ALTER VIEW V SET (accelerate = false)": "define:v",
+    "CREATE ALERT a WEBHOOK 'http://127.0.0.1:1' AS FROM ev": "define:a query:ev",
+    "DROP ALERT a": "define:a",
+    "SHOW ALERTS": "",
+    "SHOW ALERT HISTORY": "",
+    "TEST ALERT KEY (missing) AS FROM ev": "query:ev",
     "DROP VIEW a": "define:a",
     "ALTER COLLECTION ev SET REPLICAS 1": "operate:ev",
     "INSERT INTO ev (n) FROM v LIMIT 0": "append:ev query:v query:ev",
@@ -47,7 +53,8 @@ NEEDS = {
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    made = Cluster({"ev": [{"n": 1}]})
+    settings = AggregatorSettings(catalog_wait_s=0.0, webhook_hosts="http://127.0.0.1:1")
+    made = Cluster({"ev": [{"n": 1}]}, settings=settings)
     made.ask("CREATE VIEW v AS FROM ev")
     made.ask("CREATE QUERY q AS FROM ev")
     yield made

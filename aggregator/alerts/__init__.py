@@ -1,0 +1,1 @@
+"""Alerts: subscriptions whose transitions are stored in the catalog and sent to webhooks."""

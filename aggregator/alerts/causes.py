@@ -1,0 +1,64 @@
+"""Finds the records that caused a transition, with DIFF."""
+
+import logging
+from collections.abc import AsyncIterator, Callable
+from typing import Final
+
+import numpy as np
+
+from aggregator.alerts.notifications import DETAILS_MAX, Causes
+from aggregator.alerts.query import rows_of
+from aggregator.alerts.transitions import ROWS_MAX, Transition
+from aggregator.execution.queries import Queries
+from aggregator.subscriptions.position import OPAQUE, Position
+from alder.catalog.positions import vectors_text
+from alder.contract.arrow_ipc import from_bytes
+from alder.errors import AlderError
+from alder.sql.postgres_dialect import without_prefix
+from alder.v1.alert_pb2 import AlertDefinition
+from alder.v1.query_pb2 import ExecuteRequest, ExecuteResponse
+
+logger = logging.getLogger(__name__)
+Execute = Callable[[ExecuteRequest, float], AsyncIterator[ExecuteResponse]]
+OFFSETS_MAX: Final = 20
+_TIMEOUT_S: Final = 10.0
+_BYTES_MAX: Final = 64 << 20
+
+
+async def causes_of(
+    change: Transition,
+    definition: AlertDefinition,
+    positions: tuple[str, str],
+    execute: Execute,
+    queries: Queries,
+) -> Causes | None:
+    """The causes between two positions; None if they are unknown. That must not stop an alert."""
+    is_hidden = any(one.startswith(OPAQUE) for one in positions)
+    if is_hidden or not all(positions) or without_prefix(definition.sql) is not None:
+        return None
+    earlier, later = map(Position.from_text, positions)
+    if earlier.origin not in ("", later.origin):
+        return None  # A collection or view was replaced.
+    between = f"POSITION '{vectors_text(earlier.cut)}' AND '{vectors_text(later.cut)}'"
+    sql = f"DIFF ({definition.sql}\n) BETWEEN {between}"
+    request, data = ExecuteRequest(sql=sql, time_zone=definition.time_zone), bytearray()
+    try:
+        async for response in execute(request, _TIMEOUT_S):
+            data += response.arrow
+            if len(data) > _BYTES_MAX:
+                return None
+        table = from_bytes(bytes(data))
+        offsets = table.column(table.num_columns - 1)
+        if offsets.null_count or table.num_rows > 2 * ROWS_MAX:
+            return None
+        keys = (await rows_of(queries, definition, table.select(range(table.num_columns - 2)))).keys
+    except AlderError as error:
+        logger.debug("the causes of a transition are unknown: %s", error.reason)
+        return None
+    found = {}
+    for changes in change.fired, change.resolved:
+        for key in changes.rows.keys[:DETAILS_MAX]:
+            lists = [offsets[at].values for at in np.flatnonzero(keys == key)[:OFFSETS_MAX]]
+            records = (one for own in lists for one in own[-OFFSETS_MAX:].to_pylist())
+            found[int(key)] = list(dict.fromkeys(records))[:OFFSETS_MAX]
+    return found
