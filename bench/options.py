@@ -14,7 +14,7 @@ ROWS: Final = (
     *(f"B{number}" for number in range(1, 12)),
     *(f"A{number}" for number in range(1, 8)),
     *(f"T{number}" for number in range(1, 11)),
-    *(f"L{number}" for number in (*range(1, 7), 9, 10)),
+    *(f"L{number}" for number in (*range(1, 7), 9, 10, 11)),
     *(f"S{number}" for number in range(1, 10)),
 )
 
@@ -61,8 +61,9 @@ class Options:
     groups: int = _size(1_000_000, "distinct values in A2, which has four times as many rows")
     upsert_keys: int = _size(1_000_000, "number of keys, and of upserts, in T3")
     parquet_events: int = _size(10_000_000, "JSONBench events in the Parquet file of T5")
-    live_s: float = _size(60.0, "seconds per rate in L1; also sets the duration of L3, L4 and L9")
+    live_s: float = _size(60.0, "seconds per rate in L1; also sets the duration of L3, L4, L9, L11")
     collections: int = _size(1_000, "collections in L9")
+    subscribers: int = _size(1_000, "subscribers in L11")
     clients_s: float = _size(60.0, "seconds of queries in A4; also scales A5, A7 and L6")
     web_rows: int = _size(4_000_000, "page views in S1, S8 and T6")
     order_events: int = _size(5_000_000, "events in S2, S5, S9 and T6")
@@ -86,6 +87,7 @@ SHORT: Final = Options(
     search_events=120_000,
     start_events=120_000,
     load_rounds=1,
+    subscribers=100,
     peer_load_s=10.0,
     runs=3,
     cold_runs=1,

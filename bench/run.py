@@ -17,7 +17,7 @@ from typing import Final
 from rich.console import Console
 
 from bench import options, page, report
-from bench.live import collections, newest, producers, restart, small_appends
+from bench.live import collections, newest, producers, restart, small_appends, subscriptions
 from bench.report import Row
 from bench.rows import (
     analytics,
@@ -80,6 +80,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "L6": clients.shared_memory,
     "L9": collections.collections,
     "L10": restart.restart,
+    "L11": subscriptions.subscriptions,
     "S1": scans.web,
     "S2": scans.orders,
     "S3": scans.logs,

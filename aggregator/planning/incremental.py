@@ -52,15 +52,17 @@ def partials_merge(
     empty: pa.Table,
     state_of: Callable[[Aggregate], str],
 ) -> PartialsMerge | None:
-    """Builds the SQL that merges partials; None if they would not survive a copy to Arrow.
+    """Builds the SQL that merges partials; None if they can't be kept.
 
     ``types``: the SQL types of keys and arguments. ``stored``: those of the partials' columns.
     ``state_of`` gives the SQL that turns an aggregate's column into a state of DuckDB.
     """
     if converted("", list(types.values())):
-        return None
+        return None  # These values would not survive a copy to Arrow.
     keys = [quote(one) for one in (*split.keys, *split.distinct_keys, split.marker) if one]
     aggregates = [one for one in split.aggregates if one.is_sent]
+    if any(stored[one.column].endswith("[]") for one in aggregates):
+        return None  # The state of a median or a list has all values, so keeping it saves nothing.
     counts = {column: _net(quote(count)) for column, count in split.counts}
     columns = ", ".join(f"{quote(name)}::{kind} AS {quote(name)}" for name, kind in stored.items())
 

@@ -34,6 +34,10 @@ _FAILOVER_KEEPALIVE: Final = {
     "grpc.http2.ping_timeout_ms": 10_000,
     "grpc.http2.max_pings_without_data": 0,
 }
+# With gRPC's usual window of megabytes, thousands of outdated batches would queue for a slow
+# subscriber. The window still opens for a large message while that is being read.
+_SMALL_WINDOW: Final = {"grpc.http2.bdp_probe": 0, "grpc.http2.lookahead_bytes": 4096}
+_SUBSCRIBE: Final = "Query.subscribe"
 _NOT_CONNECTED: Final = ("failed to connect to all", "errors resolving", "DNS resolution failed")
 """Prefixes of the gRPC error messages which prove that a call was never sent.
 
@@ -71,6 +75,9 @@ class Endpoint:
         self._closed = False
         options = dict(_OPTIONS) | (_FAILOVER_KEEPALIVE if has_spare else {})
         self._channel = security.open_blocking_channel(address, list(options.items()))
+        # It connects only when it is first used. A subscription never times out, so it needs pings.
+        options |= _SMALL_WINDOW | _FAILOVER_KEEPALIVE
+        self._for_subscriptions = security.open_blocking_channel(address, list(options.items()))
         self._metadata = security.metadata
         self._calls: dict[str, Any] = {}
         self._uploads: dict[str, Any] = {}
@@ -124,12 +131,14 @@ class Endpoint:
         """Cancels running calls and closes the channel."""
         self._closed = True
         self._channel.close()
+        self._for_subscriptions.close()
 
     def _add(self, service: ServiceDescriptor) -> None:
         for method in methods(service):
             name = f"{service.name}.{method.name}"
+            channel = self._for_subscriptions if name == _SUBSCRIBE else self._channel
             # On the wire, a stream of one request equals a unary call, which needs no thread.
-            call = replace(method, client_streaming=False).on(self._channel)
+            call = replace(method, client_streaming=False).on(channel)
             self._calls[name] = partial(call, metadata=self._metadata)
             if method.client_streaming:
                 self._uploads[name] = method.on(self._channel)

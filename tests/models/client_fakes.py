@@ -236,6 +236,9 @@ class FakeQuery:
             warnings=self.model.warnings,
         )
 
+    def subscribe(self, request: object, timeout_s: float | None = None) -> None:
+        raise AlderError(Reason.UNSUPPORTED, "subscriptions are tested with a real server")
+
     async def describe_statement(self, request: object, timeout_s: float | None = None) -> None:
         raise AlderError(Reason.UNSUPPORTED, "the Python client does not describe statements")
 

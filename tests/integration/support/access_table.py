@@ -53,7 +53,7 @@ _RPCS = {
     },
     "Proof": {"Digest Probe CheckStored": RECORDS},
     "Query": {
-        "Execute DescribeStatement": QUERY,
+        "Execute Subscribe DescribeStatement": QUERY,
         "DescribeCollection": ANY_RIGHT,
         "Status ListQueries CancelQuery": ANY_USER,
         "ListQuarantine RedriveQuarantine": RECORDS,
