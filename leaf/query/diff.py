@@ -41,7 +41,7 @@ class Changes:
         """The changes of a shard."""
         deleted, deleted_by = [np.empty(0, dtype=np.int64)], [np.empty(0, dtype=np.int64)]
         for block in view.tombstones.blocks:
-            struck = before(block.deleted_by, except_at.ends)
+            struck = before(block.deleted_by, except_at.ends) & ~before(block.deleted_by, at.ends)
             deleted.append(block.deleted[struck])
             deleted_by.append(block.deleted_by[struck])
         dead, by = np.concatenate(deleted), np.concatenate(deleted_by)
@@ -53,7 +53,7 @@ class Changes:
 
     def selected(self, part: MemtableChunk | Segment) -> SelectedRows:
         """The rows of a part of a shard that changed. Raises AlderError(CORRUPT)."""
-        found = [np.empty(0, dtype=np.int64)]
+        found = []
         last = part.last_row_ids
         if not before(last, self.except_at.ends).all():
             found.append(np.flatnonzero(~before(part.row_ids(), self.except_at.ends)))
@@ -62,9 +62,9 @@ class Changes:
         oldest_us = self.except_at.oldest_us
         if oldest_us is not None and part.time_low_us < oldest_us:
             found.append(np.flatnonzero(part.times() < oldest_us))
+        if not any(map(len, found)):
+            return SelectedRows(part, np.empty(0, dtype=np.int64))
         rows = np.unique(np.concatenate(found))
-        if not len(rows):
-            return SelectedRows(part, rows)
         mask = alive(row_ids_of(SelectedRows(part, rows)), self.at)
         if self.at.oldest_us is not None:
             mask &= part.times()[rows] >= self.at.oldest_us

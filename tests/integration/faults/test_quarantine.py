@@ -76,6 +76,28 @@ def test_redriven_records_give_the_same_rows_as_if_they_had_never_been_rejected(
         deployment.stop()
 
 
+def test_a_subscriber_gets_redriven_rows_although_their_offsets_are_behind_it(tmp_path):
+    deployment, sql = limited(tmp_path, SMALL), "SELECT n FROM plain"
+    deployment.start()
+    try:
+        with deployment.connect() as connection:
+            connection.create_collection("plain", log_partitions=1)
+            token = connection.append("plain", [document(0), document(1)])
+            connection.execute(sql, min_positions=token).fetchall()
+            (tmp_path / "serve.toml").write_text((tmp_path / "leaf.toml").read_text())
+            deployment.restart("serve")
+            with connection.subscribe(sql) as subscription:
+                before = next(subscription)
+                list(connection.redrive("plain"))
+                live = next(one for one in subscription if one.snapshot)
+            deployment.restart("serve")
+            resumed = next(connection.subscribe(sql, position=before.position))
+            assert (before.added, resumed.snapshot) == ([(1,)], True)
+            assert sorted(live.added) == sorted(resumed.added) == [(0,), (1,)]
+    finally:
+        deployment.stop()
+
+
 def test_dropped_records_stay_dropped(tmp_path: Path) -> None:
     deployment = standalone(tmp_path, {})
     deployment.start()
