@@ -1,17 +1,24 @@
 """Finds the records that caused a transition, with DIFF."""
 
+import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable
+import time
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
 from typing import Final
 
 import numpy as np
+import pyarrow as pa
 
 from aggregator.alerts.notifications import DETAILS_MAX, Causes
 from aggregator.alerts.query import rows_of
 from aggregator.alerts.transitions import ROWS_MAX, Transition
 from aggregator.execution.queries import Queries
+from aggregator.planning.diff_plan import reads_one_table
+from aggregator.subscriptions.feed import TEMPORARY
 from aggregator.subscriptions.position import OPAQUE, Position
 from alder.catalog.positions import vectors_text
+from alder.common_errors import over_limit
 from alder.contract.arrow_ipc import from_bytes
 from alder.errors import AlderError
 from alder.sql.postgres_dialect import without_prefix
@@ -19,9 +26,10 @@ from alder.v1.alert_pb2 import AlertDefinition
 from alder.v1.query_pb2 import ExecuteRequest, ExecuteResponse
 
 logger = logging.getLogger(__name__)
-Execute = Callable[[ExecuteRequest, float], AsyncIterator[ExecuteResponse]]
+Execute = Callable[[ExecuteRequest, float], AsyncGenerator[ExecuteResponse, None]]
 OFFSETS_MAX: Final = 20
 _TIMEOUT_S: Final = 10.0
+_RETRY_S: Final = 1.0
 _BYTES_MAX: Final = 64 << 20
 
 
@@ -39,15 +47,15 @@ async def causes_of(
     earlier, later = map(Position.from_text, positions)
     if earlier.origin not in ("", later.origin):
         return None  # A collection or view was replaced.
+    if earlier.cut == later.cut:
+        return {}
+    parsed = await queries.statement(definition.sql)
+    if not reads_one_table(parsed.statement.node) or await queries.views(parsed.tables):
+        return None  # DIFF would run the query twice, and list no records.
     between = f"POSITION '{vectors_text(earlier.cut)}' AND '{vectors_text(later.cut)}'"
-    sql = f"DIFF ({definition.sql}\n) BETWEEN {between}"
-    request, data = ExecuteRequest(sql=sql, time_zone=definition.time_zone), bytearray()
+    sql = f"DIFF ({definition.sql}\n) BETWEEN {between} OFFSETS {OFFSETS_MAX}"
     try:
-        async for response in execute(request, _TIMEOUT_S):
-            data += response.arrow
-            if len(data) > _BYTES_MAX:
-                return None
-        table = from_bytes(bytes(data))
+        table = await _result(execute, ExecuteRequest(sql=sql, time_zone=definition.time_zone))
         offsets = table.column(table.num_columns - 1)
         if offsets.null_count or table.num_rows > 2 * ROWS_MAX:
             return None
@@ -59,6 +67,24 @@ async def causes_of(
     for changes in change.fired, change.resolved:
         for key in changes.rows.keys[:DETAILS_MAX]:
             lists = [offsets[at].values for at in np.flatnonzero(keys == key)[:OFFSETS_MAX]]
-            records = (one for own in lists for one in own[-OFFSETS_MAX:].to_pylist())
+            records = (one for own in lists for one in own.to_pylist())
             found[int(key)] = list(dict.fromkeys(records))[:OFFSETS_MAX]
     return found
+
+
+async def _result(execute: Execute, request: ExecuteRequest) -> pa.Table:
+    """Runs a statement like a client, and retries it during a short outage. Raises AlderError."""
+    deadline_s = time.monotonic() + _TIMEOUT_S
+    while True:
+        data = bytearray()
+        try:
+            async with aclosing(execute(request, deadline_s - time.monotonic())) as responses:
+                async for response in responses:
+                    data += response.arrow
+                    if len(data) > _BYTES_MAX:
+                        raise over_limit("the difference is too large")
+            return from_bytes(bytes(data))
+        except AlderError as error:
+            if error.reason not in TEMPORARY or time.monotonic() + _RETRY_S > deadline_s:
+                raise
+        await asyncio.sleep(_RETRY_S)

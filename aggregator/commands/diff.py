@@ -7,6 +7,7 @@ builds the queries, and this module compares their results in DuckDB.
 """
 
 import dataclasses
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, Final
@@ -27,7 +28,7 @@ from alder.contract.switches import copy_switches
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 
-_FORM: Final = "DIFF (SELECT ...) BETWEEN POSITION 'log/0:12' AND 'log/0:34'"
+_FORM: Final = "DIFF (SELECT ...) BETWEEN POSITION 'log/0:12' AND 'log/0:34' [OFFSETS 20]"
 _CHANGE: Final = "CASE WHEN sum(sign) > 0 THEN 'added' ELSE 'removed' END"
 _BOTH: Final = (
     "(SELECT *, 1 AS sign FROM later UNION ALL SELECT *, -1 AS sign FROM earlier) AS signed"
@@ -49,6 +50,7 @@ class Diff:
     sql: str
     earlier: str
     later: str
+    offsets_max: int | None = None
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns the changed rows: the query's columns, then ``_change`` and ``_offsets``."""
@@ -67,17 +69,18 @@ class Diff:
             return await runner.answer(
                 _rows(later.num_columns, _UNKNOWN), later.num_columns, later, earlier
             )
+        offsets = _OFFSETS + ("" if self.offsets_max is None else f"[1:{self.offsets_max}]")
         gained = await runner.rows(found.changed(self.later, self.earlier))
         lost = await runner.rows(found.changed(self.earlier, self.later))
         if found.keys is None:
             count = gained.num_columns - 1
-            return await runner.answer(_rows(count, _OFFSETS), count, gained, lost)
+            return await runner.answer(_rows(count, offsets), count, gained, lost)
         keys = gained.num_columns - 1
         causes = pa.concat_tables([gained, lost], promote_options="permissive")
         changed = found.of_groups(causes.select(range(keys)))
         later, earlier = await self._at_both(changed, runner)
         count = later.num_columns - keys
-        sql = _groups(count, keys, found.independent)
+        sql = _groups(count, keys, found.independent, offsets)
         return await runner.answer(sql, count, later, earlier, causes)
 
     async def _at_both(
@@ -98,8 +101,13 @@ def parse(sql: str, first: Sequence[Token]) -> Diff | None:
     earlier = _positions(reader.text())
     reader.expect("AND")
     later = _positions(reader.text())
+    offsets_max = None
+    if reader.accept("OFFSETS"):
+        if reader.next is None or not re.fullmatch("[0-9]{1,9}", reader.next.text):
+            raise reader.unexpected("the number of offsets to list for each row")
+        offsets_max = int(reader.take().text)
     reader.end()
-    return Diff(blanked(sql, begin)[:end], earlier, later)
+    return Diff(blanked(sql, begin)[:end], earlier, later, offsets_max)
 
 
 def _positions(text: str) -> str:
@@ -203,7 +211,7 @@ def _rows(columns: int, offsets: str) -> str:
     return _repeated(counted, names, f"{names}, change DESC")
 
 
-def _groups(columns: int, keys: int, independent: bool) -> str:
+def _groups(columns: int, keys: int, independent: bool, offsets: str) -> str:
     """Builds the SQL that compares two results of a query with groups.
 
     For each changed group, the SQL lists the log records that changed any row of the group.
@@ -218,7 +226,7 @@ def _groups(columns: int, keys: int, independent: bool) -> str:
     counted = (
         f"SELECT one.*, coalesce(why.offsets, []) AS offsets FROM (SELECT {all_names}, "
         f"sum(sign) AS more, {_CHANGE} AS change FROM {_BOTH} GROUP BY {all_names} "
-        f"HAVING sum(sign) <> 0) AS one {join} (SELECT {', '.join([*by, ''])}{_OFFSETS} AS offsets "
+        f"HAVING sum(sign) <> 0) AS one {join} (SELECT {', '.join([*by, ''])}{offsets} AS offsets "
         f"FROM changes{grouped}) AS why ON {same}"
     )
     return _repeated(counted, names, ", ".join([*by, "change DESC", names]))
