@@ -34,6 +34,7 @@ from bench.rows import (
     parquet,
     protocol,
     rebuild,
+    rollups,
     scans,
     search,
     shippers,
@@ -90,6 +91,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "S9": scans.orders_on_leaves,
     "S7": lists.load,
     "S6": lists.statements,
+    "S10": rollups.dashboard,
 }
 """The rows in run order. Rows that modify the shared collections follow those that only read."""
 

@@ -8,6 +8,7 @@ from typing import ClassVar, Final
 
 from aggregator import status
 from aggregator.commands import explain_report
+from aggregator.commands.explain_rollups import with_rollups
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import TOKENS_MAX, blanked
 from aggregator.commands.saved_queries import parse_execute
@@ -38,6 +39,7 @@ class Explain:
             prepared = await server.queries.prepare(run)
             _check_nothing_hidden(run)
             steps = operators(run, prepared, server.queries.scatter)
+            steps = await with_rollups(steps, run, prepared, server)
             lines = await server.queries.with_parser(
                 partial(explain_report.planned, prepared, steps)
             )

@@ -13,6 +13,7 @@ from typing import Final
 import duckdb
 
 from aggregator.binding import text_functions
+from aggregator.commands.explain_rollups import rollups_used
 from aggregator.execution.model import Answered, Prepared, Run
 from aggregator.functions.allowed import MATCH
 from aggregator.gather.answers import Gathered, LeafAnswer
@@ -122,6 +123,8 @@ def analyzed(run: Run, answered: Answered, ends: Ends, parser: Parser) -> list[s
         _add_cut(branch, prepared.at.positions[read.collection], answer, ends.get(key, {}))
         for line in answer.notes:
             branch.add(line)
+        for line in rollups_used(answer.scans, run):
+            branch.add(f"rollup: {line}")
         if answer.input_bytes:
             branch.add(f"sent to the leaves: {_count(answer.input_bytes, 'byte')}")
         _add_missing(branch, collection, prepared.at.missing.get(key, {}))

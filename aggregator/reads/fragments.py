@@ -5,9 +5,7 @@ that leaves can look up in indexes. A fragment that is simple enough also has a 
 run without DuckDB.
 """
 
-import re
 from collections.abc import Container, Sequence
-from typing import Final
 
 from aggregator.binding import geo_functions, text_functions
 from aggregator.reads import member_terms, pushdown, search_terms, string_time_terms
@@ -24,10 +22,8 @@ from alder.contract.flat_rows import UNNEST
 from alder.contract.plan_classes import PlanClass
 from alder.sql.inner_strings import key_for
 from alder.sql.spellings import ANY, Spellings
+from alder.sql.zone_names import MAKES_ZONED_VALUES
 from alder.v1 import leaf_pb2
-
-_MAKES_ZONED_VALUES: Final = re.compile("time|from_json|json_transform", re.IGNORECASE)
-"""Occurs in the name of every type with a time zone, and of every function that can create one."""
 
 
 def rows(
@@ -125,7 +121,7 @@ def fragment(
 def may_depend_on_zone(made: leaf_pb2.Fragment) -> bool:
     """False if a fragment has the same result in all time zones, which then share its partials."""
     texts = made.sql, made.aggregation.top.sql
-    return bool(made.inputs) or any(map(_MAKES_ZONED_VALUES.search, texts))
+    return bool(made.inputs) or any(map(MAKES_ZONED_VALUES.search, texts))
 
 
 def describe_conditions(

@@ -45,7 +45,8 @@ class FragmentMode:
     ``memoise``: partials are cached and reused. ``excluded_indexes`` are the kinds of index that
     are not used. ``hands_over``: the result may also be the rows that the fragment reads; the
     caller then runs the fragment over them. ``defers_builds``: someone waits for the result, so
-    the kernels leave costly inputs to a build in the background.
+    the kernels leave costly inputs to a build in the background. ``explains``: the leaf only
+    reports which rollup it would use.
     """
 
     memoise: bool = True
@@ -54,6 +55,7 @@ class FragmentMode:
     excluded_indexes: frozenset[str] = frozenset()
     hands_over: bool = False
     defers_builds: bool = False
+    explains: bool = False
 
     @classmethod
     def of(
@@ -142,7 +144,8 @@ def _for_aggregation(
     counts = calls and all(c.function == "count_star" and not c.HasField("filter") for c in calls)
     if mode.point_lookup and counts and fragment.terms and not fragment.aggregation.keys:
         yield Step(Operator.LOOKUP, "an index may have the count", LOOKUP_ROWS_MAX)
-    if mode.memoise and fragment.partial_aggregate and statistics.has_stored_partials:
-        yield Step(Operator.STORED_PARTIALS, "an accelerated view has this aggregation")
+    aggregates = fragment.partial_aggregate or fragment.HasField("aggregation")
+    if mode.memoise and aggregates and statistics.has_stored_partials and not fragment.key_filters:
+        yield Step(Operator.STORED_PARTIALS, "the groups may follow from an accelerated view")
     if mode.kernels and fragment.HasField("aggregation") and not fragment.key_filters:
         yield Step(Operator.KERNELS, "the aggregates are counts, sums, averages or extremes")

@@ -1,10 +1,14 @@
-"""The names of time zones that the setting ``TimeZone`` accepts."""
+"""The names of time zones that the setting ``TimeZone`` accepts, and the SQL that it affects."""
 
 import re
 from functools import cache
+from typing import Final
 
 from alder.common_errors import invalid
 from alder.runtime import duckdb_engine
+
+MAKES_ZONED_VALUES: Final = re.compile("time|from_json|json_transform", re.IGNORECASE)
+"""Occurs in the name of every type with a time zone, and of every function that can create one."""
 
 
 def checked_zone(name: str) -> str:

@@ -110,7 +110,7 @@ class ApplyResponse(_message.Message):
     def __init__(self, shards: _Optional[_Iterable[_Union[ShardApplied, _Mapping]]] = ...) -> None: ...
 
 class PositionsRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "shards", "min_positions", "wait_ms", "known_schema_version", "omit_schema", "spellings_of")
+    __slots__ = ("collection", "collection_id", "shards", "min_positions", "wait_ms", "known_schema_version", "omit_schema", "spellings_of", "beyond")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +119,7 @@ class PositionsRequest(_message.Message):
     KNOWN_SCHEMA_VERSION_FIELD_NUMBER: _ClassVar[int]
     OMIT_SCHEMA_FIELD_NUMBER: _ClassVar[int]
     SPELLINGS_OF_FIELD_NUMBER: _ClassVar[int]
+    BEYOND_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     shards: _containers.RepeatedScalarFieldContainer[int]
@@ -127,23 +128,28 @@ class PositionsRequest(_message.Message):
     known_schema_version: int
     omit_schema: bool
     spellings_of: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., min_positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., wait_ms: _Optional[int] = ..., known_schema_version: _Optional[int] = ..., omit_schema: _Optional[bool] = ..., spellings_of: _Optional[_Iterable[str]] = ...) -> None: ...
+    beyond: _common_pb2.PositionVector
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., min_positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., wait_ms: _Optional[int] = ..., known_schema_version: _Optional[int] = ..., omit_schema: _Optional[bool] = ..., spellings_of: _Optional[_Iterable[str]] = ..., beyond: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class ShardPositions(_message.Message):
-    __slots__ = ("shard", "positions", "rows_stored", "leader_epochs", "opening", "incomplete")
+    __slots__ = ("shard", "positions", "rows_stored", "leader_epochs", "opening", "incomplete", "rewrites", "only_appended")
     SHARD_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     ROWS_STORED_FIELD_NUMBER: _ClassVar[int]
     LEADER_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     OPENING_FIELD_NUMBER: _ClassVar[int]
     INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
+    REWRITES_FIELD_NUMBER: _ClassVar[int]
+    ONLY_APPENDED_FIELD_NUMBER: _ClassVar[int]
     shard: int
     positions: _common_pb2.PositionVector
     rows_stored: int
     leader_epochs: _containers.RepeatedCompositeFieldContainer[LeaderEpoch]
     opening: int
     incomplete: str
-    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_stored: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[_Union[LeaderEpoch, _Mapping]]] = ..., opening: _Optional[int] = ..., incomplete: _Optional[str] = ...) -> None: ...
+    rewrites: int
+    only_appended: bool
+    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_stored: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[_Union[LeaderEpoch, _Mapping]]] = ..., opening: _Optional[int] = ..., incomplete: _Optional[str] = ..., rewrites: _Optional[int] = ..., only_appended: _Optional[bool] = ...) -> None: ...
 
 class LeaderEpoch(_message.Message):
     __slots__ = ("source", "partition", "leader_epoch")
@@ -416,7 +422,7 @@ class Fragment(_message.Message):
     def __init__(self, sql: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[ColumnBinding, _Mapping]]] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ..., partial_aggregate: _Optional[bool] = ..., aggregation: _Optional[_Union[Aggregation, _Mapping]] = ..., selection: _Optional[_Union[Selection, _Mapping]] = ..., terms_exact: _Optional[bool] = ..., inputs: _Optional[_Iterable[_Union[InputTable, _Mapping]]] = ..., key_filters: _Optional[_Iterable[_Union[KeyFilter, _Mapping]]] = ..., conditions: _Optional[_Iterable[_Union[RowCondition, _Mapping]]] = ..., conditions_complete: _Optional[bool] = ..., estimate: _Optional[_Union[Estimate, _Mapping]] = ..., time_zone: _Optional[str] = ...) -> None: ...
 
 class FragmentRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored")
+    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explained")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -436,6 +442,7 @@ class FragmentRequest(_message.Message):
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     ALL_STORED_FIELD_NUMBER: _ClassVar[int]
+    EXPLAINED_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     epoch: int
@@ -455,10 +462,11 @@ class FragmentRequest(_message.Message):
     traceparent: str
     user: str
     all_stored: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ...) -> None: ...
+    explained: Fragment
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explained: _Optional[_Union[Fragment, _Mapping]] = ...) -> None: ...
 
 class ShardScan(_message.Message):
-    __slots__ = ("shard", "positions", "rows_total", "rows_scanned", "segments_total", "segments_pruned", "access_paths", "rows_candidate", "partials_hits", "partials_misses", "engine", "pages_read", "pages_cached", "partials_stored", "operators")
+    __slots__ = ("shard", "positions", "rows_total", "rows_scanned", "segments_total", "segments_pruned", "access_paths", "rows_candidate", "partials_hits", "partials_misses", "engine", "pages_read", "pages_cached", "partials_stored", "operators", "rollup", "rollup_segments")
     SHARD_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     ROWS_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -474,6 +482,8 @@ class ShardScan(_message.Message):
     PAGES_CACHED_FIELD_NUMBER: _ClassVar[int]
     PARTIALS_STORED_FIELD_NUMBER: _ClassVar[int]
     OPERATORS_FIELD_NUMBER: _ClassVar[int]
+    ROLLUP_FIELD_NUMBER: _ClassVar[int]
+    ROLLUP_SEGMENTS_FIELD_NUMBER: _ClassVar[int]
     shard: int
     positions: _common_pb2.PositionVector
     rows_total: int
@@ -489,7 +499,9 @@ class ShardScan(_message.Message):
     pages_cached: int
     partials_stored: int
     operators: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ..., operators: _Optional[_Iterable[str]] = ...) -> None: ...
+    rollup: str
+    rollup_segments: int
+    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ..., operators: _Optional[_Iterable[str]] = ..., rollup: _Optional[str] = ..., rollup_segments: _Optional[int] = ...) -> None: ...
 
 class FragmentTrailer(_message.Message):
     __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "knows_spellings", "time_zone", "knows_members")

@@ -109,6 +109,9 @@ class FragmentCalls:
         if timeout_s is not None:
             wait_s = min(wait_s, timeout_s)
         readiness = self.readiness
+        if request.HasField("beyond"):
+            beyond = PositionVector.from_proto(request.beyond)
+            await readiness.wait_for(lambda: readiness.have_passed(keys, beyond), wait_s)
         await readiness.wait_for(
             lambda: readiness.have_reached(keys, wanted) or readiness.is_any_stuck(keys), wait_s
         )
@@ -263,6 +266,8 @@ class FragmentCalls:
             other = parts[1]
             joined = JoinedCollection(request.joined, others[0], other.cut, other.collection.keyed)
         mode = FragmentMode.of(request, unfinished)
+        if request.HasField("explained"):
+            fragment, mode = request.explained, replace(mode, explains=True)
 
         def answer(cancellation: Cancellation) -> tuple[T, FragmentResult]:
             requested = RequestedGroups.from_proto(request.groups)

@@ -122,4 +122,5 @@ def _key(request: leaf_pb2.FragmentRequest) -> bytes:
 
 def _is_from_partials(scan: leaf_pb2.ShardScan) -> bool:
     has_read = scan.rows_scanned or scan.pages_read or scan.partials_misses
-    return scan.engine == leaf_pb2.FRAGMENT_ENGINE_KERNELS and not has_read
+    engines = leaf_pb2.FRAGMENT_ENGINE_KERNELS, leaf_pb2.FRAGMENT_ENGINE_STORED
+    return scan.engine in engines and not (has_read or scan.partials_stored)

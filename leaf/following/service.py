@@ -8,7 +8,6 @@ cause and repair the shard.
 
 import asyncio
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, cast
 
@@ -24,13 +23,11 @@ from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import describe_caches
 from leaf.calls.samples import cache_samples
-from leaf.engine.duckdb_pool import Cancellation
 from leaf.following.followed_shards import FollowedShards
 from leaf.following.linked_segments import LinkedSegments
 from leaf.following.subscriber import Subscriber
 from leaf.node.open_shards import Follower
 from leaf.node.purger import release_snapshots_forever
-from leaf.node.view_partials import load_into_memory
 from leaf.node.warmup import warm_up
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
@@ -56,8 +53,6 @@ class FollowingLeaves:
         self.shards = FollowedShards(LinkedSegments(name, self._pages, memory))
         self._tools = fragment_tools(settings, spill)
         self._workers = Workers(settings.query_threads, "leaf-query")
-        self._loading = ThreadPoolExecutor(1, "leaf-accelerate")
-        self._closing = Cancellation()
         self._readiness = Readiness(name, self.shards, follower, settings)
         self.subscriber = Subscriber(
             address, self.shards, self._readiness.changed, settings.retry_s
@@ -82,13 +77,11 @@ class FollowingLeaves:
     async def close(self) -> None:
         """Waits for running work to finish, and closes the DuckDB connections."""
         self._readiness.close()
-        self._closing.cancel()
         self._following.cancel()
         self._releasing.cancel()
         await asyncio.wait([self._following, self._releasing])
         await self.calls.close()
-        for threads in (self._workers.threads, self._loading):
-            await asyncio.to_thread(threads.shutdown)
+        await asyncio.to_thread(self._workers.threads.shutdown)
         self._tools.close()
 
     def leaf(self, writer_leaf: LeafClient) -> LeafClient:
@@ -101,14 +94,6 @@ class FollowingLeaves:
     def has(self, collection_id: int, numbers: Sequence[int]) -> bool:
         """True if this process has all of the given shards."""
         return all(self.shards.get((collection_id, number)) for number in numbers)
-
-    def load_stored_partials(self, collection_id: int, numbers: Sequence[int]) -> None:
-        """Loads stored partials into memory in the background, after a query has used them."""
-        for number in numbers:
-            shard = self.shards.get((collection_id, number))
-            if shard and shard.partial_store and (cold := shard.partial_store.take_cold()):
-                arguments = cold, shard.view, shard.store.keyed, self._tools, self._closing
-                self._loading.submit(load_into_memory, *arguments)
 
     def caches(self) -> list[leaf_pb2.CacheDescription]:
         """Describes the usage of this process's caches."""
@@ -152,13 +137,10 @@ class _FollowingLeaf:
         own = request.collection_id, request.shards
         if request.shards and here.has(*own) and here.has(joined.collection_id, joined.shards):
             try:
-                answer = await here.calls.answer(request, take, timeout_s, unfinished)
+                return await here.calls.answer(request, take, timeout_s, unfinished)
             except AlderError as error:
                 if error.reason is not Reason.CORRUPT:
                     raise
-            else:
-                here.load_stored_partials(*own)
-                return answer
         return await self._writer_leaf.answer(request, take, timeout_s)
 
     async def describe(

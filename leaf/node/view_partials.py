@@ -2,20 +2,23 @@
 
 The partials are stored on disk, so that a query of the view need not read the segments. A single
 thread builds them, which leaves CPU time for queries and merges. The partials of views that are no
-longer accelerated are removed. After a query has read partials from disk, they are cached in memory
-for the next query.
+longer accelerated are removed.
+
+A partial is outdated once rows of its segment are deleted or replaced. Queries correct for that, so
+outdated partials are rebuilt at a limited pace, beginning with the most changed.
 """
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Final
 
 from alder.catalog.model import Snapshot
-from alder.contract.physical_plan import FragmentMode
 from alder.errors import AlderError, Reason
 from alder.runtime.lanes import watched
 from alder.runtime.lru import CacheUsage
@@ -23,16 +26,22 @@ from alder.runtime.watchdog import WATCHDOG, Owner
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import Follower, ShardKey, Shards
-from leaf.query.engine_scan import segment_partial
-from leaf.query.executor import run_fragment
+from leaf.query.engine_scan import check_overflow, run_over_rows
 from leaf.query.model import FragmentTools
-from leaf.query.shard_read import horizon_of
+from leaf.query.scan import ScanPart
+from leaf.query.shard_filter import Filtering
+from leaf.query.shard_read import ShardAtCut
+from leaf.rollups.matching import RollupMatcher
+from leaf.rollups.syntax import Syntax
+from leaf.scan.row_values import ValueReader
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
-from leaf.snapshot.selection import select_alive
-from leaf.snapshot.view import ShardView
+from leaf.snapshot.partial_store import PartialStore
+from leaf.snapshot.selection import SelectedRows
 
 logger = logging.getLogger(__name__)
+REBUILD_S_MAX: Final = 1.0
+"""After this time, a pass over a shard leaves further outdated partials to the next pass."""
 
 
 @dataclass(eq=False, repr=False)
@@ -95,48 +104,48 @@ class ViewPartialsBuilder:
                         self.suspect(key)
 
     def _build_missing(self, shard: Shard, snapshot: Snapshot) -> None:
-        """Removes obsolete partials, and builds missing ones up to the disk limit."""
+        """Removes obsolete partials, and builds missing and outdated ones up to the disk limit."""
         view, stored = shard.view, shard.partial_store
-        load_into_memory(stored.take_cold(), view, shard.keyed, self.tools, self._cancellation)
         stored.forget(lambda _, one: not _is_accelerated(one, snapshot))
         stored.forget_segments(segment.number for segment in view.segments)
-        at = horizon_of(view, None)
-        for segment in view.segments:
-            selected = select_alive(segment, at)
-            for name, one in stored.kept.items():
-                if stored.has(name, selected):
-                    continue
-                try:
-                    table = segment_partial(
-                        view, selected, one.fragment, shard.keyed, self.tools, self._cancellation
-                    )
-                except AlderError as error:
-                    if error.reason is not Reason.SCHEMA_CHANGED:
-                        raise
-                    logger.info("the view %s must be planned again: %s", one.view, error)
-                    continue
-                if not stored.put(name, selected, table, self._free_bytes()):
-                    return
+        reader = ValueReader(self.tools.engine, view.schema.fields, shard.keyed, self._cancellation)
+        newest = ShardAtCut(0, view, None, None, Filtering((), reader))
+        syntax, kept = Syntax(self.tools.engine, self._cancellation), stored.kept
+        rebuilding_s = 0.0
+        for name, selected, is_missing in _needed(newest, stored, list(kept)):
+            if rebuilding_s >= REBUILD_S_MAX and not is_missing:
+                continue
+            begun_s, one = time.monotonic(), kept[name]
+            try:
+                check_overflow({0: view}, one.fragment)
+                fragment = RollupMatcher(name, one.fragment, syntax, self.tools.rollups).computing()
+                table = run_over_rows(fragment, [ScanPart(newest, selected)], reader, self.tools)
+            except AlderError as error:
+                if error.reason is not Reason.SCHEMA_CHANGED:
+                    raise
+                logger.info("the view %s must be planned again: %s", one.view, error)
+                continue
+            if not stored.put(name, selected, table, self._free_bytes()):
+                return
+            rebuilding_s += 0 if is_missing else time.monotonic() - begun_s
 
     def _free_bytes(self) -> int:
         usage = self.usage()
         return usage.size_bytes_max - usage.size_bytes
 
 
-def load_into_memory(
-    cold: Iterable[leaf_pb2.KeptFragment],
-    view: ShardView,
-    keyed: bool,
-    tools: FragmentTools,
-    cancellation: Cancellation,
-) -> None:
-    """Loads the stored partials of the given fragments into the in-memory cache.
-
-    It does so by running each fragment once and discarding the result.
-    """
-    mode = FragmentMode(point_lookup=False)
-    for one in cold:
-        run_fragment({0: view}, one.fragment, None, keyed, tools, cancellation, mode)
+def _needed(
+    shard: ShardAtCut, stored: PartialStore, names: list[bytes]
+) -> list[tuple[bytes, SelectedRows, bool]]:
+    """The partials to build, each with whether it is missing, by descending rows to gain."""
+    found = []
+    for segment, task in zip(shard.view.segments, shard.tasks, strict=False):
+        for name in names:
+            known = stored.find(name, segment)
+            rows = segment.rows if known is None else sum(map(len, known.changes(task.selected)))
+            if rows:
+                found.append((rows, (name, task.selected, known is None)))
+    return [build for _, build in sorted(found, key=lambda one: -one[0])]
 
 
 def _is_accelerated(kept: leaf_pb2.KeptFragment, snapshot: Snapshot) -> bool:

@@ -9,7 +9,7 @@ fails and is planned again. Such values are never left out of a result (I5).
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import reduce
 
 import pyarrow as pa
@@ -35,7 +35,6 @@ from leaf.scan.row_filter import RowFilter
 from leaf.scan.row_values import ValueReader
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import rows_key
-from leaf.snapshot.selection import SelectedRows
 from leaf.snapshot.view import ShardView
 
 
@@ -204,26 +203,16 @@ def joined_rows(
     return EngineInput(joined.message.name, scan, plan.select_list), shards
 
 
-def segment_partial(
-    view: ShardView,
-    selected: SelectedRows,
+def run_over_rows(
     fragment: leaf_pb2.Fragment,
-    keyed: bool,
+    parts: Sequence[ScanPart],
+    reader: ValueReader,
     tools: FragmentTools,
-    cancellation: Cancellation,
 ) -> pa.Table:
-    """The partial of a fragment over rows of a segment, by DuckDB.
-
-    Raises what :func:`engine_result` raises.
-    """
-    check_overflow({0: view}, fragment)
-    reader = ValueReader(tools.engine, view.schema.fields, keyed, cancellation)
-    context = EngineScan(
-        fragment, [], reader.projection(fragment.columns), None, tools, cancellation
-    )
-    alone = replace(view, segments=(), tail=())
-    shard = ShardAtCut(0, alone, None, None, Filtering((), reader))
-    return context.run(context.scan([ScanPart(shard, selected)]))
+    """Runs a fragment in DuckDB over the given rows. Raises what :func:`engine_result` raises."""
+    plan = reader.projection(fragment.columns)
+    context = EngineScan(fragment, [], plan, None, tools, reader.cancellation)
+    return context.run(context.scan(parts))
 
 
 def check_overflow(views: Mapping[int, ShardView], fragment: leaf_pb2.Fragment) -> None:

@@ -5,6 +5,7 @@ The fragment is prepared (:mod:`leaf.query.prepared`) and planned
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from types import MappingProxyType
@@ -18,7 +19,6 @@ from alder.contract.physical_plan import FragmentMode, Operator, Statistics, Ste
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.kernels.runner import KernelJob
-from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
 from leaf.query.estimate import estimated
@@ -26,14 +26,14 @@ from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import PointLookup
 from leaf.query.prepared import PreparedFragment
+from leaf.query.rollup_choice import GROUPS_FEW, noting_refusal, rollup_choices
+from leaf.query.rollup_read import RollupRead
 from leaf.query.shard_filter import Filtering
 from leaf.query.shard_read import ShardAtCut
 from leaf.query.top_n import keep_first_rows
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.read_counts import counting_reads
-from leaf.segment.reader import Segment
-from leaf.snapshot.partial_cache import rows_key
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
 
@@ -113,14 +113,18 @@ class _Run:
 
     def result(self) -> FragmentResult:
         prepared, shards = self.prepared, self.shards
-        stores = [one.stored.kept for one in shards if one.stored and one.stored.kept]
         statistics = Statistics(
             sum(shard.rows_total for shard in shards),
-            any(prepared.name in names for names in stores),
+            any(one.stored and one.stored.kept for one in shards),
             has_new_types=bool(prepared.columns.watched),
             is_joined=self.joined is not None,
         )
-        for step in physical_plan(prepared.fragment, statistics, self.mode):
+        steps = physical_plan(prepared.fragment, statistics, self.mode)
+        if self.mode.explains:
+            if any(step.operator is Operator.STORED_PARTIALS for step in steps):
+                _name_rollup(self)
+            return FragmentResult(pa.table({}))
+        for step in steps:
             self.notes.append(f"{step.operator}: {step.reason}")
             paths = [dict(shard.access_paths) for shard in shards]
             try:
@@ -162,18 +166,53 @@ def _lookup(run: _Run, step: Step) -> FragmentResult:
 
 
 def _stored_partials(run: _Run, _: Step) -> FragmentResult:
-    """Takes partials from disk, and runs the fragment over the other rows."""
-    if run.mode.kernels and run.kernel_job().has_all_partials():
+    """Reads a rollup for the segments that it serves, and runs the fragment over the other rows."""
+    kernels = run.kernel_job()
+    if run.mode.kernels and kernels.has_all_partials():
         raise Unsupported("all partials are in memory")
-    tables = _take_stored_partials(run.shards, run.prepared.name, run.tools)
-    if not tables:
-        raise Unsupported("no partial of these rows is stored")
-    fragment = _without_top_groups(run.prepared.fragment)
-    prepared = PreparedFragment(fragment, run.prepared.columns, run.tools.input_bytes_max)
-    mode = replace(run.mode, point_lookup=False, hands_over=False)
-    rest = replace(run, prepared=prepared, mode=mode, requested=NONE_REQUESTED).result().table
-    # A group may be in several of these tables.
-    return FragmentResult(pa.concat_tables([rest, *(one.cast(rest.schema) for one in tables)]))
+    table, was_cached = _from_rollup(run)
+    # With many groups, a repeated query is faster on the kernels, which keep their groups merged.
+    builds = was_cached and len(table) > GROUPS_FEW and run.prepared.fragment.aggregation.keys
+    if any(task.selected.rows_count for shard in run.shards for task in shard.tasks):
+        fragment = _without_top_groups(run.prepared.fragment)
+        prepared = PreparedFragment(fragment, run.prepared.columns, run.tools.input_bytes_max)
+        mode = replace(run.mode, point_lookup=False, hands_over=False)
+        scanned = [shard.rows_scanned for shard in run.shards]
+        for shard in run.shards:
+            shard.stored, shard.rows_scanned = None, 0
+        rest = replace(run, prepared=prepared, mode=mode, requested=NONE_REQUESTED).result().table
+        for shard, rows in zip(run.shards, scanned, strict=True):
+            shard.rows_scanned += rows
+        # A group may be in both tables.
+        table = pa.concat_tables([rest, table.cast(rest.schema)])
+    if builds and run.mode.kernels:
+        with suppress(Unsupported):
+            if kernels.is_worth_building(kernels.missing()):
+                return FragmentResult(table, build=partial(_build_inputs, kernels))
+    return FragmentResult(table)
+
+
+def _from_rollup(run: _Run) -> tuple[pa.Table, bool]:
+    """The result of the best rollup, and whether it was cached. Raises Unsupported."""
+    reasons: list[str] = []
+    context = run.shards, run.prepared, run.reader, run.tools
+    for choice in rollup_choices(*context, reasons):
+        with noting_refusal(reasons):
+            read = RollupRead(choice, *context)
+            return read.result(), read.was_cached
+    raise Unsupported("; ".join(dict.fromkeys(reasons)))
+
+
+def _name_rollup(run: _Run) -> None:
+    """Notes in the shards which view :func:`_from_rollup` would read."""
+    context = run.shards, run.prepared, run.reader, run.tools
+    for choice in rollup_choices(*context, []):
+        with noting_refusal([]):
+            RollupRead(choice, *context).check()
+            for one in choice.segments:
+                one.shard.rollup = choice.view
+                one.shard.kept.append(one.task)
+            return
 
 
 def _kernels(run: _Run, _: Step) -> FragmentResult:
@@ -235,45 +274,3 @@ def _without_top_groups(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
     if whole.HasField("aggregation"):
         whole.aggregation.ClearField("top")
     return whole
-
-
-def _take_stored_partials(
-    shards: Sequence[ShardAtCut], name: bytes, tools: FragmentTools
-) -> list[pa.Table]:
-    """Partials that are on disk. Their segments are no longer among the tasks of the shards.
-
-    They are also loaded into memory in the background.
-    """
-    tables = []
-    for shard in shards:
-        rest = []
-        for task in shard.tasks:
-            table = _stored_partial(shard.stored, name, task, tools)
-            if table is None:
-                rest.append(task)
-            else:
-                shard.kept.append(task)
-                tables.append(table)
-        shard.tasks = rest
-        if shard.kept and shard.stored is not None:
-            shard.stored.note_cold_read(name)
-        shard.stored = None
-    return tables
-
-
-def _stored_partial(
-    stored: PartialStore | None, name: bytes, task: ScanTask, tools: FragmentTools
-) -> pa.Table | None:
-    """The partial of a segment that is on disk, from memory if it was read before."""
-    selected = task.selected
-    if stored is None or not isinstance(selected.part, Segment) or not stored.has(name, selected):
-        return None
-    key = (name, *rows_key(selected.part, selected))
-    found = tools.partials.get(key)
-    task.cache_hit = isinstance(found, pa.Table)
-    if isinstance(found, pa.Table):
-        return found
-    table = stored.table(name, selected)
-    if table is not None:
-        tools.partials.put(key, table, table.nbytes, replace=False, owner=selected.part)
-    return table

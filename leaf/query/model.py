@@ -17,6 +17,7 @@ from leaf.kernels.aggregation import OmittedGroups, SealedGroups
 from leaf.kernels.runner import Kernels
 from leaf.query.prepared import PreparedFragments
 from leaf.scan.threads import ScanThreads
+from leaf.segment.page_cache import PageCache
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.view import ShardView
 
@@ -26,7 +27,7 @@ class FragmentTools:
     """The DuckDB pool, threads, caches and limits that all fragments of a leaf share.
 
     ``scan_bytes_max`` bounds the result of one fragment, ``input_bytes_max`` the tables
-    that may come with it.
+    that may come with it. ``rollups`` caches how fragments are rewritten to read rollups.
     """
 
     engine: Engine
@@ -36,6 +37,7 @@ class FragmentTools:
     input_bytes_max: int = 32 << 20
     threads: ScanThreads = field(default_factory=lambda: ScanThreads(2))
     prepared: PreparedFragments = field(default_factory=PreparedFragments)
+    rollups: PageCache = field(default_factory=lambda: PageCache(16 << 20))
 
     def limited_to(self, memory_bytes: int) -> "FragmentTools":
         """The tools for a fragment under a memory quota; 0 is no quota.

@@ -28,7 +28,7 @@ from leaf.snapshot.view import ShardView
 class ShardAtCut:
     """A shard at a cut, with one task for each of its segments and chunks of the live tail.
 
-    ``kept`` are the tasks whose partials were on disk, so that nothing of them is read.
+    ``kept`` are the tasks that the stored groups of the view ``rollup`` have served.
     Whatever reads the shard notes its work here, for :meth:`scan`.
     """
 
@@ -48,6 +48,7 @@ class ShardAtCut:
         self.terms_decide = filtering.decides
         self.filter = ShardFilter(view, filtering)
         self.kept: list[ScanTask] = []
+        self.rollup = ""
         self.changes = (
             None if except_at is None else Changes.of(view, at, horizon_of(view, except_at))
         )
@@ -110,7 +111,9 @@ class ShardAtCut:
             access_paths=list(self.access_paths),
             pages_read=self._pages_read,
             pages_cached=self._pages_cached,
-            engine=leaf_pb2.FRAGMENT_ENGINE_STORED if self.kept else self.engine,
+            engine=leaf_pb2.FRAGMENT_ENGINE_STORED if self.rollup else self.engine,
+            rollup=self.rollup,
+            rollup_segments=len(self.kept),
         )
 
 

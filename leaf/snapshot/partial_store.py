@@ -4,24 +4,28 @@ To accelerate a view, the leaf stores the view's query fragments. It also stores
 fragment for each segment. A partial can always be recomputed, so it is written after its segment is
 committed, and losing it costs only time.
 
-Each partial is stored with a digest of its segment's metadata and of the set of visible rows. A
-query uses the partial only if it computes the same digest. The digest differs if the query reads an
-earlier cut, if rows were deleted since, or if the segment's number was reused after a crash. So an
-outdated partial is ignored and never causes a wrong result.
+Each partial is stored with the set of rows that it leaves out, so that a query can tell how its own
+rows differ. It also has a digest of its segment's metadata and of the format. A partial with
+another digest is ignored and rebuilt: it is from another release, or its segment's number was
+reused after a crash.
 
 All of this is in one column family, under three key prefixes: ``f`` for the fragments, ``i`` for
-the digest and size of each partial, and ``p`` for the partial itself, as an Arrow IPC stream.
+the description of each partial, and ``p`` for the partial itself, as an Arrow IPC stream.
 """
 
 import hashlib
 import struct
 import threading
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+import duckdb
+import numpy as np
 import pyarrow as pa
 from google.protobuf.message import DecodeError
+from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
 from alder.contract.arrow_ipc import from_bytes, to_bytes
@@ -29,22 +33,50 @@ from alder.runtime.store.rocksdb import Batch, Store, prefix_end
 from alder.v1 import leaf_pb2
 from leaf.format import keyspace
 from leaf.segment.reader import Segment
-from leaf.snapshot.partial_cache import fingerprint, rows_key
-from leaf.snapshot.selection import SelectedRows
+from leaf.snapshot.partial_cache import fingerprint
+from leaf.snapshot.selection import Rows, SelectedRows
 
 _FRAGMENT: Final = b"f"
 _INDEX: Final = b"i"
 _PARTIAL: Final = b"p"
 _NAME_BYTES: Final = 16
 _SIZE: Final = struct.Struct(">Q")
+_HEADER: Final = struct.Struct(f">{_NAME_BYTES}sQ")
+_FORMAT: Final = f"2 {duckdb.__version__}".encode()
+"""Aggregate states and the hashes in sketches may change with DuckDB's version."""
+_DESCRIPTION_KEY: Final = b"description"
+_NO_ROWS: Final[Rows] = np.empty(0, np.int64)
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry:
-    """Describes a stored partial: a digest of the rows that it covers, and its size on disk."""
+class StoredPartial:
+    """Identifies a stored partial.
 
-    digest: bytes
+    The ``description`` has the digest, the number of groups and, unless the partial covers all rows
+    of its segment, a compressed bitmap of those that it covers.
+    """
+
+    name: bytes
+    segment: int
+    description: bytes
     size_bytes: int
+
+    @property
+    def groups(self) -> int:
+        """The number of rows in the partial."""
+        return int(_HEADER.unpack_from(self.description)[1])
+
+    def changes(self, selected: SelectedRows) -> tuple[Rows, Rows]:
+        """The rows that are covered but not selected, and those that are selected but not covered."""
+        bitmap = self.description[_HEADER.size :]
+        if not bitmap and selected.rows is None:
+            return _NO_ROWS, _NO_ROWS
+        wanted = _mask(selected)
+        if not bitmap:
+            return np.flatnonzero(~wanted), _NO_ROWS
+        bits = np.frombuffer(zlib.decompress(bitmap), np.uint8)
+        covered = np.unpackbits(bits, count=len(wanted)).view(np.bool_)
+        return np.flatnonzero(covered > wanted), np.flatnonzero(wanted > covered)
 
 
 class PartialStore:
@@ -60,15 +92,13 @@ class PartialStore:
         self._lock = threading.Lock()
         self.version = 0
         """Incremented when partials change in the files that query processes read."""
-        self._cold: set[bytes] = set()
         self.kept = {key[1:]: _decoded(value) for key, value in self._scan(_FRAGMENT)}
         """The stored fragments, by fingerprint."""
-        self._entries = {
-            (key[1 : 1 + _NAME_BYTES], keyspace.number_of(key[1 + _NAME_BYTES :])): _Entry(
-                value[: -_SIZE.size], _SIZE.unpack(value[-_SIZE.size :])[0]
-            )
-            for key, value in self._scan(_INDEX)
-        }
+        self._entries: dict[tuple[bytes, int], StoredPartial] = {}
+        for key, value in self._scan(_INDEX):
+            at = key[1 : 1 + _NAME_BYTES], keyspace.number_of(key[1 + _NAME_BYTES :])
+            [size_bytes] = _SIZE.unpack(value[-_SIZE.size :])
+            self._entries[at] = StoredPartial(*at, value[: -_SIZE.size], size_bytes)
 
     @property
     def size_bytes(self) -> int:
@@ -126,24 +156,19 @@ class PartialStore:
                 for key in gone:
                     del self._entries[key]
 
-    def has(self, name: bytes, selected: SelectedRows) -> bool:
-        """True if the given fragment has a stored partial that covers exactly the selected rows."""
-        segment = selected.part
-        if not isinstance(segment, Segment) or name not in self.kept:
-            return False
+    def find(self, name: bytes, segment: Segment) -> StoredPartial | None:
+        """The given fragment's stored partial for a segment, if it has a valid one."""
         entry = self._entries.get((name, segment.number))
-        return entry is not None and entry.digest == _digest(segment, selected)
+        return entry if entry and entry.description.startswith(_digest(segment)) else None
 
-    def table(self, name: bytes, selected: SelectedRows) -> pa.Table | None:
-        """Reads the given fragment's stored partial that covers exactly the selected rows.
-
-        Returns None if no such partial is stored. Raises AlderError(CORRUPT).
-        """
-        segment = selected.part
-        if not isinstance(segment, Segment) or not self.has(name, selected):
+    def table(self, stored: StoredPartial) -> pa.Table | None:
+        """Reads a partial; None if it has been removed or replaced. Raises AlderError(CORRUPT)."""
+        data = self._store.get(keyspace.PARTIALS, _key(_PARTIAL, stored.name, stored.segment))
+        if data is None:
             return None
-        data = self._store.get(keyspace.PARTIALS, _key(_PARTIAL, name, segment.number))
-        return None if data is None else from_bytes(data)
+        table = from_bytes(data)
+        is_same = table.schema.metadata == {_DESCRIPTION_KEY: _hash(stored.description)}
+        return table.replace_schema_metadata() if is_same else None
 
     def put(self, name: bytes, selected: SelectedRows, table: pa.Table, room_bytes: int) -> bool:
         """Stores the partial that the given fragment computed from the selected rows of a segment.
@@ -155,8 +180,11 @@ class PartialStore:
         segment = selected.part
         if not isinstance(segment, Segment):
             raise ValueError("only partials of sealed segments are stored")
-        data = to_bytes(table, "zstd")
-        digest = _digest(segment, selected)
+        description = _HEADER.pack(_digest(segment), len(table))
+        if selected.rows is not None:
+            description += zlib.compress(np.packbits(_mask(selected)).tobytes())
+        table = table.replace_schema_metadata({_DESCRIPTION_KEY: _hash(description)})
+        data = to_bytes(table.combine_chunks(), "zstd")
         key = name, segment.number
         with self._lock:
             known = self._entries.get(key)
@@ -166,21 +194,10 @@ class PartialStore:
                 return False
             batch = self._store.batch()
             batch.put(keyspace.PARTIALS, _key(_PARTIAL, *key), data)
-            batch.put(keyspace.PARTIALS, _key(_INDEX, *key), digest + _SIZE.pack(len(data)))
+            batch.put(keyspace.PARTIALS, _key(_INDEX, *key), description + _SIZE.pack(len(data)))
             self._write_to_files(batch)
-            self._entries[key] = _Entry(digest, len(data))
+            self._entries[key] = StoredPartial(*key, description, len(data))
         return True
-
-    def note_cold_read(self, name: bytes) -> None:
-        """Marks a fragment as cold, which means that a query read its partials from disk."""
-        with self._lock:
-            self._cold.add(name)
-
-    def take_cold(self) -> list[leaf_pb2.KeptFragment]:
-        """Returns the fragments whose partials were read from disk since the previous call."""
-        with self._lock:
-            names, self._cold = self._cold, set()
-            return [self.kept[name] for name in names if name in self.kept]
 
     def progress(self, view: str, segments: Iterable[Segment]) -> tuple[int, int]:
         """Returns how many partials of a view are stored, and how many the view needs in total.
@@ -188,8 +205,8 @@ class PartialStore:
         The view needs one partial for each pair of a fragment and a segment in ``segments``.
         """
         names = [name for name, one in self.kept.items() if one.view == view]
-        pairs = [(name, segment.number) for name in names for segment in segments]
-        return sum(pair in self._entries for pair in pairs), len(pairs)
+        found = [self.find(name, segment) for segment in segments for name in names]
+        return len(found) - found.count(None), len(found)
 
     def _write_to_files(self, batch: Batch) -> None:
         self._store.write(batch)
@@ -211,9 +228,17 @@ def _key(kind: bytes, name: bytes, number: int) -> bytes:
     return kind + name + keyspace.number_key(number)
 
 
-def _digest(segment: Segment, selected: SelectedRows) -> bytes:
-    """Hashes a segment's metadata and its selected rows, to identify the input of a partial."""
+def _mask(selected: SelectedRows) -> NDArray[np.bool_]:
+    mask = np.full(selected.part.rows, selected.rows is None)
+    if selected.rows is not None:
+        mask[selected.rows] = True
+    return mask
+
+
+def _digest(segment: Segment) -> bytes:
     described = struct.pack(">qqq", segment.rows, segment.time_low_us, segment.time_high_us)
-    alive = rows_key(segment, selected)[1]
-    data = described + segment.last_row_ids.astype(">i8").tobytes() + b"\0" + alive
+    return _hash(_FORMAT + described + segment.last_row_ids.astype(">i8").tobytes())
+
+
+def _hash(data: bytes) -> bytes:
     return hashlib.blake2b(data, digest_size=_NAME_BYTES).digest()

@@ -153,7 +153,9 @@ def test_stored_partials_serve_all_processes(both):
 
     eventually(stored, "partials on disk")
     assert engines(one) == engines(other) == {"stored"}
-    eventually(lambda: engines(other) == {"kernels"}, "partials in memory")
+    report = str(other.execute("EXPLAIN ANALYZE SELECT * FROM sums").fetchall())
+    assert "rollup: the view sums" in report
+    assert "stored partials of" not in report, "a repeated query reads nothing from disk"
 
 
 def test_metrics_count_the_work_of_all_processes(server, both):

@@ -1,0 +1,1 @@
+"""Rewrites an aggregation to read the groups of an accelerated view. Reads no stored data."""

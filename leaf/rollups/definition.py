@@ -1,0 +1,154 @@
+"""Defines the columns of a rollup: the groups that are stored for an accelerated view's fragment.
+
+A rollup has the fragment's keys and aggregate states, and some more that make it serve other
+queries: the number of rows, the sum, average and count of everything that is summed or averaged,
+and the first and last time in each time bucket.
+
+These columns are a stored format. To change them, raise ``_FORMAT`` in
+:mod:`leaf.snapshot.partial_store`, and leaves rebuild their rollups.
+"""
+
+import re
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from alder.v1 import leaf_pb2
+from leaf.engine.duckdb_pool import ROWS
+from leaf.rollups.syntax import Grouping, Node, Syntax, arguments, column_name
+from leaf.rollups.time_steps import bucketed_time
+
+COUNT: Final = "__rows"
+FIRST: Final = "__first"
+LAST: Final = "__last"
+NO_TIME: Final = "__no_time"
+INTEGER: Final = re.compile(r"U?(TINYINT|SMALLINT|INTEGER|BIGINT)")
+_EXACT: Final = re.compile(rf"{INTEGER.pattern}|DECIMAL\([\d, ]+\)")
+_TIME: Final = re.compile(r"DATE|TIMESTAMP(_NS| WITH TIME ZONE)?")
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """What an aggregate's state depends on."""
+
+    function: str
+    arguments: tuple[Node, ...] = ()
+    filter: Node | None = None
+
+    @classmethod
+    def of(cls, node: Node) -> "Call":
+        """Describes a call, ignoring DISTINCT. All quantiles of a value have the same state."""
+        function, values = node["function_name"], tuple(arguments(node))
+        is_never_null = all(one.get("literal", {}).get("kind") == "INTEGER" for one in values)
+        if function == "count" and is_never_null and not node["distinct"]:
+            return cls("count_star", (), node["filter"])
+        return cls(
+            function, values[:1] if function == "approx_quantile" else values, node["filter"]
+        )
+
+    @property
+    def is_own_state(self) -> bool:
+        """True if the state is the result itself."""
+        return self.function in {"min", "max"} and len(self.arguments) == 1
+
+    def sql(self, syntax: Syntax) -> str:
+        """The expression that computes the state."""
+        values = ", ".join(map(syntax.sql, self.arguments))
+        values += ", 0.5" if self.function == "approx_quantile" else ""
+        only = f" FILTER ({syntax.sql(self.filter)})" if self.filter else ""
+        return f"{self.function}({values}){only}{'' if self.is_own_state else ' EXPORT_STATE'}"
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """A column of aggregate states, and the SQL types of the aggregate's arguments."""
+
+    call: Call
+    types: tuple[str, ...] = ()
+
+    @property
+    def is_subtractable(self) -> bool:
+        """True if rows can be removed from the state exactly. Floats would keep rounding errors."""
+        if self.call.function in {"sum", "avg"}:
+            return bool(_EXACT.fullmatch(self.types[0]))
+        return self.call.function in {"count", "count_star"}
+
+    def restored(self, value: str) -> str:
+        """The SQL that turns a value from Arrow into a state again."""
+        if self.call.is_own_state:
+            return f"CAST({value} AS {self.types[0]})"
+        types = ", ".join("'" + one.replace("'", "''") + "'" for one in self.types)
+        rest = ", 'FLOAT'], [NULL, 0.5::FLOAT" if self.call.function == "approx_quantile" else ""
+        return f"to_aggregate_state({value}, '{self.call.function}', [{types}{rest}])"
+
+
+@dataclass(frozen=True, slots=True)
+class Rollup:
+    """The columns of a rollup. ``buckets`` are the keys that round the expression ``time``."""
+
+    view: Grouping
+    key_types: Mapping[str, str]
+    states: Mapping[str, State]
+    time: Node | None
+    buckets: tuple[str, ...]
+
+    def column_of(self, call: Call) -> str:
+        """The name of the column with the states of a call; empty if there is none."""
+        return next((name for name, one in self.states.items() if one.call == call), "")
+
+    @property
+    def time_column(self) -> leaf_pb2.ColumnBinding | None:
+        """The input column that ``time`` is, unless it is computed."""
+        return self.view.columns.get(column_name(self.time or {}))
+
+    def fragment(self, syntax: Syntax, only: Collection[str] | None = None) -> leaf_pb2.Fragment:
+        """The fragment that computes all columns from rows, or ``only`` those with these names."""
+        wanted = {*self.key_types, *self.states} if only is None else only
+        keys = [
+            f"{syntax.sql(one)} AS {name}" for name, one in self.view.keys.items() if name in wanted
+        ]
+        if self.time is not None and NO_TIME in wanted:
+            keys.append(f"({syntax.sql(self.time)}) IS NULL AS {NO_TIME}")
+        states = [
+            f"{one.call.sql(syntax)} AS {name}"
+            for name, one in self.states.items()
+            if name in wanted
+        ]
+        sql = select(keys, states, [syntax.sql(one) for one in self.view.conditions])
+        read = [one for name, one in self.view.columns.items() if name in sql or self.view.unnested]
+        return leaf_pb2.Fragment(sql=sql, columns=read)
+
+
+def select(keys: list[str], states: list[str], conditions: list[str]) -> str:
+    """Builds a GROUP BY over ``rows``."""
+    where = " AND ".join(f"({one})" for one in conditions) or "true"
+    groups = f" GROUP BY {', '.join(str(n + 1) for n in range(len(keys)))}" if keys else ""
+    return f"SELECT {', '.join([*keys, *states])} FROM {ROWS} WHERE {where}{groups}"
+
+
+def rollup_of(fragment: leaf_pb2.Fragment, syntax: Syntax) -> Rollup:
+    """Defines the rollup of a view's fragment. Raises Unsupported and AlderError."""
+    view = syntax.grouping(fragment)
+
+    def state(call: Call) -> State:
+        return State(call, tuple(syntax.type_of(one, view.columns) for one in call.arguments))
+
+    states = {COUNT: state(Call("count_star"))}
+    states |= {name: state(Call.of(node)) for name, node in view.aggregates.items()}
+    for name, one in list(states.items()):
+        if one.call.function in {"sum", "avg"} and (
+            one.is_subtractable or one.types == ("DOUBLE",)
+        ):
+            for function in ("sum", "avg", "count"):
+                added = replace(one, call=replace(one.call, function=function))
+                if added not in states.values():
+                    states[f"{name}_{function}"] = added
+    key_types = {name: syntax.type_of(node, view.columns) for name, node in view.keys.items()}
+    times = filter(None, map(bucketed_time, view.keys.values()))
+    time = next((one for one in times if _TIME.fullmatch(syntax.type_of(one, view.columns))), None)
+    if time is None:
+        return Rollup(view, key_types, states, None, ())
+    states |= {FIRST: state(Call("min", (time,))), LAST: state(Call("max", (time,)))}
+    # A bucket can be NULL although its time is not. Rows without a time must not join that group.
+    buckets = (*(name for name, one in view.keys.items() if bucketed_time(one) == time), NO_TIME)
+    return Rollup(view, key_types | {NO_TIME: "BOOLEAN"}, states, time, buckets)
