@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import Final
 
 from aggregator.binding import ctes as common_tables
-from aggregator.binding import set_operations
+from aggregator.binding import gap_filling, set_operations
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.from_clause import FromClause
 from aggregator.binding.query import Outputs, Query
@@ -63,7 +63,8 @@ def bind(
     bound = Binder(outputs, inline_ctes).query(query, None, {}, closed=True)
     outputs.remove_unused(bound.node)
     in_utc = [at for at, one in enumerate(bound.columns) if instants.is_conversion(one.value.node)]
-    return Bound(bound.node, bindings, [column.name for column in bound.columns], tuple(in_utc))
+    node = gap_filling.with_gaps_filled(bound.node, outputs) if outputs.gap_fills else bound.node
+    return Bound(node, bindings, [column.name for column in bound.columns], tuple(in_utc))
 
 
 class Binder:
@@ -142,5 +143,6 @@ class Binder:
             bound = set_operations.recursive(self.expressions, cte)
         else:
             query = self.cte_query(cte)
+            cte.log_order = query.read_log_order
             cte.read, bound = query.read, {"aliases": [], "query_node": query.node}
         return {"key": cte.table, "value": {**value, **bound}}

@@ -9,19 +9,36 @@ from aggregator.binding.lists import StoredLists
 from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement import tree
 from aggregator.statement.member_schema import MemberSchema
-from aggregator.statement.names import Field, Names, did_you_mean, nearest_of
+from aggregator.statement.names import SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
+from aggregator.statement.templates import filled
 from aggregator.values import time_zones, types
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
 from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
+from alder.catalog.model import LOG_SOURCE
 from alder.sql.inner_strings import JSON_SCALARS, inner_key
 
 _FROM_JSON: Final = frozenset(
     {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
 )
 """Stored types in which every string inside a value has known spellings."""
+
+
+def _log_order(reference: Reference, bindings: Bindings) -> list[tree.Node]:
+    """The sort keys for the order in which rows were appended.
+
+    Log time orders the partitions of Alder's log among each other. In other sources it may decrease
+    within a partition. The id has the number of a document among those made from one record.
+    """
+    log_time, source, partition, offset, row_id = (
+        tree.column(reference.alias, bindings.column(reference, Field(name, SYSTEM_TYPES[name])))
+        for name in ("_log_time", "_source", "_partition", "_offset", "_id")
+    )
+    appended = filled(f"CASE WHEN a0 = '{LOG_SOURCE}' THEN a1 END", source, log_time)
+    number = filled("try_cast(nullif(split_part(a0, '/', 4), '') AS SMALLINT)", row_id)
+    return [source, appended, partition, offset, number]
 
 
 class CollectionTable(Table):
@@ -31,7 +48,7 @@ class CollectionTable(Table):
         self, alias: str, names: Names, reference: Reference, bindings: Bindings, zoned: bool
     ) -> None:
         """``zoned``: the statement has a time zone, so timestamps are read as TIMESTAMPTZ."""
-        super().__init__(alias)
+        super().__init__(alias, log_order=cache(partial(_log_order, reference, bindings)))
         self._zoned = zoned
         self._names = names
         self._reference = reference

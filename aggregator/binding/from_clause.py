@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from aggregator.binding import pivot
@@ -83,6 +84,7 @@ class FromClause:
             cte.is_used = True
             table = {**tree.table(cte.table, self._alias(alias)), "sample": node["sample"]}
             _add(node, alias, renamed(cte.read(table["alias"]), own), scope)
+            scope.tables[-1].log_order = partial(cte.log_order, table["alias"])
             return table
         bindings = self.expressions.outputs.bindings
         reference, names = bindings.add(name), bindings.collections[name]
@@ -101,6 +103,7 @@ class FromClause:
         table = {**tree.subquery_table(query.node, self._alias(alias)), "sample": node["sample"]}
         columns = query.read(table["alias"])
         _add(node, alias, renamed(columns, own) if own else columns, scope)
+        scope.tables[-1].log_order = partial(query.read_log_order, table["alias"])
         return table
 
     def _fixed_columns(self, alias: str, known: dict[str, Type]) -> list[Column]:

@@ -5,10 +5,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
 
-from aggregator.binding import geo_functions, recursion, search, text_functions
+from aggregator.binding import funnel, gap_filling, geo_functions, recursion, search, text_functions
 from aggregator.binding.query import Outputs
 from aggregator.binding.scope import BOUND, Column, Scope
-from aggregator.functions.allowed import GEO, MATCH, SCORE, SEARCH
+from aggregator.functions.allowed import FUNNEL, GAP_FILL, GEO, MATCH, SCORE, SEARCH
 from aggregator.statement import reader_values, tree
 from aggregator.statement.access import key_of
 from aggregator.statement.security import Catalog
@@ -49,6 +49,12 @@ def called(expressions: Arguments, node: tree.Node, scope: Scope) -> Value:
         return Value(search.searched(expressions.context, node, scope), types.BOOLEAN)
     if written in GEO or written in {MATCH, SCORE}:
         return _own(expressions, written, node, scope)
+    if written == FUNNEL:
+        bind = partial(expressions.value, scope=argument_scope(node, scope))
+        return funnel.expanded(expressions.context, node, scope, bind)
+    if written == GAP_FILL:
+        bind = partial(expressions.value, scope=scope)
+        return gap_filling.bucket(expressions.outputs, node, bind)
     name = generic_calls.canonical_name(written)
     arguments = tree.arguments(node)
     if name in _LAMBDA_FUNCTIONS and len(arguments) > 1 and arguments[1]["type"] == "LAMBDA":

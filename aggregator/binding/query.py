@@ -6,7 +6,7 @@ or one member of an object. So ``u.age`` reads its stored column through any num
 Items that nothing reads are removed at the end.
 """
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from aggregator.binding.scope import Column
@@ -24,11 +24,13 @@ class Outputs:
     """The generated columns of a statement's subqueries.
 
     ``optional``: those that can be removed without changing the rows of their subquery.
+    ``gap_fills``: the type of the time and the constants of each ``time_bucket_gapfill``.
     """
 
     bindings: Bindings
     context: Context
     optional: set[str] = field(default_factory=set)
+    gap_fills: dict[str, tuple[str, dict[str, tree.Node]]] = field(default_factory=dict)
 
     def add(self, label: str, example: Value) -> str:
         """Generates the name of a column. ``label`` is the name that messages show instead."""
@@ -79,6 +81,7 @@ class Query:
     node: tree.Node
     outputs: Outputs
     columns: Sequence[Column] = ()
+    log_order: Callable[[], list[tree.Node]] = list
     _exported: dict[Hashable, tuple[str, tree.Node]] = field(default_factory=dict)
 
     def export(self, node: tree.Node, label: str, optional: bool = True) -> str:
@@ -115,6 +118,10 @@ class Query:
             return replace(column, value=moved)
 
         return [outside(column) for column in self.columns]
+
+    def read_log_order(self, alias: str) -> list[tree.Node]:
+        """The sort keys of a row's log position, as an outer query sees them."""
+        return [tree.column(alias, self.export(one, "position")) for one in self.log_order()]
 
     def converted(self, typed: bool = False) -> tree.Node:
         """A closed query as a SELECT in which stored timestamps are converted, too.

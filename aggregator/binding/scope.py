@@ -44,12 +44,14 @@ class Table:
 
     ``is_scan``: it is a subquery that only selects and filters. Released programs rely on the
     result columns over such a table being spelled as the query spells them.
+    ``log_order``: returns the sort keys of a row's log position; none if rows have no position.
     """
 
     alias: str
     listed: Sequence[Column] = ()
     unlisted: Sequence[Column] = ()
     is_scan: bool = False
+    log_order: Callable[[], list[tree.Node]] = list
 
     def columns(self) -> Sequence[Column]:
         """The columns of `*`."""
@@ -193,6 +195,7 @@ class Cte:
 
     ``depth``: the length of the chain of CTEs that are written out here, or 0 if this one is
     shared. ``read`` is set for a shared one: it returns the columns under a table alias.
+    ``log_order`` does the same for :attr:`Table.log_order`.
     """
 
     entry: tree.Node
@@ -202,4 +205,5 @@ class Cte:
     is_simple: bool = False
     table: str = ""
     read: Callable[[str], list[Column]] | None = None
+    log_order: Callable[[str], list[tree.Node]] = lambda _: []
     is_used: bool = False

@@ -2,16 +2,17 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from aggregator.binding import grouping_sets, search, text_functions
 from aggregator.binding.columns import Columns
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Query
-from aggregator.binding.scope import BOUND, Column, Scope, bound_node
+from aggregator.binding.scope import BOUND, Column, Scope, Table, bound_node
 from aggregator.binding.select_list import Item, default_name, expand, unnested
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
 from aggregator.statement import instants, tree
-from aggregator.statement.security import Catalog, is_volatile
+from aggregator.statement.security import Catalog, is_scan, is_volatile
 from aggregator.values import coercions, ordering, time_zones
 from aggregator.values.value import Value
 from alder.errors import AlderError, Reason
@@ -60,6 +61,8 @@ class Select:
         made["qualify"] = self._condition(node["qualify"], scope)
         made["modifiers"] = [self._modifier(one) for one in node["modifiers"]]
         self._write_select_list()
+        if len(scope.tables) == 1:
+            self._query.log_order = partial(_log_order, node, scope.tables[0])
         return self._query
 
     def _expand(self) -> None:
@@ -269,6 +272,12 @@ class Select:
             if is_grouped or _decides_rows(column.value.node):
                 for part in [column.value.node] if is_grouped else _row_sources(column.value):
                     query.export(part, column.name, optional=False)
+
+
+def _log_order(node: tree.Node, table: Table) -> list[tree.Node]:
+    """A SELECT passes on the log positions of its table if it neither combines nor repeats rows."""
+    own = {**node, "from_table": None, "cte_map": None, "where_clause": None}
+    return table.log_order() if is_scan(own) else []
 
 
 def _row_sources(value: Value) -> list[tree.Node]:

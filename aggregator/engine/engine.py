@@ -34,7 +34,7 @@ from alder.runtime.prepared_connection import PreparedConnection
 from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, engine_error
 from alder.sql import integer_ranges
-from alder.sql.size_bounds import TOO_LARGE
+from alder.sql.size_bounds import TOO_LARGE, TOO_MANY_BUCKETS
 
 BATCH_ROWS: Final = 1 << 16
 """The number of rows that are fetched from DuckDB at once."""
@@ -381,8 +381,9 @@ def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError
     reason = next(
         (why for kind, why in _REASONS if isinstance(error, kind)), Reason.INVALID_ARGUMENT
     )
-    if TOO_LARGE in str(error):
-        return over_limit(TOO_LARGE)
+    for limit in (TOO_LARGE, TOO_MANY_BUCKETS):
+        if limit in str(error):
+            return over_limit(limit)
     if reason is Reason.DEADLINE:
         return AlderError(reason, "the query was stopped at its deadline; use a longer timeout")
     if reason is Reason.INTERNAL:

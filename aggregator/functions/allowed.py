@@ -14,7 +14,9 @@ CURRENT_USER: Final = "current_user"
 CURRENT_CLAIM: Final = "current_claim"
 CURRENT_CLAIM_LIST: Final = "current_claim_list"
 OF_READER: Final = frozenset({CURRENT_USER, CURRENT_CLAIM, CURRENT_CLAIM_LIST})
-OWN: Final = frozenset({MATCH, SEARCH, SCORE}) | GEO | OF_READER
+FUNNEL: Final = "window_funnel"
+GAP_FILL: Final = "time_bucket_gapfill"
+OWN: Final = frozenset({MATCH, SEARCH, SCORE, FUNNEL, GAP_FILL}) | GEO | OF_READER
 """Alder's own functions, which are rewritten as plain SQL before anything runs."""
 
 VOLATILE: Final = frozenset({"random", "uuid", "gen_random_uuid", "uuidv4", "uuidv7"})

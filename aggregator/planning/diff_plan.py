@@ -16,6 +16,7 @@ from typing import Final
 
 import pyarrow as pa
 
+from aggregator.functions.allowed import GAP_FILL, SCORE
 from aggregator.statement import tables_read, tree
 from aggregator.statement.aliases import unaliased
 from aggregator.statement.names import Names
@@ -36,7 +37,7 @@ _LITERALS: Final = {
     "BOOLEAN": "BOOLEAN",
 }
 """The kind of literal for a group key of each SQL type."""
-_OF_OTHER_ROWS: Final = frozenset({"score"})
+_OF_OTHER_ROWS: Final = frozenset({SCORE, GAP_FILL})
 """Functions whose value for a row depends on other rows."""
 
 
@@ -131,7 +132,7 @@ def _reads_more(node: tree.Node) -> bool:
     if node["from_table"]["column_name_alias"]:
         return True
     return any(
-        part.get("type") == "SUBQUERY" or part.get("function_name") in _OF_OTHER_ROWS
+        part.get("type") == "SUBQUERY" or tree.function_name(part) in _OF_OTHER_ROWS
         for part in tree.walk(node)
     )
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Final
 
-from aggregator.functions.allowed import CHANGING_ROWS, OWN, VOLATILE
+from aggregator.functions.allowed import CHANGING_ROWS, FUNNEL, OWN, VOLATILE
 from aggregator.functions.engine_functions import engine_functions
 from aggregator.statement import tree
 from aggregator.statement.parameters import as_instant, timestamp_literal
@@ -59,7 +59,7 @@ class Catalog:
         scalars = frozenset(
             name for name, kind in allowed if kind in {"scalar", "macro", "window", "aggregate"}
         )
-        return cls(scalars | {"unnest", "count_star"} | OWN, aggregates)
+        return cls(scalars | {"unnest", "count_star"} | OWN, aggregates | {FUNNEL})
 
     def check(self, node: tree.Node) -> None:
         """Raises AlderError(FORBIDDEN) for a function or table that is not allowed."""

@@ -12,3 +12,7 @@ TOO_LARGE: Final = (
     f"one call makes a text or list of more than {VALUES_MAX} characters or elements; make less"
 )
 """DuckDB's error message for a larger result. Leaves and aggregators report it as LIMIT."""
+TOO_MANY_BUCKETS: Final = (
+    f"time_bucket_gapfill would make more than {VALUES_MAX} buckets; "
+    "use a larger width, or a start and an end that are closer"
+)

@@ -9,6 +9,7 @@ from alder.sql.refused_functions import is_refused
 OWN_FUNCTIONS: Final = frozenset(
     {"match", "score", "geo_distance", "geo_within_radius", "geo_within_box", "geo_within_polygon"}
     | {"search", "current_user", "current_claim", "current_claim_list"}
+    | {"window_funnel", "time_bucket_gapfill"}
 )
 
 
