@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, ParamSpec, Protocol, TypeVar
 
 from alder.auth.model import Identity, ScramVerifier
@@ -11,6 +11,7 @@ from alder.cluster.membership import CatalogFollower
 from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient, QueryService
 from alder.v1.log_pb2 import AppendRequest
+from alder_server.gateways.shared_batches import SharedBatches
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -64,6 +65,7 @@ class Backend:
     tls: Callable[[], ssl.SSLContext] | None = None
     unguarded_query: QueryService | None = None
     allowed_hosts: str = ""
+    batches: SharedBatches = field(default_factory=SharedBatches)
 
 
 def common_name(transport: asyncio.BaseTransport) -> str:

@@ -16,6 +16,7 @@ class LazyCommand:
 _CLUSTER: Final = f"{__name__}.cluster"
 CLIENT_COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "sql": LazyCommand(f"{__name__}.sql", "Run statements, or open the prompt."),
+    "tail": LazyCommand(f"{__name__}.tail", "Print new documents as they arrive."),
     "collection": LazyCommand(f"{__name__}.collection", "Create, list, show and drop collections."),
     "status": LazyCommand(f"{__name__}.status", "Show problems, collections and lag."),
     "doctor": LazyCommand(f"{__name__}.doctor", "Check disks, clocks, ports and more."),

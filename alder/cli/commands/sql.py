@@ -78,7 +78,8 @@ def sql(
 
     Several statements, separated by semicolons, run in order on one connection; SET name = value
     applies to the statements that follow. EXPLAIN, EXPLAIN ANALYZE, DIFF, DESCRIBE NAME, SHOW
-    TABLES, SHOW QUERIES, CANCEL 'ID' and CHECK INDEX NAME are also supported.
+    TABLES, SHOW QUERIES, CANCEL 'ID' and CHECK INDEX NAME are also supported. SUBSCRIBE
+    (SELECT ...) prints a result and then its changes, until Ctrl-C or --timeout.
 
     The result is a table on a terminal and CSV in a pipe, unless --format says otherwise.
     """

@@ -7,6 +7,7 @@ ISO 8601 (UTC) and bytes in base64. In JSON, NaN and infinities become null.
 """
 
 import re
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
@@ -25,6 +26,7 @@ from alder.client.conversion.json_rows import (
 )
 from alder.runtime import duckdb_engine
 
+_LINES_AT_ONCE: Final = 10_000
 _CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 """The control characters other than tab and newline."""
 
@@ -66,30 +68,37 @@ def _lines(batches: Iterable[pa.RecordBatch], expression: str) -> Iterator[pa.Ch
                 yield evaluated(engine, batch, [f"{expression} AS line"]).to_arrow_table().column(0)
 
 
-def _write_text(text: str, sink: IO[bytes]) -> None:
+def write_text(text: str, sink: IO[bytes]) -> None:
     """Escapes control characters for a terminal, which would obey them. Files get exact values."""
     if sink.isatty():
         text = _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
     sink.write(text.encode())
 
 
+def print_lines(lines: duckdb.DuckDBPyRelation) -> None:
+    """Prints a column of strings at once, also if stdout is a pipe."""
+    for batch in filter(len, lines.to_arrow_table().to_batches(_LINES_AT_ONCE)):
+        write_text("\n".join(batch.column(0).to_pylist()) + "\n", sys.stdout.buffer)
+    sys.stdout.buffer.flush()
+
+
 def _write_jsonl(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
     for lines in _lines(batches, json_object(schema, column_names(schema))):
-        _write_text("\n".join(lines.to_pylist()) + "\n", sink)
+        write_text("\n".join(lines.to_pylist()) + "\n", sink)
 
 
 def _write_json(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
     before = "[\n"
     for lines in _lines(batches, json_object(schema, column_names(schema))):
-        _write_text(before + ",\n".join(lines.to_pylist()), sink)
+        write_text(before + ",\n".join(lines.to_pylist()), sink)
         before = ",\n"
     sink.write(b"[]\n" if before == "[\n" else b"\n]\n")
 
 
 def _write_csv(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:
-    _write_text(csv_header(schema.names) + "\n", sink)
+    write_text(csv_header(schema.names) + "\n", sink)
     for lines in _lines(batches, csv_row(schema, column_names(schema))):
-        _write_text("\n".join(lines.to_pylist()) + "\n", sink)
+        write_text("\n".join(lines.to_pylist()) + "\n", sink)
 
 
 def _write_arrow(schema: pa.Schema, batches: Iterable[pa.RecordBatch], sink: IO[bytes]) -> None:

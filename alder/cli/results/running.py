@@ -13,13 +13,13 @@ import click
 
 from alder.cli.connecting import connect
 from alder.cli.errors import CommandError, one_line
-from alder.cli.results import output, tables
+from alder.cli.results import changes, output, tables
 from alder.cli.results.choices import ONE_RESULT, Choices
 from alder.cli.results.layout import Rows, counted
 from alder.cli.results.progress import Progress
 from alder.client import Connection, Cursor, ResultInfo
 from alder.client.settings import is_setting
-from alder.sql.tokens import statements, tokens
+from alder.sql.tokens import statements, tokens, verb_of
 
 _REPORTS: Final = frozenset({"CHECK", "DESC", "DESCRIBE", "EXPLAIN", "SHOW"})
 """The first keywords of statements whose output is wrapped instead of truncated in a table."""
@@ -50,6 +50,9 @@ def run_script(server: str | None, text: str, choices: Choices) -> None:
 
 def run_statement(connection: Connection, sql: str, choices: Choices) -> Result | None:
     """Runs one statement and returns its result, if any. Ctrl-C cancels the running query."""
+    if verb_of(sql) == "SUBSCRIBE":
+        changes.follow(connection, sql, choices)
+        return None
     progress, to = Progress(connection), choices.destination
     with progress.shown(), Cursor(progress) as cursor:
         cursor.execute(

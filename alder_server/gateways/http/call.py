@@ -28,6 +28,7 @@ _CODECS: Final = {"gzip": "gzip", "x-gzip": "gzip", "deflate": "gzip", "zstd": "
 _PIECES_MAX: Final = 8
 _KINDS: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
+    "boolean": (bool,),
     "integer": (int,),
     "number": (int, float),
     "array or object": (list, dict),
@@ -134,16 +135,19 @@ class Call:
         """Sends a complete response."""
         await response(self.request.scope, self.request.receive, self.send)
 
-    async def stream(self, pieces: AsyncIterator[bytes], media_type: str) -> None:
+    async def stream(
+        self, pieces: AsyncIterator[bytes], media_type: str, *more_headers: tuple[bytes, bytes]
+    ) -> None:
         """Streams a response body to the client.
 
         The HTTP status is not sent until the first chunk is ready. An earlier failure can therefore
         still be reported with an error status.
         """
         first = await anext(pieces, b"")
-        headers = [(b"content-type", media_type.encode())]
+        headers = [(b"content-type", media_type.encode()), *more_headers]
         await self.send({"type": "http.response.start", "status": 200, "headers": headers})
         await self.send({"type": "http.response.body", "body": first, "more_body": True})
+        del first  # A subscription would keep it for days.
         async for piece in pieces:
             await self.send({"type": "http.response.body", "body": piece, "more_body": True})
         await self.send({"type": "http.response.body"})

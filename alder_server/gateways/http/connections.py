@@ -12,11 +12,12 @@ import ssl
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import uvicorn
 from starlette.types import ASGIApp
+from uvicorn.protocols.http.flow_control import FlowControl
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
@@ -34,6 +35,8 @@ IDLE_MAX: Final = 256
 Above this limit the oldest idle connection is closed, so idle clients can't block other clients.
 """
 WORKING_MAX: Final = 256
+STREAMS_MAX: Final = 4_096
+"""Subscriptions have their own limit, so that they can't keep other requests out."""
 HEAD_BYTES_MAX: Final = 32 << 10
 GRACE_S: Final = 2.0
 _ACCEPT_RETRY_S: Final = 0.5
@@ -68,6 +71,7 @@ class Connections:
         self._open: set[asyncio.Task[None]] = set()
         self._idle: dict[asyncio.Task[None], asyncio.TimerHandle] = {}
         self._working: dict[asyncio.Task[None], tuple[str, Silence]] = {}
+        self._streams: set[asyncio.Task[None]] = set()
         self.bodies = HeldBodies()
         listener.setblocking(False)
         self._accepting = asyncio.create_task(self._accept(listener), name="http-accept")
@@ -75,6 +79,8 @@ class Connections:
     async def close(self) -> None:
         """Waits briefly for running requests to finish, then closes all connections."""
         self._accepting.cancel()
+        for task in self._streams:
+            task.cancel()
         if self._state.tasks:
             await asyncio.wait(self._state.tasks, timeout=GRACE_S)
         for task in self._open:
@@ -88,7 +94,7 @@ class Connections:
         Raises AlderError(OVERLOADED) if too many requests are already running, unless a silent
         upload can be closed instead.
         """
-        if len(self._working) >= WORKING_MAX:
+        if len(self._working) - len(self._streams) >= WORKING_MAX:
             self._evict_for(user)
         self._end_idle(task)
         request = self._working[task] = user, silence
@@ -101,6 +107,19 @@ class Connections:
                 del self._working[task]
                 if task in self._open:
                     self._begin_idle(task)
+
+    @contextmanager
+    def streaming(self, task: asyncio.Task[None]) -> Iterator[None]:
+        """Marks a busy connection's response as endless. Raises AlderError(OVERLOADED)."""
+        if len(self._streams) >= STREAMS_MAX:
+            message = f"too many subscriptions over HTTP; the limit is {STREAMS_MAX}"
+            raise AlderError(Reason.OVERLOADED, message, 1.0)
+        self.bodies.hold(task, 0)
+        self._streams.add(task)
+        try:
+            yield
+        finally:
+            self._streams.discard(task)
 
     def _evict_for(self, user: str) -> None:
         task = to_evict(self._working, user)
@@ -185,6 +204,8 @@ class Connection:
     owner: Connections
     task: asyncio.Task[None]
     certificate: str = ""
+    transport: asyncio.Transport = field(init=False)
+    flow: FlowControl = field(init=False)
 
     async def abort(self) -> None:
         """Closes the connection at once, so the client can see that the response is incomplete."""
@@ -201,6 +222,7 @@ class _Protocol(H11Protocol):
     def connection_made(self, transport: Any) -> None:
         self._connection.certificate = common_name(transport)
         super().connection_made(transport)
+        self._connection.transport, self._connection.flow = transport, self.flow
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.lost.set()

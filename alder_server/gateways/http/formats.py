@@ -59,19 +59,23 @@ class TextWriter:
 
     def _head(self, schema: pa.Schema) -> bytes:
         if self._form == "json":
-            columns = [
-                {"name": name, "type": field.metadata[SQL_TYPE_KEY].decode()}
-                for name, field in zip(unique_names(schema.names), schema, strict=True)
-            ]
-            return b'{"columns":%s,"rows":[' % orjson.dumps(columns)
+            return b'{"columns":%s,"rows":[' % columns_json(schema)
         return f"{csv_header(schema.names)}\n".encode() if self._form == "csv" else b""
 
     def _text(self, batch: pa.RecordBatch) -> bytes:
-        row_of = csv_row if self._form == "csv" else json_object
-        row = row_of(batch.schema, column_names(batch.schema))
+        rows = lines(batch, self._form)
         if self._form == "json":
-            return (b",\n" if self._rows else b"\n") + _joined(batch, row, b",\n")
-        return _joined(batch, row, b"\n") + b"\n"
+            return (b",\n" if self._rows else b"\n") + joined(rows, b",\n")
+        return joined(rows, b"\n") + b"\n"
+
+
+def columns_json(schema: pa.Schema) -> bytes:
+    """The names and SQL types of a result's columns, as a JSON array."""
+    columns = [
+        {"name": name, "type": field.metadata[SQL_TYPE_KEY].decode()}
+        for name, field in zip(unique_names(schema.names), schema, strict=True)
+    ]
+    return orjson.dumps(columns)
 
 
 @cache
@@ -79,17 +83,24 @@ def _engine() -> duckdb.DuckDBPyConnection:
     return duckdb_engine.connect()
 
 
-def _joined(batch: pa.RecordBatch, row: str, between: bytes) -> bytes:
+def lines(batch: pa.RecordBatch, form: str) -> pa.Array:
+    """Each row as a line of CSV or as a JSON object. Raises AlderError(UNSUPPORTED)."""
+    row = (csv_row if form == "csv" else json_object)(batch.schema, column_names(batch.schema))
     table = pa.table(batch.columns, names=column_names(batch.schema))
     try:
         with _engine().cursor() as cursor:
             cursor.register("batch", table)
-            [lines] = cursor.sql(f"SELECT {row} FROM batch").to_arrow_table().columns
+            [rows] = cursor.sql(f"SELECT {row} FROM batch").to_arrow_table().columns
     except duckdb.Error as error:
         _engine.cache_clear()  # After an internal error, DuckDB refuses all further queries.
         message = f"a value can't be written as text ({error}); ask for format=arrow"
         raise unsupported(message) from error
-    one_list = pa.ListArray.from_arrays([0, len(lines)], lines.combine_chunks().cast(pa.binary()))
+    return rows.combine_chunks().cast(pa.binary())
+
+
+def joined(rows: pa.Array, between: bytes) -> bytes:
+    """Concatenates the result of :func:`lines`."""
+    one_list = pa.ListArray.from_arrays([0, len(rows)], rows)
     return bytes(pc.binary_join(one_list, between)[0].as_py())
 
 

@@ -39,13 +39,11 @@ _Responses = AsyncGenerator[query_pb2.ExecuteResponse, None]
 async def answer(call: Call) -> None:
     """Runs a query and streams its result. The request body is a JSON object or plain SQL."""
     form = format_of(call.request.query_params.get("format"), call.request.headers.get("accept"))
-    is_json, text = media_type(call.request) == JSON, await call.text()
+    text = await call.text()
 
     def read() -> tuple[query_pb2.ExecuteRequest, float | None, int | None]:
-        # No statement begins with a brace, and curl's -d does not set a JSON content type.
-        is_object = is_json or text.lstrip().startswith("{")
-        given: Mapping[str, Any] = members(text, MEMBERS) if is_object else {"sql": text}
-        return *_request(given), given.get("rows_max")
+        given = body_members(call, text, MEMBERS)
+        return *request_from(given), given.get("rows_max")
 
     is_short = len(text) <= _SHORT_CHARACTERS
     request, timeout_s, rows_max = read() if is_short else await asyncio.to_thread(read)
@@ -76,7 +74,15 @@ def format_of(named: str | None, accept: str | None) -> str:
     return best
 
 
-def _request(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, float | None]:
+def body_members(call: Call, text: str, kinds: Mapping[str, str]) -> Mapping[str, Any]:
+    """The members of a body that is a JSON object. Any other body is the member ``sql``."""
+    # No statement begins with a brace, and curl's -d does not set a JSON content type.
+    is_object = media_type(call.request) == JSON or text.lstrip().startswith("{")
+    return members(text, kinds) if is_object else {"sql": text}
+
+
+def request_from(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, float | None]:
+    """The query that a body describes, and its timeout. Raises AlderError."""
     script = leading(given.get("sql", ""))
     if not script.rest.strip():
         raise invalid(

@@ -8,13 +8,14 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from alder_server.gateways.http import documents, query, resources
+from alder_server.gateways.http import documents, query, resources, subscription
 from alder_server.gateways.http.call import Endpoint
 from alder_server.gateways.http.errors import JSON
 
 _COLLECTION: Final = "/v1/collections/{name}"
 API: Final = (
     Endpoint("POST", "/v1/query", query.answer, ("format",)),
+    Endpoint("POST", "/v1/subscribe", subscription.answer),
     Endpoint("PUT", _COLLECTION, resources.create_collection),
     Endpoint("POST", f"{_COLLECTION}/documents", documents.append, ("partition", "create")),
     Endpoint("GET", f"{_COLLECTION}/quarantine", resources.quarantine, ("after", "only")),

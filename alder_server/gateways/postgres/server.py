@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from alder_server.gateways.postgres.session.protocol import Session
 
 SESSIONS_MAX: Final = 500
+STREAMS_MAX: Final = 2_000
+"""Up to this many sessions that serve a subscription don't count towards SESSIONS_MAX."""
 LOGINS_MAX: Final = 256
 """The maximum number of connections that have not logged in yet.
 
@@ -124,7 +126,8 @@ class _Gateway:
         from alder_server.gateways.postgres.session.protocol import Session
         from alder_server.gateways.postgres.session.queries import Queries
 
-        if len(self._clients) >= SESSIONS_MAX:
+        streams = sum(one.is_streaming for one in self._clients)
+        if len(self._clients) >= SESSIONS_MAX + min(streams, STREAMS_MAX):
             self._evict_for(parameters["user"])
         self._catalog = self._catalog or SystemCatalog(self._backend)
         key = messages.BackendKeyData(secrets.randbits(31), secrets.token_bytes(4))

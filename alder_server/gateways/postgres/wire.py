@@ -3,7 +3,8 @@
 import asyncio
 import ssl
 import struct
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import Final, TypeVar, cast
 
 from pygwire.exceptions import PygwireError
@@ -32,6 +33,7 @@ class Wire(asyncio.Protocol):
 
     def __init__(self, serve: Callable[["Wire"], Coroutine[None, None, None]]) -> None:
         self.ends_with_client = True
+        self.is_streaming = False
         self.silence = Silence()
         self._serve = serve
         self._received = bytearray()
@@ -113,6 +115,21 @@ class Wire(asyncio.Protocol):
             await self._writable.wait()
         self._write(self._unsent)
         self._unsent = bytearray()
+
+    async def drain(self) -> None:
+        """Sends the buffered messages, and waits until more can be sent."""
+        await self.flush()
+        with self.silence:
+            await self._writable.wait()
+
+    @contextmanager
+    def streaming(self) -> Iterator[None]:
+        """Marks the connection as one that serves a subscription."""
+        self.is_streaming = True
+        try:
+            yield
+        finally:
+            self.is_streaming = False
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
         """Accepts the client's TLS request. Raises OSError if the handshake fails."""

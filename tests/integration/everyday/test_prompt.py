@@ -191,3 +191,15 @@ def test_a_missing_server_is_reported_at_once(tmp_path) -> None:
         prompt.shows("no server answers at .*alder>$")
         prompt.type("\x04")
         assert prompt.exit_code() == 0
+
+
+def test_a_subscription_runs_until_ctrl_c(prompt, db) -> None:
+    db.execute("CREATE TABLE notes AS SELECT 'first' AS note")
+    prompt.type("SUBSCRIBE (FROM notes);\r")
+    prompt.shows("first │ added")
+    db.append("notes", [{"note": "\x1b[2J"}])
+    prompt.shows(r"first │ added.*\\x1b\[2J │ added")
+    prompt.type("\x03")
+    prompt.shows(r"FROM POSITION 'notes=.*alder>\Z")
+    eventually(lambda: "notes" not in str(db.execute("SHOW QUERIES").fetchall()), "its end")
+    db.execute("DROP TABLE notes")

@@ -21,6 +21,7 @@ function place() {
 
 async function update() {
   clearTimeout(timer);
+  workbench.checkVisibility();
   if (document.hidden || byId("login").open) return;
   const mine = ++turn;
   const { name, options } = place();

@@ -3,6 +3,7 @@
 Each row is one message. The messages for a whole batch of rows are built at once.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 import pyarrow as pa
@@ -29,30 +30,50 @@ class Writer:
         """Returns the messages that start the COPY, including the header row if requested."""
         begin = messages.CopyOutResponse(self._binary, [self._binary] * len(names)).to_wire()
         if self._options.header:
-            return begin + self.rows(pa.record_batch([[name] for name in names], names=names))
+            return begin + text_message(names, self._options)
         return begin
 
     def rows(self, batch: pa.RecordBatch) -> bytes | memoryview:
         """Encodes a non-empty batch as one message per row."""
-        if self._binary:
-            data = data_rows([BINARY], batch, b"d")
-            header, self._unsent_header = self._unsent_header, b""
-            # Clients expect the header in one message with the first row.
-            length = int.from_bytes(data[1:5]) + len(header)
-            return b"d" + length.to_bytes(4) + header + data[5:]
-        protect = _quoted if self._options.format == "csv" else _escaped
-        columns = [
-            protect(texts_of(field, column), self._options).fill_null(self._options.null)
-            for field, column in zip(batch.schema, batch.columns, strict=True)
-        ]
-        lines = pc.binary_join_element_wise(*columns, self._options.delimiter).view(pa.binary())
-        lengths = arrays.packed((arrays.lengths(lines) + 5).astype(">i4"))
-        return arrays.content(arrays.joined(b"d", lengths, lines, b"\n"))
+        return self.with_header(row_messages(batch, self._options))
+
+    def with_header(self, data: bytes | memoryview) -> bytes | memoryview:
+        """Adds the binary format's header to the first row, because clients expect it there."""
+        if not (self._binary and self._unsent_header):
+            return data
+        header, self._unsent_header = self._unsent_header, b""
+        length = int.from_bytes(data[1:5]) + len(header)
+        return b"d" + length.to_bytes(4) + header + data[5:]
 
     def end(self) -> bytes:
         """Returns the messages that end the COPY."""
         trailer = messages.CopyData(self._unsent_header + BINARY_TRAILER).to_wire()
         return (trailer if self._binary else b"") + messages.CopyDone().to_wire()
+
+
+def row_messages(batch: pa.RecordBatch, options: Options) -> bytes | memoryview:
+    """The messages of a non-empty batch, without any header."""
+    if options.format == "binary":
+        return data_rows([BINARY], batch, b"d")
+    protect = _quoted if options.format == "csv" else _escaped
+    columns = [
+        protect(texts_of(field, column), options).fill_null(options.null)
+        for field, column in zip(batch.schema, batch.columns, strict=True)
+    ]
+    lines = pc.binary_join_element_wise(*columns, options.delimiter).view(pa.binary())
+    lengths = arrays.packed((arrays.lengths(lines) + 5).astype(">i4"))
+    return arrays.content(arrays.joined(b"d", lengths, lines, b"\n"))
+
+
+def text_message(values: Sequence[str | None], options: Options) -> bytes:
+    """The message for one row of strings."""
+    column = pa.array(values, pa.string())
+    if options.format == "binary":
+        columns = [column[at : at + 1] for at in range(len(values))]
+        return bytes(row_messages(pa.record_batch(columns, names=[""] * len(values)), options))
+    protect = _quoted if options.format == "csv" else _escaped
+    fields = (options.null if one is None else one for one in protect(column, options).to_pylist())
+    return messages.CopyData(f"{options.delimiter.join(fields)}\n".encode()).to_wire()
 
 
 def _escaped(values: pa.Array, options: Options) -> pa.Array:

@@ -161,6 +161,8 @@ class Executor:
             case Fetch(tag, name, count):
                 encode = partial(data_rows, portal.formats) if tag == "FETCH" else None
                 return f"{tag} {await self._send(self._cursor(name), count, encode)}"
+            case CopyOut() if statement.subscription:
+                await self._queries.subscribe(self._wire, statement, portal.values)
             case CopyOut():
                 return f"COPY {await self._copy_out(statement, portal)}"
             case CopyIn():

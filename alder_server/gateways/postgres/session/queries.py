@@ -24,12 +24,15 @@ from alder_server.gateways.backend import Backend, as_stream
 from alder_server.gateways.pieces import Pieces
 from alder_server.gateways.postgres.catalog.model import pid_of
 from alder_server.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
+from alder_server.gateways.postgres.copying.subscription import send_changes
 from alder_server.gateways.postgres.dialects import postgres_schema
 from alder_server.gateways.postgres.errors import PgError
 from alder_server.gateways.postgres.session.results import Result
 from alder_server.gateways.postgres.session.settings import Settings
-from alder_server.gateways.postgres.session.statements import Query
+from alder_server.gateways.postgres.session.statements import CopyOut, Query
 from alder_server.gateways.postgres.types import oid_of_sql_type
+from alder_server.gateways.postgres.wire import Wire
+from alder_server.gateways.subscribing import subscription_of
 
 _LOG_S_MAX: Final = 10.0
 _FIELDS_S_MAX: Final = 30.0
@@ -85,6 +88,18 @@ class Queries:
             return Result(await anext(tables), tables, rechecks)
         finally:
             RECHECKS.reset(outer)
+
+    async def subscribe(self, wire: Wire, statement: CopyOut, values: Sequence[Value]) -> None:
+        """Sends the changes of a query to the client, until it is cancelled or fails."""
+        await self.await_own_writes()
+        query = query_pb2.ExecuteRequest(
+            sql=self._sql(Query(statement.subscription, False)),
+            parameters=to_proto(values),
+            query_id=next(self._query_ids),
+        )
+        query.MergeFrom(self.settings.request)
+        request, is_postgres = subscription_of(query), self.settings.is_postgres
+        await send_changes(wire, self._backend, request, statement.options, is_postgres)
 
     async def write(self, query: Query, values: Sequence[Value], in_transaction: bool) -> int:
         """Runs a statement that changes something, and returns the number of rows that it wrote.

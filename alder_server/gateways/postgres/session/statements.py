@@ -97,10 +97,14 @@ class Fetch:
 
 @dataclass(frozen=True, slots=True)
 class CopyOut:
-    """A COPY TO STDOUT statement, which sends the result of ``query`` to the client."""
+    """A COPY TO STDOUT statement, which sends the result of ``query`` to the client.
+
+    ``subscription`` is the SUBSCRIBE statement around ``query``, if there is one.
+    """
 
     query: Query
     options: Options
+    subscription: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,6 +287,12 @@ def _copy(reader: TokenReader) -> CopyIn | CopyOut | None:
         sql = f"SELECT {', '.join(map(quote, columns)) or '*'} FROM {quote(name)}"
     if reader.next is not None and reader.next.text.endswith(".parquet'"):
         return None  # The aggregator writes exports.
+    if verb_of(sql) == "SUBSCRIBE":
+        inner = reader_of(sql)
+        prefix = PREFIX if inner.accept(PREFIX.strip()) else ""
+        inner.expect("SUBSCRIBE")
+        query = _inner_query(prefix + inner.enclosed())
+        return CopyOut(query, _copy_options(reader, "STDOUT"), sql)
     return CopyOut(_inner_query(sql), _copy_options(reader, "STDOUT"))
 
 

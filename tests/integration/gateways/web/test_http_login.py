@@ -27,6 +27,8 @@ ANYBODY = {*RIGHTS, "admin", "elsewhere"}
 ROUTES = {
     # The request body, the roles that are allowed, and the status that they get.
     "POST /v1/query": ("SELECT count(*) FROM t", {"admin", "query"}, 200),
+    # An invalid position, which is checked after the privileges, keeps the response finite.
+    "POST /v1/subscribe": ("SUBSCRIBE (FROM t) FROM POSITION 'x'", {"admin", "query"}, 400),
     "PUT /v1/collections/{name}": (None, {"admin", "define"}, 409),
     "POST /v1/collections/{name}/documents": ("{}", {"admin", "append"}, 200),
     "GET /v1/collections/{name}/quarantine": (None, {"admin"}, 200),

@@ -137,7 +137,49 @@ def test_exports_have_the_rows_shown_and_no_formulas_for_spreadsheets(page, serv
     assert rows("CSV for spreadsheets") == [["'=s", "n"], *guarded, [plain, "-1.5"]]
 
 
-def test_a_statement_that_changes_something_is_never_repeated(page) -> None:
+def test_a_live_result_keeps_its_order_without_running_queries(page, server) -> None:
+    load(server, "votes", [{"who": who} for who in "aaabb"])
+    http, cells, sent = Http(server.http_port), page.get_by_role("gridcell"), []
+
+    def subscriptions() -> list[str]:
+        queries = http("GET", "/v1/queries")["queries"]
+        return [one["query_id"] for one in queries if "BY who" in one["sql"]]
+
+    run(page, "SELECT who FROM votes GROUP BY who ORDER BY count(*) DESC;")
+    expect(cells).to_have_text(["a", "b"])
+    page.on("request", lambda one: "BY who" in (one.post_data or "") and sent.append(one.url))
+    named(page, "combobox", "Refresh").select_option("1")
+    expect(page.get_by_text("2 rows · live")).to_be_visible()
+    with server.connect() as client:
+        client.append("votes", [{"who": MARKUP}] * 4)
+        expect(cells).to_have_text([MARKUP, "a", "b"])
+        client.append("votes", [{"who": "b"}] * 3)  # Changes only the order.
+        expect(cells).to_have_text(["b", MARKUP, "a"])
+        assert [url.rpartition("/")[2] for url in sent] == ["subscribe"] * 3
+
+        named(page, "link", "Collections").click()
+        eventually(lambda: not subscriptions(), "the end of a hidden result's subscription")
+        client.execute("DELETE FROM votes WHERE length(who) > 1")
+        named(page, "link", "Query").click()
+        expect(cells).to_have_text(["b", "a"])
+        http("DELETE", f"/v1/queries/{subscriptions()[0]}")
+        expect(named(page, "combobox", "Refresh")).to_have_value("0")
+        client.execute("INSERT INTO votes VALUES ('later')")
+        assert exported(page, "CSV") == b"who\nb\na\n"
+
+        run(page, "SET policy = 'COVERAGE >= 0.5'; SELECT count(*) FROM votes")
+        expect(cells).to_have_text(["9"])
+        named(page, "combobox", "Refresh").select_option("1")
+        client.append("votes", [{}])
+        expect(cells).to_have_text(["10"])
+        client.execute("DROP TABLE votes")
+
+
+@pytest.mark.parametrize(
+    ("sql", "cell"),
+    [("CREATE VIEW once AS FROM trips", "once"), ("INSERT INTO trips FROM trips LIMIT 0", "0")],
+)
+def test_a_statement_that_changes_something_is_never_repeated(page, sql, cell) -> None:
     # Make refreshes immediate, so that one would be sent before the result is checked.
     page.evaluate("""() => {
         const later = setTimeout;
@@ -145,12 +187,12 @@ def test_a_statement_that_changes_something_is_never_repeated(page) -> None:
     }""")
     sent = []
     page.on("request", lambda request: sent.append(request.post_data or ""))
-    write(page, "/* a /* b */ c */ SET timeout_s = 99 -- it's\n; CREATE VIEW once AS FROM trips")
+    write(page, f"/* a /* b */ c */ SET timeout_s = 99 -- it's\n; {sql}")
     named(page, "combobox", "Refresh").select_option("30")
     named(page, "button", "Run").click()
-    expect(named(page, "gridcell", "once")).to_be_visible()
+    expect(named(page, "gridcell", cell)).to_be_visible()
     expect(named(page, "button", "Export")).to_be_disabled()
-    assert sum("CREATE VIEW" in one for one in sent) == 1
+    assert sum(sql in one for one in sent) == 1
 
 
 def test_a_slow_suggested_query_does_not_replace_a_later_query(page) -> None:

@@ -1,21 +1,28 @@
-// The query view: runs what is in the editor, once or at an interval.
+// The query view: runs what is in the editor, once or whenever its result changes.
 import { query } from "../shared/api.js";
 import { catalog, forget } from "../shared/catalog.js";
 import { byId, empty, errorNotice, h, notice, patch } from "../shared/dom.js";
 import { bytes, count, counted, duration } from "../shared/values.js";
 import { createEditor } from "./editor.js";
+import { follow } from "./live.js";
 import { showNames } from "./names.js";
 import { questionButtons } from "./questions.js";
 import { showPlan, showRows } from "./results.js";
 
 export { redraw } from "./results.js";
 
-const CHANGES = /^(create|alter|drop|cancel|release)\b/i;
+const CHANGES = /^(postgres\s+)?(create|alter|drop|cancel|release|insert|update|delete|erase|copy)\b/i;
+const REPORTS = /^(show|desc|describe|check|diff|execute|test)\b/i;
+const TEMPORARY = ["UNAVAILABLE", "OVERLOADED", "UNAUTHENTICATED", "DEADLINE"];
 const START_COLLECTIONS = 4;
 const editor = createEditor(byId("editor"), () => run(editor.statement()));
 export const { focus } = editor;
 let running;
 let repeated;
+// The result to keep current with a subscription; null if the statement must be run again instead.
+let followed;
+let canSubscribe;
+let live;
 let timer;
 let turn = 0;
 
@@ -53,12 +60,15 @@ async function run(sql, { kind, isRefresh = false } = {}) {
   if (!sql) return editor.focus();
   if (!isRefresh) turn++;
   running?.abort();
+  live?.abort();
   clearTimeout(timer);
   const mine = (running = new AbortController());
   const [, statement] = split(sql);
   const isPlan = /^explain\b/i.test(statement);
   const isRepeatable = !isPlan && !CHANGES.test(statement);
   repeated = isRepeatable ? sql : null;
+  followed = null;
+  if (!isRefresh) canSubscribe = !REPORTS.test(statement);
   // A screen reader should not announce each refresh.
   byId("summary").ariaLive = isRefresh ? "off" : "polite";
   try {
@@ -68,6 +78,7 @@ async function run(sql, { kind, isRefresh = false } = {}) {
     byId("summary").textContent = isPlan ? "Plan" : summaryOf(result);
     patch(byId("failure"), warningsOf(result).map((text) => notice("warn", text)));
     if (!isRepeatable) forget();
+    if (canSubscribe && result.rows.length === result.info.rows) followed = result;
   } catch (error) {
     if (mine !== running) return;
     const isStopped = mine.signal.aborted;
@@ -98,13 +109,41 @@ async function withProgress(sql, signal) {
 // The pause begins when the result has arrived, so that slow queries don't pile up.
 function schedule() {
   clearTimeout(timer);
+  live?.abort();
+  live = null;
   const seconds = Number(byId("refresh").value);
   if (!seconds || !repeated || running) return;
-  timer = setTimeout(() => {
-    const isUnseen = document.hidden || byId("query").hidden || byId("login").open;
-    if (isUnseen) schedule();
-    else run(repeated, { isRefresh: true });
-  }, seconds * 1000);
+  if (followed && !isUnseen()) keepCurrent(followed, seconds);
+  else timer = setTimeout(() => (followed || isUnseen() ? schedule() : run(repeated, { isRefresh: true })), seconds * 1000);
+}
+
+const isUnseen = () => document.hidden || byId("query").hidden || byId("login").open;
+
+// A browser has only a few connections to a server, so a hidden result gives up its own.
+export function checkVisibility() {
+  if (followed && Boolean(live) === isUnseen()) schedule();
+}
+
+async function keepCurrent({ sql, info }, seconds) {
+  const { signal } = (live = new AbortController());
+  try {
+    await follow(sql, seconds * 1000, signal, ({ columns, rows, positions }) => {
+      showRows({ sql, columns, rows, info: { rows: rows.length, positions } }, { isRefresh: true, isRepeatable: true });
+      byId("summary").ariaLive = "off";
+      byId("summary").textContent = `${counted(rows.length, "row")} · live · at ${new Date().toLocaleTimeString()}`;
+      patch(byId("failure"), info.warnings.map((text) => notice("warn", text)));
+    });
+  } catch (error) {
+    if (signal.aborted) return;
+    byId("summary").textContent = "Stopped. Any rows shown are from an earlier run.";
+    if (error.reason === "CANCELLED") byId("refresh").value = 0;
+    else {
+      // The next plain run shows the error, unless only subscriptions have it.
+      canSubscribe = error.offline || TEMPORARY.includes(error.reason);
+      followed = null;
+    }
+    schedule();
+  }
 }
 
 function summaryOf({ info }) {

@@ -2,7 +2,7 @@
 
 // Events: "lost", "refused" (a login is needed) and "back" (after either).
 export const server = new EventTarget();
-const ROWS_MAX = 200_000;
+export const ROWS_MAX = 200_000;
 const RESULT_BYTES_MAX = 256 << 20;
 
 function lost(cause) {
@@ -19,8 +19,11 @@ async function request(method, path, body, signal) {
   const response = await fetch(`v1/${path}`, options).catch(lost);
   if (response.ok) return response;
   // An error that is not JSON comes from a proxy whose server is down.
-  const { error } = await response.json().catch(lost);
-  if (response.status === 401) server.dispatchEvent(new Event("refused"));
+  fail(await response.json().catch(lost));
+}
+
+function fail({ error }) {
+  if (error.reason === "UNAUTHENTICATED") server.dispatchEvent(new Event("refused"));
   throw Object.assign(new Error(), error);
 }
 
@@ -37,6 +40,9 @@ function exact(key, value, context) {
   return differs ? JSON.rawJSON(context.source) : value;
 }
 
+export const parseExact = (text) => JSON.parse(text, exact);
+export const tooLarge = () => new Error("The result is too large for this page. Select fewer rows or columns.");
+
 export async function query(sql, { signal, onBytes } = {}) {
   const response = await request("POST", "query", { sql, rows_max: ROWS_MAX }, signal);
   const reader = response.body.getReader();
@@ -50,11 +56,35 @@ export async function query(sql, { signal, onBytes } = {}) {
     onBytes?.(bytes);
     if (bytes > RESULT_BYTES_MAX) {
       reader.cancel();
-      throw new Error("The result is too large for this page. Select fewer rows or columns.");
+      throw tooLarge();
     }
   }
-  const { columns, rows, info } = JSON.parse(text, exact);
+  const { columns, rows, info } = parseExact(text);
   return { sql, columns, rows, info: JSON.parse(JSON.stringify(info)) };
+}
+
+// Yields the `id` and `data` of each batch until `signal` aborts. EventSource can't send a token.
+export async function* subscribe(sql, signal) {
+  const response = await request("POST", "subscribe", { sql }, signal);
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let [fields, rest] = [{}, ""];
+  for (;;) {
+    const { done, value } = await reader.read().catch(lost);
+    if (done) lost();
+    const lines = value.split("\n");
+    lines[0] = rest + lines[0];
+    rest = lines.pop();
+    if (rest.length > RESULT_BYTES_MAX) throw tooLarge();
+    for (const line of lines) {
+      const colon = line.indexOf(": ");
+      if (line) fields[line.slice(0, colon)] = line.slice(colon + 2);
+      else if (fields.event === "error") fail(JSON.parse(fields.data));
+      else {
+        yield fields;
+        fields = {};
+      }
+    }
+  }
 }
 
 // Fetches all rows of a result, as of the same positions as the rows that are shown.
