@@ -92,7 +92,8 @@ class Webhooks:
             "webhook-timestamp": str(now_s),
             "webhook-signature": f"v1,{base64.b64encode(signature).decode()}",
         }
-        self._tls = self._tls or await asyncio.to_thread(ssl.create_default_context)
+        if self._tls is None:
+            self._tls = await asyncio.to_thread(ssl.create_default_context)
         try:
             # Unlike a client, a transport follows no redirect, reads no body and logs no URL.
             async with httpx2.AsyncHTTPTransport(self._tls) as http, asyncio.timeout(TIMEOUT_S):

@@ -34,6 +34,7 @@ from release_folder import (
     CONFIG,
     DATA,
     FOLDERS,
+    NOTIFICATION,
     ROOT,
     SEALS_AT_ONCE,
     SHARED,
@@ -47,6 +48,7 @@ from release_folder import (
     serving,
 )
 from waiting import eventually
+from webhook_receiver import receiving
 
 from alder.catalog.snapshot_messages import SnapshotEncoder
 from alder.cli.commands.rebuild import building
@@ -172,9 +174,15 @@ def make(folder: Path, root: Path) -> None:
         config.write_text(settings)
         with serving(root, config) as connection:
             step(connection, root)
-    with serving(root, config, (root / TOKEN).read_text()) as connection:
-        connection.execute("CREATE VIEW event_kinds AS SELECT kind FROM events")
+    with receiving() as hooks:
+        hooks.respond = lambda: 503  # The notification stays pending.
+        config.write_text(f'{config.read_text()}\naggregator.webhook_hosts = "{hooks.url}"')
+        with serving(root, config, (root / TOKEN).read_text()) as connection:
+            connection.execute("CREATE VIEW event_kinds AS SELECT kind FROM events")
+            sql = "AS SELECT kind, count(*) AS n FROM events GROUP BY kind"
+            hooks.create(connection, "event_alert", sql).next()
     folder.mkdir()
+    (folder / NOTIFICATION).write_bytes(hooks.requests[0][2])
     (folder / TOKEN).write_text((root / TOKEN).read_text())
     with tarfile.open(folder / DATA, "w:xz", preset=9) as archive:
         archive.add(root / "data", "data", filter=_kept)

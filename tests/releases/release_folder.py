@@ -29,6 +29,7 @@ FOLDERS = Path(__file__).parent
 DATA, ANSWERS, CONFIG = "data.tar.xz", "answers.json", "config.toml"
 SHARED = "shared-catalog"
 """The same catalog, in the form in which several controllers keep it in S3 or etcd."""
+NOTIFICATION = "notification.json"
 TOKEN = "token"
 SEALS_AT_ONCE = "leaf.seal_age_s = 0\nleaf.seal_rows_min = 1\nleaf.sync_interval_s = 0.1\n"
 """Settings that make a server seal its rows almost immediately."""

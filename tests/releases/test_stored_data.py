@@ -12,6 +12,7 @@ from release_folder import (
     ANSWERS,
     CONFIG,
     FOLDERS,
+    NOTIFICATION,
     SEALS_AT_ONCE,
     SHARED,
     TOKEN,
@@ -25,13 +26,20 @@ from release_folder import (
     serving,
     unpack,
 )
+from waiting import eventually
+from webhook_receiver import receiving, shown
 
 from alder.auth.model import Grant, Publisher, Right
 from alder.client import Connection
 from controller.election.encoding import decode_state
 
 RELEASES = sorted(path.parent for path in FOLDERS.glob(f"*/{ANSWERS}"))
-ALIKE = ("catalog2-frame5-leaf5", "catalog3-frame5-leaf5", "catalog4-connector2-frame7")
+ALIKE = (
+    "catalog2-frame5-leaf5",
+    "catalog3-frame5-leaf5",
+    "catalog4-connector2-frame7",
+    "catalog5-connector2-frame7",
+)
 """Folders whose shards have the same formats as those of another folder."""
 DISTINCT = [one for one in RELEASES if volume.IS_LONG or not one.name.startswith(ALIKE)]
 """The folders whose segments are also checked entry by entry, and merged."""
@@ -81,6 +89,22 @@ def test_stored_users_keep_their_tokens_privileges_and_views(path: Path, tmp_pat
     ana = snapshot.access.privileges_of(snapshot.access.principal_of_token(path.read_text()))
     assert ana.grants == {Grant(Right.QUERY, "event*"), Grant(Right.DEFINE, "event*")}
     assert snapshot.definitions["event_kinds"].newest.publisher == Publisher("ana")
+
+
+@pytest.mark.parametrize(
+    "path", sorted(FOLDERS.glob(f"*/{NOTIFICATION}")), ids=lambda p: p.parent.name
+)
+def test_a_stored_alert_delivers_what_is_pending_and_keeps_its_keys(path, tmp_path) -> None:
+    unpack(path.parent, tmp_path)
+    config, name = tmp_path / "hooks.toml", "event_alert"
+    with receiving() as hooks:
+        config.write_text(f'aggregator.webhook_hosts = "{hooks.url}"')
+        with serving(tmp_path, config, (path.parent / TOKEN).read_text()) as connection:
+            hooks.create(connection, name, f"AS {shown(connection, name)['sql']}").next()
+            [(since,)] = connection.execute("SELECT now()").fetchall()
+            eventually(lambda: (shown(connection, name)["evaluated"] or since) > since, "a result")
+            assert len(connection.execute("SHOW ALERT HISTORY").fetchall()) == 1
+    assert hooks.requests[0][2] == path.read_bytes()
 
 
 def check_indexes(connection: Connection) -> None:

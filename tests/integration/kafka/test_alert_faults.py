@@ -15,6 +15,7 @@ import volume
 from catalog_stores import Etcd
 from elections import leader_among, shared_cluster
 from jvm import free_port
+from listening_server import listening
 from waiting import WAIT_S_MAX, eventually
 from webhook_receiver import receiving
 
@@ -172,3 +173,13 @@ def test_every_transition_is_delivered_and_a_repeat_has_the_same_id(scenario):
             repeats += len(attempts) - 1
     print(f"{len(scenario.hooks.requests)} requests, of which {repeats} were repeats")
     assert repeats
+
+
+def test_a_replay_of_a_kafka_source_is_refused(tmp_path, kafka):
+    topic = kafka.new_topic()
+    kafka.produce(topic, [b'{"n": 1}'])
+    with listening(tmp_path) as server, server.connect() as db:
+        db.create_collection("t", source_urls=[kafka.url(topic)])
+        eventually(lambda: db.execute("FROM t").fetchall(), "the record", Error)
+        with pytest.raises(Error, match="reads a Kafka topic"):
+            db.execute("TEST ALERT AS FROM t")
