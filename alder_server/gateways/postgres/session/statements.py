@@ -38,8 +38,9 @@ class Query:
         """True for a change that returns no rows, and after which a ROLLBACK fails.
 
         In Alder's dialect, changes of views and replicas behave as in earlier releases.
+        CREATE ALERT has to return its secret.
         """
-        return bool(self.change) and (is_postgres or self.change in _WRITES)
+        return self.change not in ("", "CREATE ALERT") and (is_postgres or self.change in _WRITES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,9 +163,8 @@ def _inner_query(sql: str) -> Query:
 
 def _change(verb: str, reader: TokenReader) -> Query:
     reader.accept_all("OR", "REPLACE")
-    what = (
-        "" if verb in ROW_VERBS else reader.accept("TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX")
-    )
+    kinds = "TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX", "ALERT"
+    what = "" if verb in ROW_VERBS else reader.accept(*kinds)
     is_rename = verb == "ALTER" and any(one.word == "RENAME" for one in tokens(reader.sql))
     if is_rename or (what == "COLLECTION" and verb != "ALTER"):
         what = "TABLE"
