@@ -25,11 +25,10 @@ _POINT: Final = "__lpoint"
 _COUNTS: Final = frozenset({"count", "count_star", "approx_count_distinct", "regr_count"})
 """Aggregates that are 0 in an empty bucket. All others are NULL."""
 _POINTS: Final = f"""
-    SELECT CAST(make_{{instant}}(least({{b}}.low + {{n}}.number * {{b}}.step, {{b}}.high))
-        AS {{type}}) AS {_POINT}
+    SELECT make_{{type}}(least({{b}}.low + {{n}}.number * {{b}}.step, {{b}}.high)) AS {_POINT}
     FROM (
-        SELECT epoch_us(CAST({{low}} AS {{instant}})) AS low,
-            epoch_us(CAST({{high}} AS {{instant}})) - {{excluded}} AS high,
+        SELECT epoch_us(CAST({{low}} AS {{type}})) AS low,
+            epoch_us(CAST({{high}} AS {{type}})) - {{excluded}} AS high,
             greatest(epoch_us(a_width) // 2, 1) AS step
         {{source}}
     ) AS {{b}}, range(CASE
@@ -59,12 +58,14 @@ def bucket(outputs: Outputs, call: tree.Node, bind: Callable[[tree.Node], Value]
     time = coercions.time(context, time)
     if time.kind not in {Kind.TIME, Kind.NULL} or width.kind is Kind.NUMBER:
         raise _wrong("needs an interval and a timestamp or date")
-    sql_type = context.sql_type(time)
-    instant = "TIMESTAMPTZ" if sql_type in types.WITH_ZONE else "TIMESTAMP"
-    if sql_type not in {"DATE", "TIMESTAMP", types.TIMESTAMPTZ.sql}:
-        sql_type = types.TIMESTAMPTZ.sql if sql_type in types.WITH_ZONE else instant
-        time = Value(tree.cast(time.node, instant), types.named_type(sql_type))
     alignment, bounds = rest[: len(rest) % 2], rest[len(rest) % 2 :]
+    has_zone = any((one.literal or "")[:1].isalpha() for one in alignment)
+    given = context.sql_type(time)
+    # Dates become timestamps too, because a bucket need not begin at midnight.
+    sql_type = "TIMESTAMPTZ" if has_zone or given in types.WITH_ZONE else "TIMESTAMP"
+    known = types.TIMESTAMP if sql_type == "TIMESTAMP" else types.TIMESTAMPTZ
+    if given != known.sql:
+        time = Value(tree.cast(time.node, sql_type), known)
     if width.kind is not Kind.INTERVAL:
         width = Value(tree.cast(width.node, "INTERVAL"), types.named_type("INTERVAL"))
 
@@ -72,7 +73,7 @@ def bucket(outputs: Outputs, call: tree.Node, bind: Callable[[tree.Node], Value]
         arguments = (bound_node(Column("", one)) for one in (width, value, *alignment))
         return bind(tree.function("time_bucket", *arguments))
 
-    point = Value(tree.column(_POINT), types.named_type(sql_type))
+    point = Value(tree.column(_POINT), known)
     context.define(_POINT, point)
     nodes = {"a_bucket": bucket_of(point).node, "a_width": width.node}
     nodes |= zip(("a_start", "a_end"), (one.node for one in bounds), strict=False)
@@ -211,7 +212,6 @@ class _Split:
             b=bounds,
             n=numbers,
             type=sql_type,
-            instant="timestamptz" if sql_type in types.WITH_ZONE else "timestamp",
             low="a_start" if is_bounded else f"min{finite}",
             high="a_end" if is_bounded else f"max{finite}",
             excluded=int(is_bounded),

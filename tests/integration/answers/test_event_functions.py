@@ -4,13 +4,15 @@ import itertools
 import random
 import re
 from collections import defaultdict
-from datetime import UTC, date, datetime, timedelta
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
 import volume
 from deployment import standalone
 from manual import ROOT
+from subscribers import Subscriber
 
 from alder.catalog.model import CollectionSettings
 from alder.client import Error
@@ -175,7 +177,9 @@ def test_buckets_of_varying_length(connection):
         return [one for (one,) in connection.execute(f"{sql} ORDER BY 1").fetchall()]
 
     months = buckets("'1 month', ts::DATE, '2026-01-31', '2027-01-01'")
-    assert months == [date(2026, month, 1) for month in range(1, 13)]
+    assert months == [datetime(2026, month, 1) for month in range(1, 13)]
+    assert buckets("'1 day', ts::DATE, INTERVAL 2 HOUR") == [datetime(2026, 3, 1, 2)]
+    assert buckets("'1 day', ts, 'Asia/Tokyo'") == [datetime(2026, 3, 1, 15, tzinfo=UTC)]
     connection.execute("SET TimeZone = 'Europe/Berlin'")
     days = buckets("'1 day', ts, 'Europe/Berlin', '2026-01-01', '2027-01-01'")
     first = datetime(2026, 1, 1, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -212,6 +216,27 @@ def test_diff_sees_funnels_and_the_gaps_of_unchanged_series(connection):
     assert filled == [("a", 0, "added"), ("b", 0, "added"), ("b", 1, "added")]
     funnel = changes("SELECT window_funnel('1 day', d, k = 'a', k = 'b') FROM pair")
     assert funnel == [(1, "removed"), (2, "added")]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT g, window_funnel('2 days', d, k % 2 = 0, k % 2 = 1, true) FROM {} GROUP BY g",
+        "SELECT g, time_bucket_gapfill('1 day', d), count(*) FROM {} GROUP BY ALL",
+    ],
+)
+def test_subscriptions_stay_exact(connection, sql):
+    name, rng = f"followed_{len(sql)}", random.Random(1)
+    connection.create_collection(name, key_path="k", shards=2)
+    with closing(Subscriber(connection, sql.format(name))) as subscriber:
+        for _ in range(8):
+            row = {
+                "k": rng.randrange(6),
+                "g": rng.randrange(2),
+                "d": f"2026-03-0{rng.choice('114')}",
+            }
+            subscriber.wait_for(connection.append(name, [row]))
+    subscriber.check_each_position()
 
 
 def test_leaves_aggregate_before_gaps_are_filled(connection):
