@@ -97,6 +97,7 @@ class Connections:
         if len(self._working) - len(self._streams) >= WORKING_MAX:
             self._evict_for(user)
         self._end_idle(task)
+        self._streams.discard(task)
         request = self._working[task] = user, silence
         try:
             yield
@@ -105,21 +106,17 @@ class Connections:
             # With pipelining, the next request may have begun.
             if self._working.get(task) is request:
                 del self._working[task]
+                self._streams.discard(task)
                 if task in self._open:
                     self._begin_idle(task)
 
-    @contextmanager
-    def streaming(self, task: asyncio.Task[None]) -> Iterator[None]:
+    def begin_stream(self, task: asyncio.Task[None]) -> None:
         """Marks a busy connection's response as endless. Raises AlderError(OVERLOADED)."""
         if len(self._streams) >= STREAMS_MAX:
             message = f"too many subscriptions over HTTP; the limit is {STREAMS_MAX}"
             raise AlderError(Reason.OVERLOADED, message, 1.0)
         self.bodies.hold(task, 0)
         self._streams.add(task)
-        try:
-            yield
-        finally:
-            self._streams.discard(task)
 
     def _evict_for(self, user: str) -> None:
         task = to_evict(self._working, user)

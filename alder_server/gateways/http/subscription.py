@@ -16,7 +16,7 @@ from alder.client.conversion.json_type import marked, with_schema
 from alder.errors import AlderError
 from alder.v1.query_pb2 import SubscribeRequest, SubscribeResponse
 from alder_server.gateways.backend import sized_work
-from alder_server.gateways.http import formats, query
+from alder_server.gateways.http import formats, query, small_batches
 from alder_server.gateways.http.call import Call
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.errors import error_response
@@ -52,7 +52,8 @@ async def answer(call: Call) -> None:
     text, backend = await call.text(), call.backend
     request = await sized_work(len(text), _request, call, text)
     connection: Connection = call.request.state.connection
-    with connection.owner.streaming(connection.task), small_send_buffers(connection.transport):
+    connection.owner.begin_stream(connection.task)
+    with small_send_buffers(connection.transport):
         parts = backend.batches.encoded(backend.query.subscribe(request, None), _encoded)
         async with aclosing(parts), aclosing(_events(parts, connection)) as events:
             await call.stream(events, "text/event-stream", _NO_PROXY_BUFFER)
@@ -70,9 +71,10 @@ def _encoded(table: pa.Table) -> _Rows:
     last = table.num_columns - 1
     rows = table.remove_column(last)
     schema = pa.schema(map(marked, rows.schema))
-    if not rows.num_rows:
-        return _Rows(formats.columns_json(schema), b"", b"")
     removed = pc.equal(table.column(last), _REMOVED).combine_chunks().true_count
+    if (few := small_batches.json_rows(rows, schema)) is not None:
+        sides = orjson.dumps(few[:removed])[1:-1], orjson.dumps(few[removed:])[1:-1]
+        return _Rows(formats.columns_json(schema), *sides)
     batches = filter(len, rows.combine_chunks().to_batches())
     lines = pa.concat_arrays([formats.lines(with_schema(one, schema), "json") for one in batches])
     sides = formats.joined(lines[:removed], b","), formats.joined(lines[removed:], b",")

@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 from contextlib import ExitStack, closing, contextmanager
+from unittest.mock import Mock
 
 import pytest
 import volume
@@ -18,7 +19,7 @@ from postgres_client import RawClient, connected, fails_with
 from pygwire import messages
 from waiting import WAIT_S_MAX, eventually
 
-from alder_server.gateways.http import connections, formats, subscription
+from alder_server.gateways.http import connections, small_batches, subscription
 from alder_server.gateways.postgres import server as postgres_server
 
 AWKWARD = 'a\n\nid: 1\r\t"\\,é'
@@ -144,18 +145,19 @@ def test_a_revoked_token_ends_the_streams_of_a_views_reader(server, db, table):
 
 
 def test_many_streams_share_their_formatting_and_have_their_own_limit(http, db, table, monkeypatch):
-    count, formatted, lines = volume.size(connections.WORKING_MAX + 1, 1000), [], formats.lines
+    count = volume.size(connections.WORKING_MAX + 1, 1000)
+    json_rows = Mock(wraps=small_batches.json_rows)
     monkeypatch.setattr(connections, "STREAMS_MAX", count)
     monkeypatch.setattr("aggregator.subscriptions.feed.PAUSE_S", 0)
     with ExitStack() as stack:
         streams = [stack.enter_context(events(http, f"FROM {table}")) for _ in range(count)]
         assert http("POST", "/v1/subscribe", f"FROM {table}").status == 429
         assert http.rows("SELECT 1") == [(1,)]
-        monkeypatch.setattr(formats, "lines", lambda *given: formatted.append(1) or lines(*given))
+        monkeypatch.setattr(small_batches, "json_rows", json_rows)
         db.append(table, [{"k": 2, "v": table}])
         for stream in streams:
             assert [next(stream)["added"][0]["v"] for _ in range(2)] == ["one", table]
-        assert len(formatted) == 1
+        assert sum(call.args[0].num_rows for call in json_rows.call_args_list) == 1
 
 
 def test_slow_readers_get_one_difference_instead_of_a_queue(server, http, db, table):

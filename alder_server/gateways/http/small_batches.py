@@ -1,0 +1,59 @@
+"""Formats a few rows of common types as JSON, without DuckDB.
+
+DuckDB needs milliseconds to start a statement, and subscriptions send hundreds of tiny batches a
+second. The values must equal those from ``formats.lines``, because a row may be added in a large
+batch and removed in a small one.
+"""
+
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+import orjson
+import pyarrow as pa
+
+from alder.client.conversion.json_type import is_json
+from alder.client.values import unique_names
+
+VALUES_MAX: Final = 1_000
+_UNCHANGED: Final = (pa.bool_(), pa.string(), pa.float64(), pa.date32())
+_EPOCH: Final = datetime(1970, 1, 1)
+
+
+def json_rows(rows: pa.Table, schema: pa.Schema) -> list[dict[str, object]] | None:
+    """The rows as input for orjson; None if DuckDB must format them. ``schema`` marks JSON."""
+    if not rows.num_rows:
+        return []
+    if rows.num_rows * rows.num_columns > VALUES_MAX:
+        return None
+    columns = []
+    for column, kind in zip(rows.columns, schema.types, strict=True):
+        try:
+            values = _values(column, kind)
+        except OverflowError:  # infinity, or a year that Python lacks
+            return None
+        if values is None:
+            return None
+        columns.append(values)
+    names = unique_names(schema.names)
+    return [dict(zip(names, row, strict=True)) for row in zip(*columns, strict=True)]
+
+
+def _values(column: pa.ChunkedArray, kind: pa.DataType) -> list[object] | None:
+    if is_json(kind):
+        return _each(column, lambda one: orjson.Fragment(one.replace("\n", " ").replace("\r", " ")))
+    if pa.types.is_decimal(kind):
+        return _each(column, lambda one: orjson.Fragment(f"{one:f}"))
+    if pa.types.is_timestamp(kind) and kind.unit == "us":
+        zone = "Z" if kind.tz else ""
+        return _each(column.cast(pa.int64()), lambda one: _time(one) + zone)
+    return list(column.to_pylist()) if pa.types.is_integer(kind) or kind in _UNCHANGED else None
+
+
+def _each(column: pa.ChunkedArray, convert: Callable[[Any], object]) -> list[object]:
+    return [None if one is None else convert(one) for one in column.to_pylist()]
+
+
+def _time(microseconds: int) -> str:
+    time = _EPOCH + timedelta(microseconds=microseconds)
+    return time.isoformat().rstrip("0") if time.microsecond else time.isoformat()
