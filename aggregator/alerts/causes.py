@@ -1,8 +1,6 @@
 """Finds the records that caused a transition, with DIFF."""
 
 import asyncio
-import logging
-import time
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import Final
@@ -25,7 +23,6 @@ from alder.sql.postgres_dialect import without_prefix
 from alder.v1.alert_pb2 import AlertDefinition
 from alder.v1.query_pb2 import ExecuteRequest, ExecuteResponse
 
-logger = logging.getLogger(__name__)
 Execute = Callable[[ExecuteRequest, float], AsyncGenerator[ExecuteResponse, None]]
 OFFSETS_MAX: Final = 20
 _TIMEOUT_S: Final = 10.0
@@ -39,6 +36,7 @@ async def causes_of(
     positions: tuple[str, str],
     execute: Execute,
     queries: Queries,
+    slots: asyncio.Semaphore,
 ) -> Causes | None:
     """The causes between two positions; None if they are unknown. That must not stop an alert."""
     is_hidden = any(one.startswith(OPAQUE) for one in positions)
@@ -55,14 +53,14 @@ async def causes_of(
     between = f"POSITION '{vectors_text(earlier.cut)}' AND '{vectors_text(later.cut)}'"
     sql = f"DIFF ({definition.sql}\n) BETWEEN {between} OFFSETS {OFFSETS_MAX}"
     try:
-        table = await _result(execute, ExecuteRequest(sql=sql, time_zone=definition.time_zone))
+        async with asyncio.timeout(_TIMEOUT_S), slots:
+            table = await _result(execute, ExecuteRequest(sql=sql, time_zone=definition.time_zone))
         offsets = table.column(table.num_columns - 1)
         if offsets.null_count or table.num_rows > 2 * ROWS_MAX:
             return None
         keys = (await rows_of(queries, definition, table.select(range(table.num_columns - 2)))).keys
-    except AlderError as error:
-        logger.debug("the causes of a transition are unknown: %s", error.reason)
-        return None
+    except (AlderError, TimeoutError):
+        return None  # The statement's failure has been logged like that of any query.
     found = {}
     for changes in change.fired, change.resolved:
         for key in changes.rows.keys[:DETAILS_MAX]:
@@ -73,18 +71,17 @@ async def causes_of(
 
 
 async def _result(execute: Execute, request: ExecuteRequest) -> pa.Table:
-    """Runs a statement like a client, and retries it during a short outage. Raises AlderError."""
-    deadline_s = time.monotonic() + _TIMEOUT_S
+    """Runs a statement like a client, and retries it during an outage. Raises AlderError."""
     while True:
         data = bytearray()
         try:
-            async with aclosing(execute(request, deadline_s - time.monotonic())) as responses:
+            async with aclosing(execute(request, _TIMEOUT_S)) as responses:
                 async for response in responses:
                     data += response.arrow
                     if len(data) > _BYTES_MAX:
                         raise over_limit("the difference is too large")
             return from_bytes(bytes(data))
         except AlderError as error:
-            if error.reason not in TEMPORARY or time.monotonic() + _RETRY_S > deadline_s:
+            if error.reason not in TEMPORARY:
                 raise
         await asyncio.sleep(_RETRY_S)

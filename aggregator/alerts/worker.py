@@ -10,7 +10,7 @@ import random
 import secrets
 import time
 from contextlib import aclosing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
@@ -65,6 +65,8 @@ class Services:
     subscriptions: Subscriptions
     execute: Execute
     webhooks: Webhooks
+    diff_slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(2))
+    """Many alerts fire together in an incident, and must not fill the queue of queries then."""
 
 
 class _Superseded(Exception):
@@ -187,7 +189,12 @@ class Worker:
         if change or self._alert.state.error:
             positions = earlier, batch.position
             causes = await causes_of(
-                change, self._alert.definition, positions, services.execute, services.queries
+                change,
+                self._alert.definition,
+                positions,
+                services.execute,
+                services.queries,
+                services.diff_slots,
             )
             notification = AlertNotification(
                 position=batch.position,
