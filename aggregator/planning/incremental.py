@@ -28,6 +28,8 @@ STALE: Final = "__stale"
 _SIGN: Final = "__sign"
 _OF_ADDED: Final = f" FILTER (WHERE {_SIGN} > 0)"
 _OF_REMOVED: Final = f" FILTER (WHERE {_SIGN} < 0)"
+_PLAIN: Final = INTEGERS | {"BOOLEAN", "DATE", "TIMESTAMP", "VARCHAR"}
+"""Types that Arrow and DuckDB compare alike."""
 
 
 def is_filter(node: tree.Node) -> bool:
@@ -88,11 +90,23 @@ def partials_merge(
             stale.append(f"{counts['']}{_OF_REMOVED} < 0")
     if stale:
         subtracted[STALE] = f"coalesce({' OR '.join(dict.fromkeys(stale))}, false)"
+    reducers = {one.column: _reducer(one, types) for one in aggregates}
+    has_plain_keys = all(stored[name] in _PLAIN for name in stored.keys() - reducers.keys())
     return PartialsMerge(
         select(added, {KEPT: 1, ADDED: 1}),
         select(subtracted, {KEPT: 1, ADDED: 1, REMOVED: -1}, f" HAVING {counts['']} > 0"),
         empty,
+        reducers if has_plain_keys and all(reducers.values()) else {},
     )
+
+
+def _reducer(aggregate: Aggregate, types: Mapping[str, str]) -> str:
+    """The function of Arrow that merges a state exactly as DuckDB does; "" if there is none."""
+    function, kinds = aggregate.function, {types[one] for one in aggregate.types_of}
+    if is_own_state(function, len(aggregate.types_of)):
+        return function if kinds <= _PLAIN else ""
+    adds = function in {"sum", "avg"} and kinds <= INTEGERS | {"DOUBLE"}
+    return "sum" if adds or function in {"count", "count_star"} else ""
 
 
 def _subtracted(aggregate: Aggregate, types: Mapping[str, str], counts: Mapping[str, str]) -> str:

@@ -42,12 +42,14 @@ class PartialsMerge:
     """How a subscription updates its partials (:mod:`aggregator.planning.incremental`).
 
     ``add_sql`` merges the partials of added rows, and ``subtract_sql`` also those of removed rows.
-    ``empty`` has the columns of partials, and no rows.
+    ``empty`` has the columns of partials, and no rows. ``reducers``: for each state, the function
+    of Arrow that merges it; empty if any state or key needs DuckDB.
     """
 
     add_sql: str
     subtract_sql: str
     empty: pa.Table = field(compare=False)
+    reducers: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,10 +22,10 @@ from aggregator.execution.model import Cut, Prepared, Run
 from aggregator.execution.queries import Queries
 from aggregator.execution.zoned_results import in_zone
 from aggregator.planning.incremental import ADDED, KEPT, REMOVED, STALE
-from aggregator.reads.direct_finish import finished
-from aggregator.reads.plan import Plan
+from aggregator.reads.direct_finish import DirectFinish, finished
+from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import POSITION, AsOf, TableName
-from aggregator.subscriptions import changes
+from aggregator.subscriptions import changes, small_partials
 from aggregator.subscriptions.position import Position
 from alder.catalog.positions import PositionVector
 from alder.common_errors import over_limit
@@ -134,7 +134,7 @@ class Evaluation:
         if exceeds(both, RESULT_BYTES_MAX):
             # Rows that were replaced by equal ones stay in, because finding them takes memory.
             return await off_loop(partial(changes.labelled, both, removed[0].num_rows), both)
-        return await off_loop(partial(changes.difference, *removed, added), both)
+        return await off_loop(partial(changes.difference, removed[0], added), both)
 
     def _changed_tables(self, earlier: Position) -> tuple[Cut, dict[str, str]]:
         """Names the rows that were ADDED and REMOVED since a cut, as tables of a new cut."""
@@ -180,11 +180,16 @@ class Evaluation:
         if (merge := read.merge) is None:
             raise NotIncremental
         reads = tuple(replace(read, collection=name, table=side) for side, name in names.items())
-        sql = merge.subtract_sql if REMOVED in names else merge.add_sql
-        kept = Input(KEPT, read.columns, previous.partials if previous else merge.empty)
-        plan = Plan(PlanClass.GATHER, reads, sql, self._plan.user_names)
+        kept = previous.partials if previous else merge.empty
         try:
-            partials = await self._rows(Prepared(plan, at, (kept,)))
+            if previous and merge.reducers and len(reads) == 1:
+                new = await self._rows(Prepared(self._only_gathering(reads[0]), at))
+                add = partial(small_partials.added, kept, new, merge.reducers)
+                partials = await off_loop(add, kept, new)
+            else:
+                sql = merge.subtract_sql if REMOVED in names else merge.add_sql
+                plan = Plan(PlanClass.GATHER, reads, sql, self._plan.user_names)
+                partials = await self._rows(Prepared(plan, at, (Input(KEPT, read.columns, kept),)))
         except AlderError as error:
             if error.reason is Reason.LIMIT:
                 raise NotIncremental from error
@@ -192,6 +197,12 @@ class Evaluation:
         if exceeds(partials, PARTIALS_BYTES_MAX):
             raise NotIncremental
         return partials
+
+    def _only_gathering(self, read: Read) -> Plan:
+        """A plan whose result is what the leaves send."""
+        names, types = zip(*read.columns, strict=True)
+        direct = DirectFinish(tuple((name, name) for name in names), (), 0, None, {}), types
+        return Plan(PlanClass.ROWS, (read,), f"FROM {read.table}", self._plan.user_names, direct)
 
     async def _finished(self, partials: pa.Table) -> pa.Table:
         [read] = self._plan.reads
