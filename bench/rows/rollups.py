@@ -75,21 +75,15 @@ def dashboard(world: World) -> Row:
 
 def _load(alder: Alder, files: Mapping[str, Path], events: int, accelerated: bool) -> _Load:
     """Loads a few events, so that the view can be bound to their fields, and measures the rest."""
-    admin, source = alder.plain, alder.data.parent / "source"
-    source.mkdir()
-    shutil.copy(files["first"], source)
-    waiting = Path(shutil.copy(files["rest"], source.parent))
-    admin.create_collection(_TABLE, shards=1, source_urls=[f"file://{source}/*.parquet"])
+    admin = alder.plain
+    admin.create_collection(_TABLE, shards=1, source_urls=[f"file://{files['first']}"])
     await_rows(admin, _TABLE, FIRST_EVENTS)
     if accelerated:
         admin.execute(f"CREATE VIEW hourly AS {ROLLUP}")
         admin.execute("ALTER VIEW hourly SET (accelerate = true)")
     alder.await_idle()
     before_s = alder.processor_s()
-    waiting.rename(source / waiting.name)
-    # The wait until the source notices the file is not part of the load.
-    while admin.execute(f"SELECT count(*) FROM {_TABLE}").fetchall() == [(FIRST_EVENTS,)]:
-        time.sleep(_STEP_S / 5)
+    admin.change_sources(_TABLE, add_urls=[f"file://{files['rest']}"])
     visible_s, _ = figures.timed_s(lambda: await_rows(admin, _TABLE, events, _STEP_S))
     await_settled(admin, _TABLE, SEAL_ROWS, MERGED_S)
     while any(view[4] != view[5] for view in admin.execute("SHOW VIEWS").fetchall()):

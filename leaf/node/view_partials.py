@@ -111,21 +111,28 @@ class ViewPartialsBuilder:
         reader = ValueReader(self.tools.engine, view.schema.fields, shard.keyed, self._cancellation)
         newest = ShardAtCut(0, view, None, None, Filtering((), reader))
         syntax, kept = Syntax(self.tools.engine, self._cancellation), stored.kept
-        rebuilding_s = 0.0
+        rebuilding_s, failed = 0.0, set[bytes]()
         for name, selected, is_missing in _needed(newest, stored, list(kept)):
-            if rebuilding_s >= REBUILD_S_MAX and not is_missing:
+            if name in failed or (rebuilding_s >= REBUILD_S_MAX and not is_missing):
                 continue
             begun_s, one = time.monotonic(), kept[name]
             try:
                 check_overflow({0: view}, one.fragment)
-                fragment = RollupMatcher(name, one.fragment, syntax, self.tools.rollups).computing()
-                table = run_over_rows(fragment, [ScanPart(newest, selected)], reader, self.tools)
+                matcher = RollupMatcher(name, one.fragment, syntax, self.tools.rollups)
+                rows = [ScanPart(newest, selected)]
+                levels = matcher.levels(
+                    run_over_rows(matcher.computing(), rows, reader, self.tools)
+                )
             except AlderError as error:
-                if error.reason is not Reason.SCHEMA_CHANGED:
+                if error.reason in {Reason.CORRUPT, Reason.DEADLINE}:
                     raise
-                logger.info("the view %s must be planned again: %s", one.view, error)
+                if error.reason is Reason.SCHEMA_CHANGED:
+                    logger.info("the view %s must be planned again: %s", one.view, error)
+                else:
+                    logger.error("partials of the view %s could not be built: %s", one.view, error)
+                    failed.add(name)
                 continue
-            if not stored.put(name, selected, table, self._free_bytes()):
+            if not stored.put(name, selected, levels, self._free_bytes()):
                 return
             rebuilding_s += 0 if is_missing else time.monotonic() - begun_s
 

@@ -26,11 +26,12 @@ from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import PointLookup
 from leaf.query.prepared import PreparedFragment
-from leaf.query.rollup_choice import GROUPS_FEW, noting_refusal, rollup_choices
+from leaf.query.rollup_choice import GROUPS_FEW, rollup_choices
 from leaf.query.rollup_read import RollupRead
 from leaf.query.shard_filter import Filtering
 from leaf.query.shard_read import ShardAtCut
 from leaf.query.top_n import keep_first_rows
+from leaf.rollups.matching import noting_refusal
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.read_counts import counting_reads

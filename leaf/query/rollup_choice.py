@@ -1,29 +1,28 @@
 """Chooses the rollup that serves a fragment, and the segments for which it does."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from alder.errors import AlderError, Reason
 from leaf.format.segment_meta import Index
+from leaf.indexes import zones
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.model import FragmentTools
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_filter import Filtering, ShardFilter
 from leaf.query.shard_read import ShardAtCut
-from leaf.rollups.matching import RollupMatcher
+from leaf.rollups.matching import RollupMatcher, noting_refusal
 from leaf.rollups.rewriting import Rewritten
 from leaf.rollups.syntax import Syntax
 from leaf.scan.row_values import ValueReader
-from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import StoredPartial
 from leaf.snapshot.selection import Rows
 
 GROUPS_FEW: Final = 1 << 12
 """So many groups of a segment cost too little to be compared with the cost of its rows."""
-_ROWS_PER_GROUP_MIN: Final = 4
+_ROWS_PER_GROUP_MIN: Final = 16
+"""Merging a stored group costs about as much as aggregating this many rows."""
 _ALL_BUT_ZONES: Final = frozenset(Index)
 
 
@@ -54,20 +53,6 @@ class RollupChoice:
     segments: Sequence[ServedSegment]
 
 
-@contextmanager
-def noting_refusal(reasons: list[str]) -> Iterator[None]:
-    """Ends an attempt with one rollup if that can't serve the query, and notes why."""
-    try:
-        yield
-    except Unsupported as refusal:
-        reasons.append(str(refusal))
-    except AlderError as error:
-        if error.reason in {Reason.CORRUPT, Reason.DEADLINE}:
-            raise
-        # An expression may fail for a group that the query does not see, so the rows decide.
-        reasons.append(f"the query failed over the view's groups ({error.reason.name})")
-
-
 def rollup_choices(
     shards: Sequence[ShardAtCut],
     prepared: PreparedFragment,
@@ -90,7 +75,7 @@ def rollup_choices(
         if not segments:
             reasons.append("no segment has usable stored groups")
         elif name != prepared.name and _rows_are_cheaper(segments):
-            reasons.append("the view has nearly as many groups as the query has rows to read")
+            reasons.append("the view has too many groups for the rows that the query needs")
         else:
             found.append(RollupChoice(one.view, matcher, query, segments))
     return sorted(found, key=_rows_saved, reverse=True)
@@ -101,8 +86,9 @@ def _served(
 ) -> Iterator[ServedSegment]:
     time = query and matcher.rollup().time_column
     terms = [one for one in shard.filter.wanted if time and one.path == time.path]
-    excluded = _ALL_BUT_ZONES | shard.filter.scope.excluded_indexes
-    in_range = ShardFilter(shard.view, Filtering(terms, reader, excluded))
+    if zones.KIND in shard.filter.scope.excluded_indexes:
+        terms = []
+    in_range = ShardFilter(shard.view, Filtering(terms, reader, _ALL_BUT_ZONES))
     for task in shard.tasks:
         segment = task.selected.part
         if not isinstance(segment, Segment) or shard.stored is None:

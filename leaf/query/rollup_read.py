@@ -8,7 +8,7 @@ the groups of that bucket.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property, reduce
+from functools import reduce
 from typing import Final
 
 import numpy as np
@@ -25,13 +25,16 @@ from leaf.query.prepared import PreparedFragment
 from leaf.query.rollup_choice import RollupChoice, ServedSegment
 from leaf.query.scan import ScanPart
 from leaf.query.shard_read import ShardAtCut
-from leaf.rollups.definition import COUNT, FIRST
+from leaf.rollups.definition import COUNT, FIRST, LAST
 from leaf.rollups.rewriting import SIGN, Rewritten
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.snapshot.partial_cache import rows_key
 from leaf.snapshot.selection import Rows, SelectedRows
 
+GROUPS_BYTES_MAX: Final = 256 << 20
+"""A query holds all groups that it reads in memory, whereas a scan of the rows streams."""
+_COMBINED_BYTES_MAX: Final = 1 << 20
 _BOUNDS: Final = np.iinfo(np.int64)
 
 
@@ -118,34 +121,45 @@ class RollupRead:
         raw = [*self._uncovered(split), *others]
         if query is None or not self._read:
             own = self._over_rows(raw)
-            stored = (one.select(own.column_names).cast(own.schema) for one in self._stored)
+            stored = [self._stored(own.column_names).cast(own.schema)] if self._read else []
             return pa.concat_tables([own, *stored])
         if not fragment.partial_aggregate:
             return self._over_groups(query, None, raw)
         table = self._over_groups(query, split, [])
         return pa.concat_tables([table, self._over_rows(raw).cast(table.schema)]) if raw else table
 
-    @cached_property
-    def _stored(self) -> list[pa.Table]:
-        return [self._groups_of(one) for one in self._read]
+    def _stored(self, columns: Sequence[str]) -> pa.Table:
+        """Some columns of the stored groups of all segments."""
+        batches, size_bytes = [], 0
+        for one in self._read:
+            batches.append(self._groups_of(one, columns))
+            size_bytes += batches[-1].get_total_buffer_size()
+            if size_bytes > min(GROUPS_BYTES_MAX, self._tools.scan_bytes_max):
+                raise Unsupported("the view's groups need too much memory")
+        table = pa.Table.from_batches(batches)
+        # For DuckDB, many small batches cost more than a copy.
+        return table.combine_chunks() if size_bytes <= _COMBINED_BYTES_MAX else table
 
-    def _groups_of(self, served: ServedSegment) -> pa.Table:
-        def load() -> pa.Table:
+    def _groups_of(self, served: ServedSegment, columns: Sequence[str]) -> pa.RecordBatch:
+        query, cache, store = self._choice.query, self._tools.partials, served.shard.stored
+        is_coarse = query is not None and query.ignores_time
+        key = served.segment.scope, served.stored, is_coarse
+        batch: pa.RecordBatch = cache.get(key)
+        known = set() if batch is None else set(batch.schema.names)
+        if not known.issuperset(columns):
             self._reader.cancellation.check()
-            store = served.shard.stored
-            if store is None or (table := store.table(served.stored)) is None:
+            batch = store and store.read(served.stored, known.union(columns), is_coarse)
+            if batch is None:
                 raise Unsupported("the stored groups have just been replaced")
-            return table
-
-        key, size = (served.segment.scope, served.stored), pa.Table.get_total_buffer_size
-        return self._tools.partials.get_or_load(key, load, size, served.segment)
+            cache.put(key, batch, batch.get_total_buffer_size(), owner=served.segment)
+        return batch.select(columns)
 
     def _split_buckets(self, query: Rewritten) -> _SplitBuckets | None:
         if not query.split_sql:
             return None
         if not self._prepared.fragment.partial_aggregate:
             raise Unsupported("a final distinct count can't be combined with split time buckets")
-        groups = pa.concat_tables(one.select(query.columns) for one in self._stored)
+        groups = self._stored([*self._choice.matcher.rollup().buckets, FIRST, LAST, COUNT])
         first_us, last_us, rows = self._run(groups, f"FROM {TABLE}", query.split_sql).columns
         if not len(rows):
             return None
@@ -173,7 +187,7 @@ class RollupRead:
         self, query: Rewritten, split: _SplitBuckets | None, added: Sequence[ScanPart]
     ) -> pa.Table:
         """Runs the query over the stored groups, without removed rows and with ``added`` ones."""
-        groups = pa.concat_tables(one.select(query.columns) for one in self._stored)
+        groups = self._stored(query.columns)
         removed = [
             ScanPart(one.shard, SelectedRows(one.segment, one.removed))
             for one in self._read

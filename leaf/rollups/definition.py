@@ -24,6 +24,10 @@ LAST: Final = "__last"
 NO_TIME: Final = "__no_time"
 INTEGER: Final = re.compile(r"U?(TINYINT|SMALLINT|INTEGER|BIGINT)")
 _EXACT: Final = re.compile(rf"{INTEGER.pattern}|DECIMAL\([\d, ]+\)")
+DEPEND_ON_ORDER: Final = frozenset(
+    {"any_value", "arbitrary", "first", "last", "list", "array_agg", "approx_top_k"}
+)
+"""Aggregates whose results would change if their rows were first divided into groups."""
 _TIME: Final = re.compile(r"DATE|TIMESTAMP(_NS| WITH TIME ZONE)?")
 
 
@@ -50,6 +54,11 @@ class Call:
     def is_own_state(self) -> bool:
         """True if the state is the result itself."""
         return self.function in {"min", "max"} and len(self.arguments) == 1
+
+    @property
+    def merge(self) -> str:
+        """The aggregate that merges states."""
+        return self.function if self.is_own_state else "combine_aggr"
 
     def sql(self, syntax: Syntax) -> str:
         """The expression that computes the state."""
@@ -100,6 +109,16 @@ class Rollup:
     def time_column(self) -> leaf_pb2.ColumnBinding | None:
         """The input column that ``time`` is, unless it is computed."""
         return self.view.columns.get(column_name(self.time or {}))
+
+    @property
+    def coarse_sql(self) -> str:
+        """Merges the groups in ``rows`` over all time buckets."""
+        states = [
+            f"{one.call.merge}({one.restored(name)}) AS {name}"
+            for name, one in self.states.items()
+            if one.call.function not in DEPEND_ON_ORDER
+        ]
+        return select([name for name in self.key_types if name not in self.buckets], states, [])
 
     def fragment(self, syntax: Syntax, only: Collection[str] | None = None) -> leaf_pb2.Fragment:
         """The fragment that computes all columns from rows, or ``only`` those with these names."""

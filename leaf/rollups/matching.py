@@ -1,10 +1,15 @@
 """Matches queries with the fragments of accelerated views, and caches the outcomes."""
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+import pyarrow as pa
+
+from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
+from leaf.engine.projection import TABLE
 from leaf.rollups.definition import Rollup, rollup_of
 from leaf.rollups.rewriting import Rewritten, rewritten
 from leaf.rollups.syntax import Syntax
@@ -14,6 +19,20 @@ from leaf.segment.page_cache import PageCache
 T = TypeVar("T")
 _EXPANSION: Final = 128
 """A syntax tree takes about this many times the memory of its text."""
+
+
+@contextmanager
+def noting_refusal(reasons: list[str]) -> Iterator[None]:
+    """Ends an attempt with one rollup if that can't serve the query, and notes why."""
+    try:
+        yield
+    except Unsupported as refusal:
+        reasons.append(str(refusal))
+    except AlderError as error:
+        if error.reason in {Reason.CORRUPT, Reason.DEADLINE}:
+            raise
+        # An expression may fail for a group that the query does not see, so the rows decide.
+        reasons.append(f"the query failed over the view's groups ({error.reason.name})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +55,16 @@ class RollupMatcher:
         except Unsupported:
             return self.fragment
         return self._cached(columns, self.fragment, lambda: rollup.fragment(self.syntax, columns))
+
+    def levels(self, groups: pa.Table) -> list[pa.Table]:
+        """A segment's groups, and also their totals over time if those are much fewer."""
+        engine, cancellation = self.syntax.engine, self.syntax.cancellation
+        with noting_refusal([]):
+            if (rollup := self.rollup()).buckets:
+                coarse = engine.run(groups, f"FROM {TABLE}", rollup.coarse_sql, cancellation)
+                if 2 * len(coarse) <= len(groups):
+                    return [groups, coarse]
+        return [groups]
 
     def rewritten(self, name: bytes, query: leaf_pb2.Fragment) -> Rewritten:
         """Rewrites the fragment with the fingerprint ``name``. Raises Unsupported."""

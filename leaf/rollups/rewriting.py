@@ -14,7 +14,17 @@ from typing import Final
 from alder.sql.zone_names import MAKES_ZONED_VALUES
 from leaf.engine.duckdb_pool import ROWS
 from leaf.engine.projection import TABLE
-from leaf.rollups.definition import COUNT, FIRST, INTEGER, LAST, Call, Rollup, State, select
+from leaf.rollups.definition import (
+    COUNT,
+    DEPEND_ON_ORDER,
+    FIRST,
+    INTEGER,
+    LAST,
+    Call,
+    Rollup,
+    State,
+    select,
+)
 from leaf.rollups.syntax import Grouping, Node, Syntax, column, mapped
 from leaf.rollups.time_steps import is_zoned, time_step
 from leaf.scan.unsupported import Unsupported
@@ -28,9 +38,6 @@ _TRUE: Final[Node] = {
 }
 _IGNORE_DUPLICATES: Final = frozenset(
     {"min", "max", "approx_count_distinct", "bool_and", "bool_or", "bit_and", "bit_or"}
-)
-_DEPEND_ON_ORDER: Final = frozenset(
-    {"any_value", "arbitrary", "first", "last", "list", "array_agg", "approx_top_k"}
 )
 _LOOSELY_EQUAL: Final = re.compile("DOUBLE|FLOAT|INTERVAL|VARIANT")
 """Types with equal values that a function can tell apart, such as 0.0 and -0.0."""
@@ -52,6 +59,7 @@ class Rewritten:
     rows_sql: str
     net_rows_sql: str
     split_sql: str
+    ignores_time: bool
 
 
 def rewritten(query: Grouping, rollup: Rollup, zoned: bool, syntax: Syntax) -> Rewritten:
@@ -83,11 +91,12 @@ def rewritten(query: Grouping, rollup: Rollup, zoned: bool, syntax: Syntax) -> R
         f"{rows_sql} {TABLE} WHERE {COUNT} > 0",
         net_rows_sql,
         _split_sql(rollup, rewriter.checks) if rewriter.checks else "",
+        rewriter.keys.isdisjoint(rollup.buckets),
     )
 
 
 def _net(name: str, rollup: Rollup, read: set[str]) -> str:
-    """The aggregate that adds and subtracts states. Adds other columns that it needs to ``read``."""
+    """The aggregate that adds and subtracts states. Adds the columns that it needs to ``read``."""
     call = rollup.states[name].call
 
     def total(value: str) -> str:
@@ -109,8 +118,8 @@ def _split_sql(rollup: Rollup, checks: list[str]) -> str:
     )
     values = f"list_transform([low, high], lambda {FIRST}: row({', '.join(checks)}))"
     return (
-        f"SELECT epoch_us(low), epoch_us(high), n FROM (SELECT *, {values} AS ends FROM ({buckets}))"
-        " WHERE ends[1] IS DISTINCT FROM ends[2] ORDER BY 1"
+        f"SELECT epoch_us(low), epoch_us(high), n FROM (SELECT *, {values} AS ends "
+        f"FROM ({buckets})) WHERE ends[1] IS DISTINCT FROM ends[2] ORDER BY 1"
     )
 
 
@@ -138,13 +147,12 @@ class _Rewriter:
     def aggregate(self, node: Node) -> str:
         """Prints the aggregate over groups that gives a call's state. Raises Unsupported."""
         call = Call.of(node)
-        if call.function in _DEPEND_ON_ORDER:
+        if call.function in DEPEND_ON_ORDER:
             raise Unsupported(f"{call.function} depends on the order of the rows")
         for stored, only in () if node["distinct"] else self._sources(call):
             if name := self.rollup.column_of(stored):
                 self.states.add(name)
-                merge = call.function if call.is_own_state else "combine_aggr"
-                return f"{merge}({name}_state){self._filter(only)}"
+                return f"{call.merge}({name}_state){self._filter(only)}"
         if node["distinct"] or call.function in _IGNORE_DUPLICATES:
             return self.syntax.sql(mapped(node, self._over_keys))
         return f"combine_aggr({self._weighted(call)}){self._filter(call.filter)}"

@@ -10,14 +10,14 @@ another digest is ignored and rebuilt: it is from another release, or its segmen
 reused after a crash.
 
 All of this is in one column family, under three key prefixes: ``f`` for the fragments, ``i`` for
-the description of each partial, and ``p`` for the partial itself, as an Arrow IPC stream.
+the description of each partial, and ``p`` for the partial itself.
 """
 
 import hashlib
 import struct
 import threading
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -28,11 +28,11 @@ from google.protobuf.message import DecodeError
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
-from alder.contract.arrow_ipc import from_bytes, to_bytes
 from alder.runtime.store.rocksdb import Batch, Store, prefix_end
 from alder.v1 import leaf_pb2
 from leaf.format import keyspace
 from leaf.segment.reader import Segment
+from leaf.snapshot import partial_format
 from leaf.snapshot.partial_cache import fingerprint
 from leaf.snapshot.selection import Rows, SelectedRows
 
@@ -42,9 +42,8 @@ _PARTIAL: Final = b"p"
 _NAME_BYTES: Final = 16
 _SIZE: Final = struct.Struct(">Q")
 _HEADER: Final = struct.Struct(f">{_NAME_BYTES}sQ")
-_FORMAT: Final = f"2 {duckdb.__version__}".encode()
+_FORMAT: Final = f"3 {duckdb.__version__}".encode()
 """Aggregate states and the hashes in sketches may change with DuckDB's version."""
-_DESCRIPTION_KEY: Final = b"description"
 _NO_ROWS: Final[Rows] = np.empty(0, np.int64)
 
 
@@ -67,7 +66,7 @@ class StoredPartial:
         return int(_HEADER.unpack_from(self.description)[1])
 
     def changes(self, selected: SelectedRows) -> tuple[Rows, Rows]:
-        """The rows that are covered but not selected, and those that are selected but not covered."""
+        """The rows that are covered but not selected, and those selected but not covered."""
         bitmap = self.description[_HEADER.size :]
         if not bitmap and selected.rows is None:
             return _NO_ROWS, _NO_ROWS
@@ -113,11 +112,13 @@ class PartialStore:
         """
         wanted = {fingerprint(one.fragment, self._keyed): one for one in kept}
         with self._lock:
-            batch = self._store.batch()
-            for name, one in wanted.items():
-                batch.put(keyspace.PARTIALS, _FRAGMENT + name, one.SerializeToString())
-            self._store.write(batch)
-            self.kept = {**self.kept, **wanted}
+            # Aggregators resend their fragments, which must not keep an idle shard's disk busy.
+            if any(self.kept.get(name) != one for name, one in wanted.items()):
+                batch = self._store.batch()
+                for name, one in wanted.items():
+                    batch.put(keyspace.PARTIALS, _FRAGMENT + name, one.SerializeToString())
+                self._store.write(batch)
+                self.kept = {**self.kept, **wanted}
         self.forget(lambda name, one: one.view == view and name not in wanted)
 
     def forget(self, which: Callable[[bytes, leaf_pb2.KeptFragment], bool]) -> None:
@@ -161,16 +162,20 @@ class PartialStore:
         entry = self._entries.get((name, segment.number))
         return entry if entry and entry.description.startswith(_digest(segment)) else None
 
-    def table(self, stored: StoredPartial) -> pa.Table | None:
-        """Reads a partial; None if it has been removed or replaced. Raises AlderError(CORRUPT)."""
-        data = self._store.get(keyspace.PARTIALS, _key(_PARTIAL, stored.name, stored.segment))
-        if data is None:
-            return None
-        table = from_bytes(data)
-        is_same = table.schema.metadata == {_DESCRIPTION_KEY: _hash(stored.description)}
-        return table.replace_schema_metadata() if is_same else None
+    def read(
+        self, stored: StoredPartial, columns: Collection[str], is_coarse: bool
+    ) -> pa.RecordBatch | None:
+        """Reads at least these columns of a partial; see :mod:`leaf.snapshot.partial_format`.
 
-    def put(self, name: bytes, selected: SelectedRows, table: pa.Table, room_bytes: int) -> bool:
+        Returns None if it has been removed or replaced. Raises AlderError(CORRUPT).
+        """
+        data = self._store.get(keyspace.PARTIALS, _key(_PARTIAL, stored.name, stored.segment))
+        label = _hash(stored.description)
+        return None if data is None else partial_format.decoded(data, label, columns, is_coarse)
+
+    def put(
+        self, name: bytes, selected: SelectedRows, levels: Sequence[pa.Table], room_bytes: int
+    ) -> bool:
         """Stores the partial that the given fragment computed from the selected rows of a segment.
 
         Returns False, and stores nothing, if the partial needs more than ``room_bytes`` of
@@ -180,11 +185,10 @@ class PartialStore:
         segment = selected.part
         if not isinstance(segment, Segment):
             raise ValueError("only partials of sealed segments are stored")
-        description = _HEADER.pack(_digest(segment), len(table))
+        description = _HEADER.pack(_digest(segment), len(levels[0]))
         if selected.rows is not None:
             description += zlib.compress(np.packbits(_mask(selected)).tobytes())
-        table = table.replace_schema_metadata({_DESCRIPTION_KEY: _hash(description)})
-        data = to_bytes(table.combine_chunks(), "zstd")
+        data = partial_format.encoded(levels, _hash(description))
         key = name, segment.number
         with self._lock:
             known = self._entries.get(key)

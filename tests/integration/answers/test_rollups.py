@@ -2,7 +2,7 @@
 
 import random
 import re
-from itertools import count
+from itertools import count, cycle
 
 import pytest
 import rollup_queries as generated
@@ -201,7 +201,7 @@ def test_a_difference_between_cuts_ignores_rollups(admin):
     sql, cuts = "SELECT kind, count(*), sum(n) FROM {} GROUP BY 1", (700, EVENTS + 50)
     begin, end = (f"POSITION 'log/0:{one}'" for one in cuts)
     old, new = (set(events.rows(f"{sql} AS OF {one}", plan_class="gather")) for one in (begin, end))
-    changes = events.rows(f"DIFF ({sql}) BETWEEN {begin} AND {end}")
+    changes = events.rows(f"DIFF ({sql}) BETWEEN {begin} AND {end.removeprefix('POSITION ')}")
     assert {row[:3] for row in changes} == old ^ new
 
 
@@ -216,6 +216,49 @@ def test_a_deleted_key_does_not_make_a_query_fail(admin):
     events.rows("DELETE FROM {} WHERE status = 500")
     sql = "SELECT status, sum(n) FROM {} WHERE (status - 300)::TINYINT > 0 GROUP BY 1"
     assert [row[0] for row in events.rows(sql)] == [404]
+
+
+def test_states_and_keys_of_other_types(admin):
+    calls = (
+        "median(n)", "arg_max(word, id)", "bool_or(n > 2)", "bit_xor(id)", "round(corr(n, f), 6)",
+        "sum(n::SMALLINT)", "avg(n::SMALLINT)", "avg(n::INTEGER)", "avg(_time)",
+        "count_if(n > 1)", "max(_time::TIME)", "min([n, id])", "sum(n::HUGEINT)",
+    )  # fmt: skip
+    keys = (
+        "[kind]",
+        "status::DECIMAL(6, 1)",
+        "to_json(kind)",
+        "status::HUGEINT",
+        "to_days(status)",
+    )
+    named = ", ".join(f"{one} AS c{at}" for at, one in enumerate(keys + calls))
+    views = {
+        "all": f"SELECT date_trunc('hour', _time) AS h, {named} FROM {{}} GROUP BY ALL",
+        "lists": "SELECT _time::DATE AS d, list(n ORDER BY n) AS l FROM {} GROUP BY 1",
+        "distinct": "SELECT count(DISTINCT kind) AS k, count(DISTINCT word) AS w FROM {}",
+    }
+    events = Events(admin, shards=2, views=views)
+    for view in views:
+        assert events.is_served(f"FROM {{}}_{view}"), view
+    queries = [
+        f"SELECT {key}, {call} FROM {{}} GROUP BY 1" for key, call in zip(cycle(keys), calls)
+    ]
+    assert [sql for sql in queries if not events.is_served(sql)] == []
+    events.change()
+    assert [one for one, sql in zip(calls, queries, strict=True) if events.is_served(sql)] == [
+        *calls[5:8]
+    ]
+
+
+def test_a_field_that_changes_its_type_is_not_read_from_the_old_groups(admin):
+    events = Events(admin)
+    admin.execute(
+        f"INSERT INTO {events.name} (id, t, n) VALUES (-1, '2025-10-25T00:00:00Z', 0.5e0)"
+    )
+    sql = "SELECT kind, sum(n), avg(n) FROM {} GROUP BY 1"
+    events.is_served(sql)
+    eventually(lambda: all(row[4] == row[5] for row in events.rows("SHOW VIEWS")), "rollups")
+    assert events.is_served(sql.replace("kind", "status"))
 
 
 def test_a_rollup_with_few_rows_per_group_is_not_used(unchanged, monkeypatch):
@@ -233,7 +276,7 @@ def test_a_repeated_query_with_many_groups_moves_to_the_kernels(unchanged, monke
 
 def test_explain_names_the_smallest_view_to_those_who_may_see_it(server, unchanged):
     name = unchanged.name
-    unchanged.admin.access.create_role("events_only", [f"query:{name}"])
+    unchanged.admin.access.grant("events_only", ["query"], on=name)
     token = unchanged.admin.access.create_token("ann", roles=["events_only"]).secret
     for explain in ("EXPLAIN", "EXPLAIN ANALYZE"):
         sql = f"{explain} SELECT avg(n) FROM {name}"

@@ -22,6 +22,7 @@ from alder.contract.arrow_ipc import join_chunks
 from alder.v1 import catalog_pb2, leaf_pb2
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
+from leaf.snapshot import partial_store
 
 SETTINGS = LeafSettings(seal_rows=40, merge_factor=0, sync_interval_s=0.05, accelerate_every_s=0.05)
 Body = Callable[[Leaf, StillCatalog], Awaitable[None]]
@@ -234,6 +235,29 @@ def test_cached_partials_are_preferred_once_all_are_in_memory(tmp_path: Path) ->
 
     with_leaf(tmp_path, first)
     with_leaf(tmp_path, second)
+
+
+def test_partials_of_another_format_are_ignored_and_rebuilt(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def body(leaf: Leaf, catalog: StillCatalog) -> None:
+        await append(leaf, 0, 200)
+        await kept_all(leaf)
+        shard = leaf.open_shards()[1, 0]
+        store, [name], [segment] = (
+            shard.partial_store,
+            shard.partial_store.kept,
+            shard.view.segments,
+        )
+        old = store.find(name, segment)
+        assert store.read(old, (), is_coarse=False).num_rows == 3
+        monkeypatch.setattr(partial_store, "_FORMAT", b"the next")
+        assert store.find(name, segment) != old
+        await kept_all(leaf)
+        assert store.read(old, (), is_coarse=False) is None, "a query may still know the old one"
+        assert (await asked(leaf))[1] == 1
+
+    with_leaf(tmp_path, body)
 
 
 STATEMENTS = [
