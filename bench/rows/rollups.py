@@ -44,10 +44,11 @@ def dashboard(world: World) -> Row:
     world.release_all()
     folder, data = world.files / f"requests-{events}-seed{seed}", world.scratch / "rollup"
     files = write(folder / "parquet", events, seed)
+    start = partial(world.new_alder, data, *options.serve_arguments.split())
     loads: dict[bool, list[_Load]] = {False: [], True: []}
     for accelerated in [False, True] * options.load_rounds:
         shutil.rmtree(data, ignore_errors=True)
-        alder = world.new_alder(data)
+        alder = start()
         try:
             loads[accelerated].append(_load(alder, files, events, accelerated))
         finally:
@@ -56,18 +57,20 @@ def dashboard(world: World) -> Row:
     ours, theirs = [], []
     raw = tables.Tables(folder, {_TABLE: folder / "parquet" / "*.parquet"}, {}, {})
     for _ in range(options.cold_runs):
-        ours.append(_after_start(world.new_alder(data)))
+        ours.append(_after_start(start()))
         with tables.duck(raw) as duck:
             theirs.append(_pass(duck, time.process_time))
+    unaided = _after_start(start(), uses_rollup=False)
     shutil.rmtree(data)
-    _compare_passes(row, ours, theirs)
+    _compare_passes(row, ours, theirs, unaided)
     best, plain = (_Load(*map(min, zip(*loads[one], strict=True))) for one in (True, False))
     slower = at_most("<= 1.15 x", best.visible_s, plain.visible_s, 1.15)
     row.compare("load: visible", "s", best.visible_s, {"no rollup": plain.visible_s}, [slower])
     row.compare("load: CPU until at rest", "s", best.cpu_s, {"no rollup": plain.cpu_s})
     row.compare("disk", "MB", best.disk_mb, {"no rollup": plain.disk_mb})
     row.notes.append(
-        f"queries: the median of {options.cold_runs} restarts, with the files of both systems in "
+        f"queries: the median of {options.cold_runs} restarts (one without the rollup), "
+        "with the files of both systems in "
         f"the page cache; loads: Parquet, the best of {options.load_rounds}"
     )
     return row
@@ -91,11 +94,12 @@ def _load(alder: Alder, files: Mapping[str, Path], events: int, accelerated: boo
     return _Load(visible_s, alder.processor_s() - before_s, alder.leaf_bytes(_TABLE) / 1e6)
 
 
-def _after_start(alder: Alder) -> _Pass:
+def _after_start(alder: Alder, uses_rollup: bool = True) -> _Pass:
+    connection = alder.memoising if uses_rollup else alder.plain
     try:
-        alder.memoising.execute("SELECT 1").fetchall()
+        connection.execute("SELECT 1").fetchall()
         alder.await_idle()
-        return _pass(lambda sql: alder.memoising.execute(sql).fetchall(), alder.processor_s)
+        return _pass(lambda sql: connection.execute(sql).fetchall(), alder.processor_s)
     finally:
         alder.stop()
 
@@ -108,11 +112,13 @@ def _pass(run: tables.Run, cpu_s: Callable[[], float]) -> _Pass:
     return _Pass(taken_ms, results, (cpu_s() - before_s) * 1e3)
 
 
-def _compare_passes(row: Row, ours: Sequence[_Pass], theirs: Sequence[_Pass]) -> None:
+def _compare_passes(
+    row: Row, ours: Sequence[_Pass], theirs: Sequence[_Pass], unaided: _Pass
+) -> None:
     def compare(what: str, figure: Callable[[_Pass], float], has_target: bool = False) -> None:
         own, duck = (figures.median([*map(figure, passes)]) for passes in (ours, theirs))
         verdicts = [at_most("<= 0.1 x duckdb", own, duck, 0.1)] if has_target else []
-        row.compare(what, "ms", own, {"duckdb": duck}, verdicts)
+        row.compare(what, "ms", own, {"duckdb": duck, "no rollup": figure(unaided)}, verdicts)
 
     compare("all 12 queries", lambda one: sum(one.taken_ms.values()), has_target=True)
     compare("all 12 queries: CPU", lambda one: one.cpu_ms)

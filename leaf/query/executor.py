@@ -19,6 +19,7 @@ from alder.contract.physical_plan import FragmentMode, Operator, Statistics, Ste
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.kernels.runner import KernelJob
+from leaf.kernels.tail_partials import ScanTask, later_rows
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
 from leaf.query.estimate import estimated
@@ -35,6 +36,7 @@ from leaf.rollups.matching import noting_refusal
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.read_counts import counting_reads
+from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
 
@@ -55,21 +57,23 @@ def run_fragment(
     """Runs a fragment on shards at a cut, or on their newest rows (``cut`` None).
 
     ``requested`` are groups that must not be omitted, ``stored`` the partials that shards keep on
-    disk. With ``except_at`` only rows are read that are not visible at that cut, and DuckDB
-    runs the fragment over them. Partials over ``joined`` rows are not cached, because they depend
+    disk. With ``except_at`` only rows are read that are not visible at that cut.
+    Partials over ``joined`` rows are not cached, because they depend
     on both collections.
 
     Raises AlderError: SCHEMA_CHANGED where a bound path has values of a type that its binding does
     not list, LIMIT where too much would be read, CORRUPT, and what :meth:`Engine.run` raises.
     """
     check_overflow(views, fragment)
-    if except_at is not None:
-        mode, stored = replace(mode, memoise=False, kernels=False, point_lookup=False), {}
     ordered = sorted(views.items())
     schemas = [view.schema for _, view in ordered]
     prepared = tools.prepared.get(fragment, schemas, keyed, tools.input_bytes_max)
-    if except_at is None and prepared.columns.projection.needs.causes:
-        raise invalid("only rows that changed between two cuts have causes")
+    if except_at is not None:
+        mode, stored = replace(mode, memoise=False), {}
+    if prepared.columns.projection.needs.causes:
+        if except_at is None:
+            raise invalid("only rows that changed between two cuts have causes")
+        mode = replace(mode, kernels=False, point_lookup=False)
     reader = ValueReader(
         tools.kernels.engine, prepared.columns.fields, keyed, cancellation, threads=tools.threads
     )
@@ -218,6 +222,8 @@ def _name_rollup(run: _Run) -> None:
 
 def _kernels(run: _Run, _: Step) -> FragmentResult:
     job = run.kernel_job()
+    if any(shard.changes for shard in run.shards):
+        job = replace(job, tasks=_changed_tails(run))
     if run.mode.defers_builds:
         run.choice = choose(run.shards, job)
     if run.choice is not Choice.KERNELS:
@@ -227,6 +233,14 @@ def _kernels(run: _Run, _: Step) -> FragmentResult:
         shard.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
         shard.rows_scanned = shard.rows_candidate = sum(one.rows_matched for one in shard.tasks)
     return FragmentResult(found.table, omitted=found.omitted, sealed_groups=found.sealed_groups)
+
+
+def _changed_tails(run: _Run) -> list[ScanTask]:
+    """Copies the rows that changed between two cuts, because the kernels read whole columns."""
+    if any(isinstance(task.selected.part, Segment) for one in run.shards for task in one.tasks):
+        raise Unsupported("rows of segments have changed")
+    columns = run.prepared.columns.projection.needs.stored
+    return [task for shard in run.shards for task in later_rows(shard.tasks, 0, columns)]
 
 
 def _engine(run: _Run, step: Step) -> FragmentResult:

@@ -3,6 +3,7 @@
 import random
 import re
 from itertools import count, cycle
+from unittest.mock import Mock
 
 import pytest
 import rollup_queries as generated
@@ -12,10 +13,12 @@ from reference import same_rows
 from waiting import eventually
 
 from alder.catalog.model import CollectionSettings
+from alder.common_errors import over_limit
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.calls import result_cache
 from leaf.node import view_partials
 from leaf.query import executor, rollup_choice
+from leaf.query.rollup_read import RollupRead
 from leaf.settings import LeafSettings
 
 EVENTS, BATCH = 1800, 600
@@ -111,7 +114,7 @@ def test_generated_queries_under_updates_and_deletes(admin, monkeypatch, seed):
         # In one turn, rebuilds run beside the queries.
         monkeypatch.setattr(view_partials, "REBUILD_S_MAX", int(turn == 2))
         served = []
-        for _ in range(volume.cases(120)):
+        for _ in range(volume.size(20, 120)):
             admin.execute(f"SET TimeZone = '{chance.choice(generated.ZONES)}'")
             past = f"{{}} AS OF POSITION 'log/0:{EVENTS + chance.randint(-200, 40 * turn)}'"
             served.append(
@@ -211,11 +214,22 @@ def test_equal_float_keys_are_not_taken_for_the_same_value(admin):
     assert not events.is_served("SELECT signbit(n * 0e0), count(*) FROM {} GROUP BY 1")
 
 
-def test_a_deleted_key_does_not_make_a_query_fail(admin):
+def test_deleted_values_leave_no_trace(admin):
     events = Events(admin)
-    events.rows("DELETE FROM {} WHERE status = 500")
-    sql = "SELECT status, sum(n) FROM {} WHERE (status - 300)::TINYINT > 0 GROUP BY 1"
-    assert [row[0] for row in events.rows(sql)] == [404]
+    events.rows(
+        "DELETE FROM {} WHERE status = 500 OR (status = 404 AND n IS NOT NULL AND kind = 'a')"
+    )
+    # The cast would fail for the deleted status.
+    sql = (
+        "SELECT status, sum(n) FROM {} WHERE (status - 300)::TINYINT > 0 AND kind = 'a' GROUP BY 1"
+    )
+    assert events.is_served(sql)
+    assert events.rows(sql) == [(404, None)]
+
+
+def test_a_query_that_fails_over_the_groups_reads_the_rows(unchanged, monkeypatch):
+    monkeypatch.setattr(RollupRead, "_run", Mock(side_effect=over_limit("no memory")))
+    assert not unchanged.is_served("SELECT status + 3, sum(n) FROM {} GROUP BY 1")
 
 
 def test_states_and_keys_of_other_types(admin):
