@@ -7,6 +7,7 @@ import time
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -120,7 +121,9 @@ class Aggregator:
             webhooks,
         )
         self.prover = VerifyRouter(self._queries, directory)
-        self._late_binder = LateBinder(self._server)
+        # Binding is the node's own work, so it has no user's credentials for the guarded catalog.
+        own_catalog = node.catalog if node else catalog
+        self._late_binder = LateBinder(replace(self._server, catalog=own_catalog))
         self._background: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:

@@ -83,6 +83,15 @@ def test_a_claim_without_a_matching_value_shows_no_rows(site, claim):
     assert rows(site, token, sql) == []
 
 
+def test_a_view_over_an_empty_collection_is_bound_later_despite_authentication(site):
+    with site.connect(callers.jwt_of("admin")) as admin:
+        admin.create_collection("later", shards=1)
+        admin.execute("CREATE VIEW of_later AS SELECT a FROM later")
+        for document in {"A": 1}, {"A": 2, "a": 9}:
+            cursor = admin.execute("FROM of_later", min_positions=admin.append("later", [document]))
+        assert sorted(cursor) == [(1,), (2,)]
+
+
 def test_a_missing_claim_fails_negated_conditions_too(site):
     for condition in [
         "tenant <> current_claim('x')",
