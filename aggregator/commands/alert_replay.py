@@ -17,7 +17,7 @@ from aggregator.execution.model import Run
 from aggregator.statement.table_name import TIMESTAMP, AsOf
 from aggregator.statement.tables_read import read_at
 from alder.catalog.periods import parse_period
-from alder.common_errors import invalid, over_limit, unsupported
+from alder.common_errors import invalid, over_limit
 from alder.sql.token_reader import TokenReader
 from alder.sql.tokens import Token
 from alder.v1.alert_pb2 import AlertDefinition
@@ -84,13 +84,6 @@ async def _rows_at(at_us: int, definition: AlertDefinition, run: Run, server: Se
     node = await queries.with_parser(lambda _: read_at(query, as_of))
     past = replace(run, request=request, sql=definition.sql, node=node, now_us=at_us)
     answered = await queries.answer(past)
-    for collection in answered.prepared.at.collections.values():
-        if any(one.kind.is_external_stream for one in collection.sources):
-            # AS OF TIMESTAMP would read all of the topic's records at every step.
-            raise unsupported(
-                f"TEST ALERT can't replay {collection.name}, because it reads a Kafka topic; "
-                "run the query AS OF POSITION instead"
-            )
     check_size(answered.result.num_rows)
     return await rows_of(queries, definition, answered.result)
 

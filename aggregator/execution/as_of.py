@@ -18,7 +18,7 @@ from typing import Final
 from aggregator.statement.table_name import POSITION, AsOf
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import EVERY_COLLECTION, PartitionKey, PositionVector, vectors_of_text
-from alder.common_errors import invalid
+from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
@@ -60,13 +60,18 @@ async def as_of_cut(
 
     Raises AlderError: INVALID_ARGUMENT for an invalid position or time, DEADLINE for a future time
     that would not be reached before the query's deadline, OUT_OF_RANGE for a time before the start
-    of the log.
+    of the log, UNSUPPORTED for a time in a collection with a Kafka source.
     """
     if as_of.kind == POSITION:
         except_at = None
         if as_of.except_at is not None:
             except_at = positions_of(vectors_of_text(as_of.except_at), collection)
         return AsOfCut(positions_of(vectors_of_text(as_of.text), collection), except_at=except_at)
+    if any(source.kind.is_external_stream for source in collection.sources):
+        raise unsupported(
+            f"{collection.name} reads a Kafka topic, whose offsets at an earlier time are not "
+            "known; use AS OF POSITION, or a condition on _log_time"
+        )
     moment_us = microseconds(as_of.text)
     files = frozenset(
         (source.name, entry.partition)

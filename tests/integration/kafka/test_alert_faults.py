@@ -181,5 +181,6 @@ def test_a_replay_of_a_kafka_source_is_refused(tmp_path, kafka):
     with listening(tmp_path) as server, server.connect() as db:
         db.create_collection("t", source_urls=[kafka.url(topic)])
         eventually(lambda: db.execute("FROM t").fetchall(), "the record", Error)
-        with pytest.raises(Error, match="reads a Kafka topic"):
-            db.execute("TEST ALERT AS FROM t")
+        for sql in "TEST ALERT AS FROM t", "FROM t AS OF TIMESTAMP '2001-01-01'":
+            with pytest.raises(Error, match="reads a Kafka topic"):
+                db.execute(sql)
