@@ -86,6 +86,7 @@ class Evaluation:
         self._queries = queries
         self._run = run
         self._prepared = prepared
+        self.plan_s = run.plan_us / 1e6
         self._plan, at = prepared.plan, prepared.at
         ids = sorted((key, one.restore_id) for key, one in at.by_id().items())
         origin = _hash(statement_id, ids)

@@ -101,7 +101,7 @@ class Evaluator:
         """Computes the state at the newest cut."""
 
         async def step(evaluation: Evaluation) -> State:
-            begun_s = time.monotonic()
+            begun_s = time.monotonic() - evaluation.plan_s
             try:
                 return await evaluation.advance(previous)
             finally:

@@ -55,7 +55,7 @@ class ShardAtCut:
         if self.changes is None:
             chosen = select_alive_of(view.segments, at) + select_alive_of(view.tail, at)
         else:
-            chosen = [self.changes.selected(part) for part in parts_of(view)]
+            chosen = [one for one in map(self.changes.selected, parts_of(view)) if one.rows_count]
         self.tasks = [
             ScanTask(ShardPart(one.part, view.streams, view.replica), one) for one in chosen
         ]

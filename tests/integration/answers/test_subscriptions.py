@@ -237,7 +237,10 @@ def test_rows_expire_and_a_position_leaves_the_history(db, monkeypatch):
     assert before.added == [(0,)]
     eventually(lambda: put(db, "brief", {"n": 1}) and not subscriber.states[-1][1], "expiry")
     subscriber.close()
-    assert first(db, sql, position=before.position).snapshot
+    eventually(
+        lambda: put(db, "brief", {"n": 1}) and first(db, sql, position=before.position).snapshot,
+        "the end of the history",
+    )
 
 
 @pytest.mark.parametrize("sql", ["SELECT 1", "SELECT count(*) FROM {} AS OF POSITION 'log/0:1'"])
