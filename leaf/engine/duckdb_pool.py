@@ -154,20 +154,33 @@ class Engine:
         and the errors of streams.
         """
         streams = not isinstance(physical, pa.Table)
+        tables = {entry.registered_as: entry.physical for entry in inputs} | {TABLE: physical}
+        with (
+            self._borrowed(streams) as connection,
+            ExitStack() as sources,
+            cancellation.running(connection.duckdb),
+        ):
+            connection.set_zone(zone)
+            for name, rows in tables.items():
+                if not isinstance(rows, pa.Table):
+                    rows = sources.enter_context(StreamSource(rows))
+                connection.attach(name, rows)
+            bytes_max = result_bytes_max if streams else None
+            return _result(connection, projection_sql, sql, inputs, bytes_max)
+
+    def text(self, sql: str, parameters: Sequence[str], cancellation: Cancellation) -> str:
+        """Runs a SELECT of one string, which reads no table. Raises what :meth:`run` raises."""
+        with self._borrowed(False) as connection, cancellation.running(connection.duckdb):
+            return str(connection.duckdb.execute(sql, list(parameters)).fetchall()[0][0])
+
+    @contextmanager
+    def _borrowed(self, streams: bool) -> Iterator[PreparedConnection]:
         with self._lock:
             connection = self._idle[streams].pop() if self._idle[streams] else None
         connection = connection or self._connect(streams)
-        tables = {entry.registered_as: entry.physical for entry in inputs} | {TABLE: physical}
         healthy = False
         try:
-            with ExitStack() as sources, cancellation.running(connection.duckdb):
-                connection.set_zone(zone)
-                for name, rows in tables.items():
-                    if not isinstance(rows, pa.Table):
-                        rows = sources.enter_context(StreamSource(rows))
-                    connection.attach(name, rows)
-                bytes_max = result_bytes_max if streams else None
-                result = _result(connection, projection_sql, sql, inputs, bytes_max)
+            yield connection
             healthy = True
         except duckdb.Error as error:
             raise query_error(error, self._memory_bytes) from error
@@ -182,7 +195,6 @@ class Engine:
                     self._idle[streams].append(connection)
             else:
                 connection.duckdb.close()
-        return result
 
     def remove_leftovers(self) -> None:
         """Removes what a killed process has spilled. No query may be running."""

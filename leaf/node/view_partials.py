@@ -5,7 +5,8 @@ thread builds them, which leaves CPU time for queries and merges. The partials o
 longer accelerated are removed.
 
 A partial is outdated once rows of its segment are deleted or replaced. Queries correct for that, so
-outdated partials are rebuilt at a limited pace, beginning with the most changed.
+outdated partials are rebuilt at a limited pace, beginning with the most changed. During a bulk
+load, that pace applies to missing partials too, so that the load keeps the cores.
 """
 
 import asyncio
@@ -42,6 +43,8 @@ from leaf.snapshot.selection import SelectedRows
 logger = logging.getLogger(__name__)
 REBUILD_S_MAX: Final = 1.0
 """After this time, a pass over a shard leaves further outdated partials to the next pass."""
+LOAD_PAUSE_S: Final = 3.0
+"""A bulk load counts as finished after this time without a large push."""
 
 
 @dataclass(eq=False, repr=False)
@@ -113,7 +116,8 @@ class ViewPartialsBuilder:
         syntax, kept = Syntax(self.tools.engine, self._cancellation), stored.kept
         rebuilding_s, failed = 0.0, set[bytes]()
         for name, selected, is_missing in _needed(newest, stored, list(kept)):
-            if name in failed or (rebuilding_s >= REBUILD_S_MAX and not is_missing):
+            is_urgent = is_missing and shard.since_large_push_s >= LOAD_PAUSE_S
+            if name in failed or (rebuilding_s >= REBUILD_S_MAX and not is_urgent):
                 continue
             begun_s, one = time.monotonic(), kept[name]
             try:
@@ -134,7 +138,7 @@ class ViewPartialsBuilder:
                 continue
             if not stored.put(name, selected, levels, self._free_bytes()):
                 return
-            rebuilding_s += 0 if is_missing else time.monotonic() - begun_s
+            rebuilding_s += 0 if is_urgent else time.monotonic() - begun_s
 
     def _free_bytes(self) -> int:
         usage = self.usage()

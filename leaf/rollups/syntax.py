@@ -11,12 +11,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-import pyarrow as pa
-
 from alder.contract.flat_rows import UNNEST
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import ROWS, Cancellation, Engine
-from leaf.engine.projection import TABLE
 from leaf.scan.unsupported import Unsupported
 
 Node = dict[str, Any]
@@ -58,7 +55,7 @@ class Syntax:
         if len(fragment.sql) > SQL_CHARACTERS_MAX or "\0" in fragment.sql:
             raise Unsupported("the fragment is too long, or contains a NUL character")
         columns = {one.name: _canonical(one) for one in fragment.columns}
-        text = self._value("json_serialize_sql(argument)", fragment.sql)
+        text = self._value("json_serialize_sql(?::VARCHAR)", fragment.sql)
         parsed = json.loads(text, object_hook=partial(_normalized, columns))
         if parsed["error"] or not _is_plain(select := parsed["statements"][0]["node"]):
             raise Unsupported("the fragment is not a plain GROUP BY")
@@ -83,7 +80,7 @@ class Syntax:
             "aggregate_handling": "STANDARD_HANDLING",
         }
         statement = json.dumps({"error": False, "statements": [{"node": select}]})
-        printed = self._value("json_deserialize_sql(argument::JSON)", statement)
+        printed = self._value("json_deserialize_sql(?::JSON)", statement)
         return printed.removeprefix("SELECT ")
 
     def type_of(self, node: Node, columns: Columns) -> str:
@@ -92,11 +89,10 @@ class Syntax:
             return columns[name].sql_type
         nulls = "".join(f", NULL::{one.sql_type} AS {name}" for name, one in columns.items())
         source = f"(SELECT 1{nulls} WHERE false)"
-        return self._value(f"(SELECT typeof(first({self.sql(node)})) FROM {source})", "")
+        return self._value(f"typeof(first({self.sql(node)})) FROM {source}")
 
-    def _value(self, expression: str, argument: str) -> str:
-        table, sql = pa.table({"argument": [argument]}), f"SELECT {expression} FROM {ROWS}"
-        return str(self.engine.run(table, f"FROM {TABLE}", sql, self.cancellation)[0][0].as_py())
+    def _value(self, expression: str, *parameters: str) -> str:
+        return self.engine.text(f"SELECT {expression}", parameters, self.cancellation)
 
 
 def column(name: str) -> Node:

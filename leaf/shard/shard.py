@@ -161,6 +161,11 @@ class Shard:
         return removals + self.partial_store.version
 
     @property
+    def since_large_push_s(self) -> float:
+        """The time since the last push of a bulk load."""
+        return self._tail.since_large_push_s
+
+    @property
     def failing(self) -> bool:
         """True after a failed write, until a write succeeds again."""
         return self._replica.failing

@@ -74,9 +74,14 @@ class TailGrowth:
         chunk = MemtableChunk(before.counters.block_next, table, file=write_set.file)
         return replace(write_set.view, tail=appended(before.tail, chunk, sealing_to_block))
 
+    @property
+    def since_large_push_s(self) -> float:
+        """The time since the last push of a bulk load. Needs no lock."""
+        return self._clock() - self._large_push_s
+
     def is_due(self, view: ShardView, has_waited: bool) -> bool:
         """True if the tail is large or old enough to seal. ``has_waited`` makes it count as old."""
-        rows, size_bytes = self._limits(self._clock() - self._large_push_s < BACKLOG_PAUSE_S)
+        rows, size_bytes = self._limits(self.since_large_push_s < BACKLOG_PAUSE_S)
         is_old = has_waited or self._clock() - self._since_s >= self._settings.seal_age_s
         return (
             self.is_urgent(view)

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import duckdb
 import pyarrow as pa
@@ -20,8 +21,10 @@ from alder.catalog.model import Snapshot
 from alder.catalog.positions import PositionVector
 from alder.contract.arrow_ipc import join_chunks
 from alder.v1 import catalog_pb2, leaf_pb2
+from leaf.node import view_partials
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
+from leaf.shard import tail_growth
 from leaf.snapshot import partial_store
 
 SETTINGS = LeafSettings(seal_rows=40, merge_factor=0, sync_interval_s=0.05, accelerate_every_s=0.05)
@@ -256,6 +259,25 @@ def test_partials_of_another_format_are_ignored_and_rebuilt(
         await kept_all(leaf)
         assert store.read(old, (), is_coarse=False) is None, "a query may still know the old one"
         assert (await asked(leaf))[1] == 1
+
+    with_leaf(tmp_path, body)
+
+
+def test_a_bulk_load_postpones_builds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tail_growth, "BACKLOG_PUSH_BYTES", 1)
+    monkeypatch.setattr(view_partials, "REBUILD_S_MAX", 0)
+    monkeypatch.setattr(view_partials, "LOAD_PAUSE_S", 1e9)
+    passes = Mock(wraps=view_partials._needed)
+    monkeypatch.setattr(view_partials, "_needed", passes)
+
+    async def body(leaf: Leaf, catalog: StillCatalog) -> None:
+        await append(leaf, 0, 600)
+        await sealed(leaf, 1)
+        await keep(leaf, FRAGMENT)
+        await until(lambda: passes.call_count > 1)
+        assert not await bytes_on_disk(leaf)
+        monkeypatch.setattr(view_partials, "LOAD_PAUSE_S", 0)
+        await kept_all(leaf)
 
     with_leaf(tmp_path, body)
 
