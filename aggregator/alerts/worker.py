@@ -29,7 +29,7 @@ from aggregator.subscriptions.service import Batch, Subscriptions
 from alder.auth.model import UNRESTRICTED, Identity, Publisher, Right
 from alder.cluster.membership import CatalogFollower
 from alder.common_errors import forbidden, invalid, unavailable
-from alder.contract.alerts import AlertCatalog
+from alder.contract.interfaces import CatalogClient
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import CALLER, IDENTITY
 from alder.runtime.signal import Signal
@@ -51,7 +51,7 @@ CALL_TIMEOUT_S: Final = 10.0
 class NodeAccess:
     """The catalog with the node's own privileges, and whether users must authenticate."""
 
-    catalog: AlertCatalog
+    catalog: CatalogClient
     requires_auth: bool
 
 

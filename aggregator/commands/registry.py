@@ -92,6 +92,7 @@ def _command(sql: str) -> Command | None:
     if first and first[0].word == "SUBSCRIBE":
         raise unsupported(
             "SUBSCRIBE never ends, so it can't run as a query; use connection.subscribe() in "
-            "Python, COPY (SUBSCRIBE ...) TO STDOUT in PostgreSQL clients, or `alder sql`"
+            "Python, COPY (SUBSCRIBE ...) TO STDOUT in PostgreSQL clients, POST /v1/subscribe, "
+            "or `alder sql`"
         )
     return next(filter(None, (parse(sql, first) for parse in _PARSERS)), None)

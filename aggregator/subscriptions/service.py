@@ -5,6 +5,7 @@ import time
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Final
 
 from aggregator.execution.authorize import Authorized
 from aggregator.execution.model import Run
@@ -23,7 +24,7 @@ from alder.rpc.caller import IDENTITY, RECHECKS
 from alder.v1 import query_pb2
 
 __all__ = ["Batch", "Resources", "Subscriptions"]
-CATCH_UP_S = 10.0
+CATCH_UP_S: Final = 10.0
 """How long a subscriber waits for the shards to reach the position from which it resumes."""
 
 

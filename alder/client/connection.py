@@ -38,7 +38,8 @@ from alder.client.results import ResultStream
 from alder.client.settings import Change, Settings
 from alder.client.subscriptions import Subscription
 from alder.client.token import Token
-from alder.errors import Reason
+from alder.contract.subscriptions import subscription_of
+from alder.errors import AlderError, Reason
 from alder.runtime.traces import client_span
 from alder.v1 import catalog_pb2, log_pb2, query_pb2
 
@@ -179,14 +180,12 @@ class Connection(QuarantineCalls):
         ``snapshot`` is false, only changes are sent. After a lost connection or a restart, the
         subscription resumes by itself, unless the outage exceeds the connection's timeout.
         """
-        query = request_of(self._settings, params)
-        request = query_pb2.SubscribeRequest(
-            sql=sql,
-            parameters=query.parameters,
-            time_zone=query.time_zone,
-            position=str(position or ""),
-            without_snapshot=not snapshot,
-        )
+        try:
+            request = subscription_of(request_of(self._settings, params))
+        except AlderError as error:
+            raise errors.as_client_error(error) from None
+        request.sql, request.position = sql, str(position or "")
+        request.without_snapshot = not snapshot
         return Subscription(self._open_channel, request, self._timeout_s)
 
     def append(

@@ -6,24 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from alder.common_errors import unsupported
-from alder.v1.query_pb2 import ExecuteRequest, SubscribeRequest
-
 UNSENT_BYTES_MAX: Final = 16 << 10
-
-
-def subscription_of(query: ExecuteRequest) -> SubscribeRequest:
-    """The request that subscribes to a query. Raises AlderError for settings that it can't obey."""
-    if query.as_of or query.min_lsn or query.policy.ListFields():
-        raise unsupported(
-            "a subscription can't be used with the settings as_of, min_lsn or policy; reset them"
-        )
-    return SubscribeRequest(
-        sql=query.sql,
-        parameters=query.parameters,
-        time_zone=query.time_zone,
-        query_id=query.query_id,
-    )
 
 
 @contextmanager

@@ -4,6 +4,7 @@ import multiprocessing
 import random
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Final
 
@@ -14,7 +15,7 @@ import psutil
 from bench.harness import subscribers
 from bench.harness.alder import Alder
 from bench.harness.memory import tree_rss_bytes
-from bench.harness.pace import TICK_S
+from bench.harness.pace import SENDERS, TICK_S
 from bench.harness.server import free_port
 from bench.harness.subscribers import Arrivals
 from bench.report import Row, Verdict
@@ -110,14 +111,13 @@ def _events(first: int, count: int) -> Iterator[bytes]:
 def _stream(alder: Alder, seconds: float) -> Arrivals:
     """Appends at a fixed rate. Returns the end offset and the scheduled time of each append."""
     offset = alder.plain.log_end("requests").positions["requests"]["log", 0]
-    count, begun_s, appends = round(RATE * TICK_S), time.monotonic(), []
-    for tick in range(1, round(seconds / TICK_S) + 1):
-        events, due_s = list(_events(offset, count)), begun_s + tick * TICK_S
-        time.sleep(max(due_s - time.monotonic(), 0))
-        alder.plain.append("requests", events)
-        offset += count
-        appends.append((offset, due_s))
-    return appends
+    count, begun_s, sent = round(RATE * TICK_S), time.monotonic(), []
+    with ThreadPoolExecutor(SENDERS) as senders:
+        for tick in range(1, round(seconds / TICK_S) + 1):
+            events, due_s = list(_events(offset + tick * count, count)), begun_s + tick * TICK_S
+            time.sleep(max(due_s - time.monotonic(), 0))
+            sent.append((senders.submit(alder.plain.append, "requests", events), due_s))
+    return [(token.result().positions["requests"]["log", 0], due_s) for token, due_s in sent]
 
 
 @contextmanager

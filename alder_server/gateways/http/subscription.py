@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.client.conversion.json_type import marked, with_schema
+from alder.contract.subscriptions import subscription_of
 from alder.errors import AlderError
 from alder.v1.query_pb2 import SubscribeRequest, SubscribeResponse
 from alder_server.gateways.backend import sized_work
@@ -20,7 +21,7 @@ from alder_server.gateways.http import formats, query, small_batches
 from alder_server.gateways.http.call import Call
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.errors import error_response
-from alder_server.gateways.subscribing import small_send_buffers, subscription_of
+from alder_server.gateways.subscribing import small_send_buffers
 
 MEMBERS: Final = {
     "sql": "string",

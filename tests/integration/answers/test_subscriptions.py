@@ -18,7 +18,6 @@ from alder.v1.query_pb2 import SubscribeRequest
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.settings import LeafSettings
 
-pytestmark = pytest.mark.quick
 NUMBERS = count()
 STRATEGIES = ["SELECT k, v FROM {}", "SELECT g, sum(v) FROM {} GROUP BY g"]
 STRATEGIES += ["SELECT k, v FROM {} ORDER BY v DESC LIMIT 3"]
@@ -100,6 +99,7 @@ def rows_read(monkeypatch):
     return found
 
 
+@pytest.mark.quick
 def test_the_result_comes_first_and_then_its_changes(db, t):
     sql = f"SELECT g, count(*) AS n FROM {t} WHERE v >= ? GROUP BY g ORDER BY g DESC"
     with db.subscribe(f"SUBSCRIBE ({sql})", [197]) as subscription:
@@ -112,6 +112,8 @@ def test_the_result_comes_first_and_then_its_changes(db, t):
     assert db.execute(f"{sql} AS OF POSITION '{batch.position}'", [197]).fetchall() == [(1, 3)]
     assert list(subscription) == []
     assert refusal(lambda: db.execute(f"SUBSCRIBE ({sql})")) is Reason.UNSUPPORTED
+    db.execute("SET as_of = 'log/0:1'")
+    assert refusal(lambda: db.subscribe(sql, [197])) is Reason.UNSUPPORTED
 
 
 @pytest.mark.parametrize(
@@ -124,6 +126,7 @@ def test_the_result_comes_first_and_then_its_changes(db, t):
         "SELECT sum(v * i.n::INT) FROM {}, unnest(items) AS u(i)",
     ],
 )
+@pytest.mark.quick
 def test_equal_filters_and_aggregates_read_only_the_changed_rows_once(db, t, sql, rows_read):
     subscribers = [Subscriber(db, sql.format(t)) for _ in range(3)]
     rows_read.clear()
@@ -152,6 +155,7 @@ def test_large_partials_are_not_kept(db, t, monkeypatch, rows_read):
 
 
 @pytest.mark.parametrize("sql", STRATEGIES)
+@pytest.mark.quick
 def test_a_position_is_enough_to_resume(db, t, sql):
     sql = sql.format(t)
     before = first(db, sql)
@@ -290,6 +294,7 @@ def readers(server, db, t):
         yield ana, ben
 
 
+@pytest.mark.quick
 def test_readers_of_a_view_get_their_own_rows_and_opaque_positions(db, t, readers, rows_read):
     (ana, ben), sql = readers, f"SELECT sum(v) FROM own_{t}"
     with ana.subscribe(sql) as hers, ben.subscribe(sql) as his, db.subscribe(f"FROM {t}"):

@@ -15,6 +15,7 @@ from alder.client import documents
 from alder.client.parameters import Parameters, Value, to_proto
 from alder.client.token import Token
 from alder.contract.arrow_ipc import from_bytes
+from alder.contract.subscriptions import subscription_of
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import RECHECKS, Recheck
 from alder.sql.postgres_dialect import PREFIX
@@ -32,7 +33,6 @@ from alder_server.gateways.postgres.session.settings import Settings
 from alder_server.gateways.postgres.session.statements import CopyOut, Query
 from alder_server.gateways.postgres.types import oid_of_sql_type
 from alder_server.gateways.postgres.wire import Wire
-from alder_server.gateways.subscribing import subscription_of
 
 _LOG_S_MAX: Final = 10.0
 _FIELDS_S_MAX: Final = 30.0
