@@ -6,7 +6,7 @@ longer accelerated are removed.
 
 A partial is outdated once rows of its segment are deleted or replaced. Queries correct for that, so
 outdated partials are rebuilt at a limited pace, beginning with the most changed. During a bulk
-load, that pace applies to missing partials too, so that the load keeps the cores.
+load, a pass builds only one partial, so that the load keeps the cores.
 """
 
 import asyncio
@@ -116,8 +116,7 @@ class ViewPartialsBuilder:
         syntax, kept = Syntax(self.tools.engine, self._cancellation), stored.kept
         rebuilding_s, failed = 0.0, set[bytes]()
         for name, selected, is_missing in _needed(newest, stored, list(kept)):
-            is_urgent = is_missing and shard.since_large_push_s >= LOAD_PAUSE_S
-            if name in failed or (rebuilding_s >= REBUILD_S_MAX and not is_urgent):
+            if name in failed or (rebuilding_s >= REBUILD_S_MAX and not is_missing):
                 continue
             begun_s, one = time.monotonic(), kept[name]
             try:
@@ -138,7 +137,9 @@ class ViewPartialsBuilder:
                 continue
             if not stored.put(name, selected, levels, self._free_bytes()):
                 return
-            rebuilding_s += 0 if is_urgent else time.monotonic() - begun_s
+            rebuilding_s += 0 if is_missing else time.monotonic() - begun_s
+            if shard.since_large_push_s < LOAD_PAUSE_S:
+                return
 
     def _free_bytes(self) -> int:
         usage = self.usage()

@@ -6,7 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import duckdb
 import pyarrow as pa
@@ -263,21 +262,25 @@ def test_partials_of_another_format_are_ignored_and_rebuilt(
     with_leaf(tmp_path, body)
 
 
-def test_a_bulk_load_postpones_builds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_during_a_bulk_load_each_pass_builds_one_partial(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(tail_growth, "BACKLOG_PUSH_BYTES", 1)
-    monkeypatch.setattr(view_partials, "REBUILD_S_MAX", 0)
     monkeypatch.setattr(view_partials, "LOAD_PAUSE_S", 1e9)
-    passes = Mock(wraps=view_partials._needed)
-    monkeypatch.setattr(view_partials, "_needed", passes)
+    needed, counts = view_partials._needed, []
+
+    def counted(*arguments: Any) -> Any:
+        counts.append(len(builds := needed(*arguments)))
+        return builds
+
+    monkeypatch.setattr(view_partials, "_needed", counted)
 
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
-        await append(leaf, 0, 600)
-        await sealed(leaf, 1)
-        await keep(leaf, FRAGMENT)
-        await until(lambda: passes.call_count > 1)
-        assert not await bytes_on_disk(leaf)
-        monkeypatch.setattr(view_partials, "LOAD_PAUSE_S", 0)
+        for number in range(2):
+            await append(leaf, 600 * number, 600 * (number + 1))
+            await sealed(leaf, number + 1)
         await kept_all(leaf)
+        assert counts[:2] == [2, 1]
 
     with_leaf(tmp_path, body)
 
