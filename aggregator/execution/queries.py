@@ -54,6 +54,7 @@ from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import BEFORE_HISTORY_KEY
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.contract.plan_classes import PlanClass
 from alder.errors import AlderError, Reason
@@ -308,6 +309,8 @@ class Queries:
                 "an expression failed on a value in a row; the value is not shown because you "
                 f"may read that data only through {run.lent_by}; wrap the expression in try(...) "
                 "to get NULL instead of this error",
+                None,
+                **({BEFORE_HISTORY_KEY: "true"} if BEFORE_HISTORY_KEY in error.metadata else {}),
             ) from None
         if not (run.zone or prepared.plan.instants):
             return answered

@@ -103,7 +103,9 @@ class Evaluation:
         if previous and (previous.basis != self.basis or not position.reaches(previous.position)):
             previous = None
         if previous and replace(previous.position, content=self.basis) == position:
-            return replace(previous, prepared=self._prepared, change=previous.no_change())
+            # The plan stays, because the partials belong to it. The shards may have moved.
+            prepared = replace(previous.prepared, at=self._prepared.at)
+            return replace(previous, prepared=prepared, change=previous.no_change(), read_all=False)
         state = State(self._prepared, position, self.basis)
         if self._plan.is_filter:
             change = await self.change_since(previous.position if previous else position)

@@ -21,6 +21,7 @@ from aggregator.subscriptions import changes
 from aggregator.subscriptions.evaluation import Evaluation, NotIncremental, State, off_loop
 from aggregator.subscriptions.position import Position
 from alder.cluster.membership import CatalogFollower
+from alder.common_errors import BEFORE_HISTORY_KEY
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
@@ -108,14 +109,17 @@ class Evaluator:
                 self.took_s = time.monotonic() - begun_s
 
         try:
-            return await self._evaluate(step, None, self._incremental)
+            state = await self._evaluate(step, None, self._incremental)
         except NotIncremental:
             self._incremental = False
         except AlderError as error:
-            # The previous cut may have left the history.
-            if error.reason is not Reason.OUT_OF_RANGE or previous is None:
+            if BEFORE_HISTORY_KEY not in error.metadata or previous is None:
                 raise
             previous = None
+        else:
+            if previous and previous.basis != state.basis:
+                self._incremental = not self._reads_clock  # The new types may allow it.
+            return state
         return await self.advance(previous)
 
     async def result(self, state: State) -> pa.Table:
@@ -139,7 +143,7 @@ class Evaluator:
                 return state.no_change()
             before = await self._evaluate(lambda one: one.advance(None), earlier, False)
         except AlderError as error:
-            if error.reason in (Reason.OUT_OF_RANGE, Reason.LIMIT):
+            if BEFORE_HISTORY_KEY in error.metadata or (has_rows and error.reason is Reason.LIMIT):
                 return None
             raise
         is_same = earlier.content in ("", before.position.content)

@@ -10,6 +10,7 @@ from functools import cached_property
 
 from alder.catalog.periods import period_text
 from alder.catalog.positions import PositionVector
+from alder.common_errors import BEFORE_HISTORY_KEY
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.kernels.tail_partials import ScanTask
@@ -134,5 +135,7 @@ def horizon_of(view: ShardView, cut: PositionVector | None) -> Horizon:
             f"the answer as of offset {asked} of {source}/{partition} "
             f"can't be had any more: history reaches back to offset {first}, which is "
             f"{period_text(view.log_time.history_us)} before the newest; ask for a later one",
+            None,
+            **{BEFORE_HISTORY_KEY: "true"},
         )
     return horizon(ends, view.tombstones, view.log_time.oldest_us(ends), view.erasures.hidden)

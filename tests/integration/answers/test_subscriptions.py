@@ -146,6 +146,15 @@ def test_a_removed_value_leaves_no_trace(db, t, call):
     subscriber.check_each_position()
 
 
+def test_a_collection_may_be_empty_at_first(db, rows_read):
+    db.create_collection("fresh", shards=1)
+    subscriber = Subscriber(db, "SELECT g, max(v) FROM fresh GROUP BY g")
+    for value in range(4):
+        subscriber.wait_for(put(db, "fresh", row(0, value)))
+    subscriber.close()
+    assert [one for one in rows_read if one][-1] == 1
+
+
 def test_large_partials_are_not_kept(db, t, monkeypatch, rows_read):
     monkeypatch.setattr(evaluation, "PARTIALS_BYTES_MAX", 100)
     with db.subscribe(f"SELECT count(DISTINCT v) FROM {t}") as subscription:
@@ -262,7 +271,9 @@ def test_errors_end_a_subscription(db, t):
     failing, cancelled, dropped = (
         db.subscribe(f"SELECT {item} FROM {t}") for item in ("v::UTINYINT", "k", "k")
     )
+    overflowing = db.subscribe(f"SELECT v * {10**16} FROM {t}", snapshot=False)
     put(db, t, row(0, 1000))
+    assert refusal(lambda: list(overflowing)) is Reason.OUT_OF_RANGE
     assert refusal(lambda: list(failing)) is Reason.WRONG_TYPE
     db.cancel(cancelled.query_id)
     assert refusal(lambda: list(cancelled)) is Reason.CANCELLED
