@@ -1,11 +1,13 @@
 """What a leaf reports about a shard that another thread is changing."""
 
-from types import SimpleNamespace
-
 from alder.catalog.positions import PositionVector
 from alder.catalog.schema import Schema
 from alder.v1 import leaf_pb2
 from leaf.calls.responses import positions_response
+from leaf.format.keyspace import Counters
+from leaf.rows.row_ids import Streams
+from leaf.rows.tombstones import Tombstones
+from leaf.snapshot.view import ShardView
 
 
 class CatchingUp:
@@ -15,11 +17,11 @@ class CatchingUp:
     missing = "is being built again"
 
     @property
-    def view(self) -> SimpleNamespace:
+    def view(self) -> ShardView:
         self.missing = ""
         positions = PositionVector({("log", 0): 5})
-        return SimpleNamespace(
-            schema=Schema(), positions=positions, rows_stored=5, leader_epochs={}
+        return ShardView(
+            Streams([("log", 0)], 0), positions, (), (), Tombstones(), Schema(), Counters()
         )
 
 
