@@ -37,12 +37,14 @@ async def _run(
 ) -> None:
     arrivals: list[Arrivals] = [[] for _ in queries]
     tasks = []
+    # With the usual window, this process would buffer the unread batches for the server.
+    window = () if reads else (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 4096))
     for number, (sql, own) in enumerate(zip(queries, arrivals, strict=True)):
         if protocol == "HTTP":
             reading = _over_http(address, sql, own, reads)
         else:
             if number % PER_CHANNEL == 0:
-                channel = grpc.aio.insecure_channel(address, CHANNEL_OPTIONS)
+                channel = grpc.aio.insecure_channel(address, (*CHANNEL_OPTIONS, *window))
             reading = _over_grpc(channel, sql, own, reads)
         tasks.append(asyncio.create_task(reading))
         await asyncio.sleep(0.004)
