@@ -223,7 +223,9 @@ class Aggregator:
                     last = query_pb2.SubscribeResponse(
                         position=batch.position, snapshot=batch.snapshot
                     )
-                    async with aclosing(self._unread.pieces(batch.rows, query.user)) as pieces:
+                    # Small pieces, because hundreds of subscribers may each stall on one.
+                    pieces = self._unread.pieces(batch.rows, query.user, SMALL_BYTES)
+                    async with aclosing(pieces):
                         del batch  # Frees the rows if they move to a file.
                         async for piece in pieces:
                             query.check()

@@ -19,8 +19,8 @@ from alder.contract.arrow_ipc import CHUNK_BYTES, stream_pieces
 from alder.errors import AlderError, Reason
 
 MEMORY_BYTES_MIN: Final = 256 << 20
-BUFFERS_BYTES: Final = 4 * CHUNK_BYTES
-"""The memory for sending one large result: its current piece, in each encoding on the way."""
+COPIES: Final = 4
+"""The current piece of a large result is in memory once for each encoding on the way."""
 GUARANTEED: Final = 2
 """Each user may have this many unread results even if others have used up the limits."""
 
@@ -35,7 +35,9 @@ class UnreadResults:
         self._memory_bytes = self._disk_bytes = 0
         self._by_user: Counter[str] = Counter()
 
-    async def pieces(self, rows: pa.Table, user: str) -> AsyncGenerator[bytes, None]:
+    async def pieces(
+        self, rows: pa.Table, user: str, piece_bytes: int = CHUNK_BYTES
+    ) -> AsyncGenerator[bytes, None]:
         """Yields a result as an Arrow stream. The caller must keep no reference to ``rows``.
 
         Raises AlderError(OVERLOADED) before the first piece if the result fits nowhere.
@@ -45,9 +47,9 @@ class UnreadResults:
         is_large = size_bytes > self._engine.result_memory_bytes_max
         held_bytes = rows.get_total_buffer_size()  # A slice keeps its whole table alive.
         is_crowded = self._memory_bytes + held_bytes > self._memory_bytes_max // 2
-        directory = self._spill if is_large or (is_crowded and held_bytes > CHUNK_BYTES) else None
+        directory = self._spill if is_large or (is_crowded and held_bytes > piece_bytes) else None
         disk_bytes = size_bytes if directory else 0
-        memory_bytes = (0 if directory else held_bytes) + min(2 * size_bytes, BUFFERS_BYTES)
+        memory_bytes = (0 if directory else held_bytes) + min(2 * size_bytes, COPIES * piece_bytes)
         if self._by_user[user] >= GUARANTEED:
             self._check(memory_bytes, disk_bytes)
         self._memory_bytes += memory_bytes
@@ -56,7 +58,7 @@ class UnreadResults:
         try:
             if directory and not is_large:
                 rows = await asyncio.to_thread(moved_to_file, rows, directory)
-            pieces = stream_pieces(rows)
+            pieces = stream_pieces(rows, piece_bytes)
             while (piece := await asyncio.to_thread(next, pieces, None)) is not None:
                 yield piece
         finally:

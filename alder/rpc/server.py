@@ -4,9 +4,10 @@ An AlderError reaches the client as the same error. Any other exception is a bug
 its traceback, and the client gets an INTERNAL error without the exception's message.
 """
 
+import asyncio
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from functools import partial
@@ -191,13 +192,13 @@ class Server:
                 raise
             return response
 
-        async def stream(request: Any, context: Context) -> AsyncIterator[Message]:
+        async def stream(request: Any, context: Context) -> None:
             try:
                 request = await self._admit(method, request, context)
                 # Closed at once, not at garbage collection: its work must end with the call.
                 async with aclosing(call(request, timeout_s=context.time_remaining())) as responses:
                     async for response in responses:
-                        yield response
+                        await _write(context, response)
             except Exception as error:
                 await _abort(context, method, error)
                 raise
@@ -279,6 +280,14 @@ def _credentials(context: Context, mutual: bool) -> Credentials:
         next(iter(names), b"").decode(errors="replace"),
         on_behalf_of=headers.get(ON_BEHALF_KEY, b""),
     )
+
+
+async def _write(context: Context, response: Message) -> None:
+    try:
+        await context.write(response)
+    except grpc.aio.InternalError:
+        # The client has gone during the write. gRPC would log that as an error of the server.
+        raise asyncio.CancelledError from None
 
 
 async def _abort(context: Context, method: Method, error: Exception) -> None:

@@ -21,6 +21,8 @@ Arrivals = list[tuple[int, float]]
 """The log offset of each batch, and when it arrived on the monotonic clock."""
 PER_CHANNEL: Final = 10
 """gRPC subscriptions on one connection, like the panels of one dashboard."""
+_AT_ONCE: Final = 100
+"""The server sheds a larger burst of new calls, and these subscribers don't retry."""
 _OFFSET: Final = re.compile(rb"=log/0:(\d+)#")
 
 
@@ -47,10 +49,10 @@ async def _run(
                 channel = grpc.aio.insecure_channel(address, (*CHANNEL_OPTIONS, *window))
             reading = _over_grpc(channel, sql, own, reads)
         tasks.append(asyncio.create_task(reading))
-        await asyncio.sleep(0.004)
-    while not all(arrivals):
-        done, _ = await asyncio.wait(tasks, timeout=0.1)
-        await asyncio.gather(*done)
+        if len(tasks) % _AT_ONCE == 0 or len(tasks) == len(queries):
+            while not all(arrivals[: len(tasks)]):
+                done, _ = await asyncio.wait(tasks, timeout=0.02)
+                await asyncio.gather(*done)
     pipe.send("subscribed")
     await asyncio.to_thread(pipe.recv)
     pipe.send(arrivals)

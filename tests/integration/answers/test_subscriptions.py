@@ -10,6 +10,7 @@ from subscribers import Subscriber
 from waiting import eventually
 
 from aggregator.execution.queries import Queries
+from aggregator.service import Aggregator
 from aggregator.subscriptions import evaluation, feed, feeds, service
 from alder.catalog.model import CollectionSettings
 from alder.client import Error
@@ -26,14 +27,13 @@ STRATEGIES += ["SELECT k, v FROM {} ORDER BY v DESC LIMIT 3"]
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
     settings = StandaloneSettings(leaf=LeafSettings(seal_rows=80))
-    made, create = [], service.Subscriptions.__init__
+    made, start = [], Aggregator.start
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(feed, "IDLE_S", 0.1)
-        patch.setattr(
-            service.Subscriptions, "__init__", lambda *own: (made.append(own[0]), create(*own))[1]
-        )
+        patch.setattr(Aggregator, "start", lambda *own: (made.append(own[0]), start(*own))[1])
         with listening(tmp_path_factory.mktemp("server"), auth=True, settings=settings) as server:
-            [server.subscriptions] = made
+            [server.aggregator] = made
+            server.subscriptions = server.aggregator.subscriptions
             yield server
 
 
@@ -203,6 +203,22 @@ def test_the_connection_of_a_slow_reader_is_no_queue(db, t):
             put(db, t, row(0, value))
             last = news(quick)
         assert next(n for n, batch in enumerate(slow) if batch.added == last.added) < 10
+
+
+def test_readers_that_never_read_are_limited_and_leave_quietly(server, db, t, monkeypatch, caplog):
+    monkeypatch.setattr(server.aggregator._unread, "_memory_bytes_max", 1 << 20)
+    sql, stalled = f"SELECT k, repeat('x', 10000) FROM {t}", []
+
+    def add_readers():
+        stalled.extend(db.subscribe(sql) for _ in range(10))
+
+    assert refusal(add_readers) is Reason.OVERLOADED
+    assert len(next(stalled[0]).added) == 200
+    for one in stalled:
+        one.close()
+    eventually(lambda: not db.queries(), "the end of the subscriptions")
+    assert len(first(db, sql).added) == 200
+    assert [one for one in caplog.records if one.levelname == "ERROR"] == []
 
 
 def test_a_result_that_cannot_be_reproduced_is_sent_again(db, t):
