@@ -140,14 +140,16 @@ def test_rpcs(site: Site, callers: list[Caller]) -> None:
 
 def by_http(site: Site, route: str, caller: Caller) -> str:
     method, path = route.format(name="events", query_id="gone").split()
-    bodies = {"query": {"sql": table.SELECT}, "documents": {"n": 3}}
+    bodies = {name: {"sql": table.SELECT} for name in ("query", "subscribe")}
+    bodies["documents"] = {"n": 3}
     body = (bodies | {"events": {}, "logs": {}, "traces": {}}).get(path.split("/")[-1])
     headers = {"Content-Type": "application/json", "Alder-Collection": "events"}
     headers |= {"Authorization": f"Bearer {caller.token}"} if caller.token else {}
     with closing(http.client.HTTPConnection("127.0.0.1", site.http_port, WAIT_S_MAX)) as client:
         client.request(method, path, None if body is None else json.dumps(body).encode(), headers)
         answer = client.getresponse()
-        text = answer.read().decode()
+        is_endless = answer.getheader("Content-Type") == "text/event-stream"
+        text = (answer.readline() if is_endless else answer.read()).decode()
     assert not caller.token or caller.token[-40:] not in text
     let_in = {"PUT": 409, "DELETE": 400}.get(method, 200)  # Already exists; no such query.
     return {let_in: ALLOWED, 401: STRANGER, 403: FORBIDDEN}.get(answer.status, text)

@@ -81,6 +81,7 @@ SERVICES = {
 PUBLIC = ("GET /", "GET /v1/openapi.json", "GET /console/*")
 ROUTES = {
     "POST /v1/query": QUERY,
+    "POST /v1/subscribe": QUERY,
     "PUT /v1/collections/{name}": DEFINE,
     "POST /v1/collections/{name}/documents": APPEND,
     "GET /v1/collections/{name}/quarantine": RECORDS,
