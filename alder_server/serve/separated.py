@@ -70,7 +70,7 @@ async def _writer_process(server: Standalone, siblings: Siblings, stack: AsyncEx
     publisher = Publisher(
         siblings.sockets / UPDATES,
         lambda: (one for leaf in parts.leaves.values() for one in leaf.open_shards().items()),
-        lambda: parts.controller.snapshot.revision,
+        lambda: parts.controller.snapshot,
     )
 
     @contextmanager

@@ -50,6 +50,7 @@ class FollowedShards:
         self.revision = 0
         self.lacking: frozenset[ShardKey] = frozenset()
         """Shards of this version whose files could not be opened."""
+        self._unfinished: frozenset[int] = frozenset()
         self._segments = segments
         self._shards: Mapping[ShardKey, FollowedShard] = {}
 
@@ -71,6 +72,7 @@ class FollowedShards:
                 else:
                     shards[key] = after
         self._shards, self.lacking = shards, frozenset(lacking)
+        self._unfinished = update.unfinished
         self.revision, self.version = update.revision, update.version
 
     def opens_files(self, update: Update) -> bool:
@@ -82,6 +84,15 @@ class FollowedShards:
     def get(self, key: ShardKey) -> FollowedShard | None:
         """The shard, or None if this process does not have it."""
         return self._shards.get(key)
+
+    def can_serve(self, collection_id: int, numbers: Iterable[int]) -> bool:
+        """True if queries may read this process's copies of the given shards.
+
+        The catalog arrives separately. If updates stall, it may report a rebuild as finished while
+        the copies here still lack most rows.
+        """
+        is_finished = collection_id not in self._unfinished
+        return is_finished and all((collection_id, number) in self._shards for number in numbers)
 
     def all(self) -> Mapping[ShardKey, FollowedShard]:
         """Every shard that this process has."""

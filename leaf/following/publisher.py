@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from alder.catalog.model import Snapshot
 from alder.runtime.signal import Signal
 from leaf.following import wire
 from leaf.following.chosen_replicas import chosen
@@ -29,13 +30,12 @@ HEARTBEAT_S: Final = 1.0
 class Publisher:
     """Sends updates of the writer process's shards to query processes over a Unix socket.
 
-    The function ``shards`` returns the open shards. The function ``revision`` returns the catalog's
-    revision.
+    The functions ``shards`` and ``catalog`` return the open shards and the current catalog.
     """
 
     address: Path
     shards: Callable[[], Iterable[tuple[ShardKey, Shard]]]
-    revision: Callable[[], int]
+    catalog: Callable[[], Snapshot]
     _snapshot: SnapshotVersion = field(default_factory=SnapshotVersion)
     _published: Signal = field(default_factory=Signal)
 
@@ -55,17 +55,20 @@ class Publisher:
 
     def publish(self) -> int:
         """Creates a new snapshot version if anything has changed. Returns the newest version."""
-        last, revision = self._snapshot, self.revision()
+        last, catalog = self._snapshot, self.catalog()
         shards = chosen(self.shards(), last.shards)
         if (
-            revision != last.revision
+            catalog.revision != last.revision
             or len(shards) != len(last.shards)
             or not all(one.same_as(last.shards.get(key)) for key, one in shards.items())
         ):
             # The monotonic clock is system-wide, so versions keep growing after this process
             # restarts.
             self._snapshot = SnapshotVersion(
-                max(time.monotonic_ns(), last.version + 1), revision, shards
+                max(time.monotonic_ns(), last.version + 1),
+                catalog.revision,
+                shards,
+                frozenset(one.collection_id for one in catalog.collections.values() if one.topic),
             )
             self._published.notify()
         return self._snapshot.version

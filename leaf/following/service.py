@@ -7,7 +7,6 @@ cause and repair the shard.
 """
 
 import asyncio
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, cast
 
@@ -91,10 +90,6 @@ class FollowingLeaves:
         """
         return cast(LeafClient, _FollowingLeaf(self, writer_leaf))
 
-    def has(self, collection_id: int, numbers: Sequence[int]) -> bool:
-        """True if this process has all of the given shards."""
-        return all(self.shards.get((collection_id, number)) for number in numbers)
-
     def caches(self) -> list[leaf_pb2.CacheDescription]:
         """Describes the usage of this process's caches."""
         kernels, partials = self._tools.kernels.cache_usage(), self._tools.partials.usage()
@@ -118,7 +113,7 @@ class _FollowingLeaf:
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
-        if request.shards and self._here.has(request.collection_id, request.shards):
+        if request.shards and self._here.shards.can_serve(request.collection_id, request.shards):
             try:
                 return await self._here.calls.positions(request, timeout_s)
             except AlderError as error:
@@ -133,9 +128,10 @@ class _FollowingLeaf:
         timeout_s: float | None = None,
         unfinished: bool = False,
     ) -> FragmentAnswer:
-        here, joined = self._here, request.joined
-        own = request.collection_id, request.shards
-        if request.shards and here.has(*own) and here.has(joined.collection_id, joined.shards):
+        here, reads = self._here, (request, request.joined)
+        if request.shards and all(
+            here.shards.can_serve(one.collection_id, one.shards) for one in reads
+        ):
             try:
                 return await here.calls.answer(request, take, timeout_s, unfinished)
             except AlderError as error:

@@ -53,12 +53,14 @@ class Published(NamedTuple):
 class SnapshotVersion:
     """A snapshot version: all shards that can serve queries, and the catalog's revision.
 
-    Later snapshots have higher version numbers. Version 0 is the empty snapshot.
+    Later snapshots have higher version numbers. Version 0 is the empty snapshot. ``unfinished``
+    has the ids of the collections that a rebuild is still filling.
     """
 
     version: int = 0
     revision: int = 0
     shards: Mapping[ShardKey, Published] = field(default_factory=dict)
+    unfinished: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +95,7 @@ class Update:
     version: int
     revision: int
     shards: Mapping[ShardKey, ShardUpdate | None]
+    unfinished: frozenset[int]
 
 
 def update_for(request: UpdateRequest, sent: SnapshotVersion, newest: SnapshotVersion) -> Update:
@@ -109,4 +112,4 @@ def update_for(request: UpdateRequest, sent: SnapshotVersion, newest: SnapshotVe
         if not now.same_as(before):
             view = before.view if before and before.store.opening == now.store.opening else None
             shards[key] = ShardUpdate(now.store, change_between(view, now.view), view is None)
-    return Update(base.version, newest.version, newest.revision, shards)
+    return Update(base.version, newest.version, newest.revision, shards, newest.unfinished)

@@ -11,6 +11,7 @@ import pytest
 from shard_model import add, documents, merge_now, opened, seal_now
 from waiting import until
 
+from alder.catalog.model import Collection, Snapshot
 from leaf.following import wire
 from leaf.following.followed_shards import FollowedShards
 from leaf.following.linked_segments import LINKS, LinkedSegments
@@ -146,7 +147,7 @@ def test_a_subscriber_waits_for_a_version_unless_the_publisher_is_gone(tmp_path,
     address, shards = (tmp_path / "s").relative_to(tmp_path), Copy().shards
 
     async def play(shard):
-        publisher = Publisher(address, lambda: [(KEY, shard)], lambda: 1)
+        publisher = Publisher(address, lambda: [(KEY, shard)], lambda: Snapshot(1))
         subscriber = Subscriber(address, shards, lambda: None, 5.0)
         await publisher.start()
         following = asyncio.create_task(subscriber.run_forever())
@@ -162,6 +163,30 @@ def test_a_subscriber_waits_for_a_version_unless_the_publisher_is_gone(tmp_path,
         await publisher.start()
         await until(lambda: not subscriber.stale_s)
         assert numbers(shards.get(KEY).view) == list(range(30))
+        following.cancel()
+        await publisher.close()
+
+    with opened(tmp_path) as shard:
+        asyncio.run(play(shard))
+
+
+def test_the_copy_of_a_rebuild_serves_only_after_the_update_that_finishes_it(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    address, shards = (tmp_path / "s").relative_to(tmp_path), Copy().shards
+
+    async def play(shard):
+        catalog = Snapshot(1, collections={"next": Collection("next", 1, topic="t")})
+        publisher = Publisher(address, lambda: [(KEY, shard)], lambda: catalog)
+        subscriber = Subscriber(address, shards, lambda: None, 5.0)
+        await publisher.start()
+        following = asyncio.create_task(subscriber.run_forever())
+        await subscriber.reach(publisher.publish())
+        add(shard, documents(0, 3), 0)
+        catalog = Snapshot(2, collections={"t": Collection("t", 1)})
+        assert (numbers(shards.get(KEY).view), shards.can_serve(1, [0])) == ([], False)
+        await subscriber.reach(publisher.publish())
+        assert (numbers(shards.get(KEY).view), shards.can_serve(1, [0])) == ([0, 1, 2], True)
+        assert not shards.can_serve(1, [0, 1])
         following.cancel()
         await publisher.close()
 
