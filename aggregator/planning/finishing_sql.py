@@ -23,15 +23,13 @@ from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, is_own_state
 from aggregator.planning.incremental import partials_merge
 from aggregator.reads import pushdown
-from aggregator.reads.distribution import INTEGERS, TopSearch
+from aggregator.reads.distribution import EQUAL_BY_BYTES, INTEGERS, TopSearch
 from aggregator.reads.plan import PartialsMerge
 from alder.catalog.field_types import quote
 from alder.runtime import duckdb_engine
 
 _ARRIVES_CHANGED = re.compile(r"\b(BIT|UNION|GEOMETRY|BIGNUM|TIME WITH TIME ZONE)\b")
 _GATHERED: Final = "gathered"
-_EQUAL_BY_BYTES: Final = INTEGERS | {"BOOLEAN", "DATE", "TIMESTAMP", "VARCHAR"}
-"""Types whose values are equal if and only if their bytes are."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +136,7 @@ def _distinct_column(split: Split, types: Mapping[str, str]) -> str:
     if not all(one.key and one.function == "count" for one in split.aggregates):
         return ""
     [column] = split.distinct_keys
-    return column if types[column] in _EQUAL_BY_BYTES else ""
+    return column if types[column] in EQUAL_BY_BYTES else ""
 
 
 def _search(split: Split, types: Mapping[str, str]) -> TopSearch | None:

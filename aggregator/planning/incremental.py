@@ -15,7 +15,7 @@ import pyarrow as pa
 from aggregator.engine.conversions import converted
 from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import Aggregate, is_own_state
-from aggregator.reads.distribution import INTEGERS
+from aggregator.reads.distribution import EQUAL_BY_BYTES, INTEGERS
 from aggregator.reads.plan import PartialsMerge
 from aggregator.statement import tree
 from aggregator.statement.security import is_scan, is_volatile
@@ -28,8 +28,6 @@ STALE: Final = "__stale"
 _SIGN: Final = "__sign"
 _OF_ADDED: Final = f" FILTER (WHERE {_SIGN} > 0)"
 _OF_REMOVED: Final = f" FILTER (WHERE {_SIGN} < 0)"
-_PLAIN: Final = INTEGERS | {"BOOLEAN", "DATE", "TIMESTAMP", "VARCHAR"}
-"""Types that Arrow and DuckDB compare alike."""
 
 
 def is_filter(node: tree.Node) -> bool:
@@ -91,7 +89,7 @@ def partials_merge(
     if stale:
         subtracted[STALE] = f"coalesce({' OR '.join(dict.fromkeys(stale))}, false)"
     reducers = {one.column: _reducer(one, types) for one in aggregates}
-    has_plain_keys = all(stored[name] in _PLAIN for name in stored.keys() - reducers.keys())
+    has_plain_keys = all(stored[name] in EQUAL_BY_BYTES for name in stored.keys() - reducers.keys())
     return PartialsMerge(
         select(added, {KEPT: 1, ADDED: 1}),
         select(subtracted, {KEPT: 1, ADDED: 1, REMOVED: -1}, f" HAVING {counts['']} > 0"),
@@ -104,7 +102,7 @@ def _reducer(aggregate: Aggregate, types: Mapping[str, str]) -> str:
     """The function of Arrow that merges a state exactly as DuckDB does; "" if there is none."""
     function, kinds = aggregate.function, {types[one] for one in aggregate.types_of}
     if is_own_state(function, len(aggregate.types_of)):
-        return function if kinds <= _PLAIN else ""
+        return function if kinds <= EQUAL_BY_BYTES else ""
     adds = function in {"sum", "avg"} and kinds <= INTEGERS | {"DOUBLE"}
     return "sum" if adds or function in {"count", "count_star"} else ""
 

@@ -23,6 +23,8 @@ from alder.catalog.model import Collection
 from alder.v1 import leaf_pb2
 
 INTEGERS: Final = frozenset({"TINYINT", "SMALLINT", "INTEGER", "BIGINT"})
+EQUAL_BY_BYTES: Final = INTEGERS | {"BOOLEAN", "DATE", "TIMESTAMP", "VARCHAR"}
+"""Types whose values are equal only if their bytes are. Arrow and DuckDB compare them alike."""
 _ONE_SPELLING: Final = frozenset({("string",), ("int",), ("bool",)})
 _COUNTS: Final = frozenset({"count", "count_star"})
 

@@ -57,9 +57,8 @@ def run_fragment(
     """Runs a fragment on shards at a cut, or on their newest rows (``cut`` None).
 
     ``requested`` are groups that must not be omitted, ``stored`` the partials that shards keep on
-    disk. With ``except_at`` only rows are read that are not visible at that cut.
-    Partials over ``joined`` rows are not cached, because they depend
-    on both collections.
+    disk. With ``except_at`` only rows are read that are not visible at that cut. Partials over
+    ``joined`` rows are not cached, because they depend on both collections.
 
     Raises AlderError: SCHEMA_CHANGED where a bound path has values of a type that its binding does
     not list, LIMIT where too much would be read, CORRUPT, and what :meth:`Engine.run` raises.
