@@ -35,6 +35,7 @@ from aggregator.protection.running import Stage
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import STORED, TableName
+from alder.catalog.model import Collection
 from alder.catalog.positions import vectors_of_text
 from alder.contract.arrow_ipc import SMALL_BYTES
 from alder.contract.physical_plan import FragmentMode, Statistics, Step, physical_plan
@@ -206,7 +207,7 @@ class PlanRunner:
             left_s(run, self._settings.margin_s),
             budget,
             died=died,
-            unfinished=unfinished,
+            unfinished=unfinished and _accepts_rows(read, collection),
             joined=joined,
         )
 
@@ -217,7 +218,7 @@ def operators(run: Run, prepared: Prepared, scatter: Scatter) -> dict[str, list[
     for read in prepared.plan.reads:
         collection = prepared.at.collections[read.collection]
         hands_over = _may_hand_over(prepared.plan) and scatter.shares_memory(collection)
-        mode = FragmentMode.of(run.request, hands_over and not read.distinct_column)
+        mode = FragmentMode.of(run.request, hands_over and _accepts_rows(read, collection))
         leaves = max(len(collection.shards_by_leaf()), 1)
         statistics = Statistics(rows[read.collection] // leaves)
         found[read.table] = physical_plan(read.fragment, statistics, mode)
@@ -244,6 +245,13 @@ async def rollup_scans(
 
 def _may_hand_over(plan: Plan) -> bool:
     return plan.plan_class is not PlanClass.ROWS or plan.direct is None
+
+
+def _accepts_rows(read: Read, collection: Collection) -> bool:
+    """True if any leaf may hand over the rows of a table, whatever the other leaves do."""
+    # DuckDB can't union the list states that it computes with those that come from Arrow.
+    may_mix = read.has_list_states and len(collection.shards_by_leaf()) > 1
+    return not (read.distinct_column or may_mix)
 
 
 def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.FragmentRequest:

@@ -46,6 +46,7 @@ class Finished:
     search: TopSearch | None = None
     distinct_column: str = ""
     merge: PartialsMerge | None = None
+    has_list_states: bool = False
 
 
 class Types:
@@ -121,12 +122,15 @@ def _finished(
     search = None
     if split.aggregation is not None and not split.distribution.groups_whole:
         search = _search(split, types)
+    has_lists = any(one.name in states and pa.types.is_list(one.type) for one in empty.schema)
     merge = None
-    if split.counts:
+    if split.counts and not has_lists:  # Keeping all values would save a subscription nothing.
         partials = cursor.sql(gathered[split.table])
         stored = dict(zip(partials.columns, map(str, partials.types), strict=True))
         merge = partials_merge(split, types, stored, empty.slice(0, 0), partial(_state, types))
-    return Finished(sql, restored, tuple(map(str, whole.types)), search, distinct_column, merge)
+    return Finished(
+        sql, restored, tuple(map(str, whole.types)), search, distinct_column, merge, has_lists
+    )
 
 
 def _distinct_column(split: Split, types: Mapping[str, str]) -> str:

@@ -61,8 +61,6 @@ def partials_merge(
         return None  # These values would not survive a copy to Arrow.
     keys = [quote(one) for one in (*split.keys, *split.distinct_keys, split.marker) if one]
     aggregates = [one for one in split.aggregates if one.is_sent]
-    if any(stored[one.column].endswith("[]") for one in aggregates):
-        return None  # The state of a median or a list has all values, so keeping it saves nothing.
     counts = {column: _net(quote(count)) for column, count in split.counts}
     columns = ", ".join(f"{quote(name)}::{kind} AS {quote(name)}" for name, kind in stored.items())
 

@@ -119,6 +119,7 @@ class Planner:
             distinct_column=finished.distinct_column,
             join=JoinInput(group_keys=split.column_keys, having_sql=split.having_sql),
             merge=finished.merge,
+            has_list_states=finished.has_list_states,
         )
         direct = None
         if split.direct is not None and not split.distinct_keys:

@@ -62,6 +62,7 @@ class Read:
     number of distinct values of this column is needed. ``count``: a fragment that estimates the
     rows, to choose a join strategy. ``inputs``: gathered tables to broadcast with the fragment.
     ``joined``: a colocated table that each leaf joins from its own shards.
+    ``has_list_states``: the state of an aggregate, such as a median, is the list of all its values.
     """
 
     collection: str
@@ -77,6 +78,7 @@ class Read:
     distinct_column: str = ""
     join: JoinInput = JoinInput()
     merge: PartialsMerge | None = None
+    has_list_states: bool = False
 
     @property
     def name(self) -> str:
