@@ -9,6 +9,7 @@ deleted and the old ones.
 """
 
 from dataclasses import dataclass
+from functools import reduce
 
 import numpy as np
 import pyarrow as pa
@@ -64,7 +65,7 @@ class Changes:
             found.append(np.flatnonzero(part.times() < oldest_us))
         if not any(map(len, found)):
             return SelectedRows(part, np.empty(0, dtype=np.int64))
-        rows = np.unique(np.concatenate(found))
+        rows = reduce(np.union1d, found)
         mask = alive(row_ids_of(SelectedRows(part, rows)), self.at)
         if self.at.oldest_us is not None:
             mask &= part.times()[rows] >= self.at.oldest_us
@@ -96,7 +97,7 @@ class Changes:
 
 
 def _born(part: MemtableChunk | Segment, row_ids: RowIds) -> Rows:
-    """The numbers of the rows of a part that have these row ids, which ascend."""
+    """The ascending numbers of a part's rows that have these ascending row ids."""
     if isinstance(part, Segment):
         return part.rows_with_ids(row_ids).rows().astype(np.int64)
     return np.flatnonzero(is_member(part.row_ids(), row_ids))

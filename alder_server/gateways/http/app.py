@@ -69,6 +69,9 @@ class App:
                 headers = MutableHeaders(scope=message)
                 for name, value in _HEADERS.items():
                     headers.setdefault(name, value)
+            if not connection.flow.write_paused:  # uvicorn won't wait, so a timer would be wasted.
+                await send(message)
+                return
             timer = asyncio.get_running_loop().call_later(SEND_S, connection.task.cancel)
             try:
                 await send(message)
