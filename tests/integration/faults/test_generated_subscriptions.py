@@ -59,7 +59,8 @@ def follow(connection, generator, seed, faults):
     connection.create_collection(refs, shards=1)
     token = connection.append(name, [document(rng, *one) for one in enumerate(DOCUMENTS)])
     token |= connection.append(refs, REFS)
-    connection.execute(f"SELECT count(*) FROM {name}, {refs}", min_positions=token).fetchall()
+    both = f"SELECT count(*) FROM {name}, {refs}"
+    connection.execute(both, min_positions=token).fetchall()
     queries = [
         for_alder(generator.statement(seed * 14 + n).template, name, refs) for n in range(14)
     ]
@@ -70,7 +71,7 @@ def follow(connection, generator, seed, faults):
         some = rng.sample(DOCUMENTS, rng.choice([1, 5, 60]))
         connection.append(name, [document(rng, rng.randrange(KEYS), one) for one in some])
         fault(name)
-        eventually(lambda: connection.execute(f"SELECT count(*) FROM {name}"), "all shards", Error)
+        eventually(lambda: connection.execute(both), "all shards", Error)
         write = rng.choice([f"DELETE FROM {name}", f"UPDATE {name} SET v = g - 75", ""])
         if write and (seed % 3 != 1 or write.startswith("DELETE")):
             connection.execute(f"{write} WHERE pk % 19 = {rng.randrange(19)}")
