@@ -4,21 +4,24 @@ import os
 import shutil
 import sys
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import chain, zip_longest
+from functools import partial
+from itertools import chain, islice, zip_longest
 from typing import Final
 
 import click
 from click import style
 from rich.cells import cell_len, chop_cells, set_cell_size
 
+from alder.cli.results.json_indent import indented, is_nested_json
 from alder.runtime.logs.lines import printable
 
 CUT_WIDTH_MIN: Final = 20
 """Columns are never truncated below this width, so that a timestamp keeps its seconds."""
 _CHARACTERS_MAX: Final = 2000
 """Values are truncated to this length before their width is measured. No terminal is wider."""
+_JSON_LINES_MAX: Final = 40
 _BETWEEN: Final = " │ "
 _DIM_BETWEEN: Final = style(_BETWEEN, dim=True)
 _NULL: Final = "NULL"
@@ -57,7 +60,7 @@ def lines(rows: Rows, width: int, expanded: bool | None = None, whole: bool = Fa
 
     If ``expanded`` is true, each value gets its own line. If ``expanded`` is None, that layout is
     used only when a table would be too wide. Long values are truncated, unless the argument
-    ``whole`` or ``expanded`` is true; then long values are wrapped.
+    ``whole`` or ``expanded`` is true; then long values are wrapped. Long JSON is indented.
     """
     if expanded:
         return list(_records(rows, width, whole=True))
@@ -76,7 +79,7 @@ def print_whole(rows: Rows, framed: bool = False) -> None:
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_WIDTH
     borders = 3 * len(wanted) + 1 if framed else 2 * (len(wanted) - 1)
     widths = _distributed(wanted, [min(one, 2) for one in wanted], width - borders)
-    head, body = _cells(rows, widths, whole=True)
+    head, body = _cells(rows, widths, partial(_pieces, whole=True))
     if not framed:
         print_lines(map("  ".join, chain(head, body)))
         return
@@ -130,17 +133,19 @@ def _distributed(wanted: list[int], least: list[int], room: int) -> list[int]:
 
 
 def _table(rows: Rows, widths: list[int], whole: bool) -> Iterator[str]:
-    head, body = _cells(rows, widths, whole)
+    head, body = _cells(rows, widths, partial(_indented_pieces, whole=whole))
     yield from (_DIM_BETWEEN.join(cells).rstrip() for cells in head)
     yield style("─┼─".join("─" * width for width in widths), dim=True)
     yield from (_DIM_BETWEEN.join(cells).rstrip() for cells in body)
 
 
-def _cells(rows: Rows, widths: list[int], whole: bool) -> tuple[_Cells, _Cells]:
+def _cells(
+    rows: Rows, widths: list[int], split: Callable[[str | None, int], list[str]]
+) -> tuple[_Cells, _Cells]:
     """Splits a table's header and body into screen lines. Each line is a list of padded cells."""
 
     def padded(row: Sequence[str | None], bold: bool = False) -> Iterator[list[str]]:
-        cells = [_pieces(value, width, whole) for value, width in zip(row, widths, strict=True)]
+        cells = [split(value, width) for value, width in zip(row, widths, strict=True)]
         for pieces in zip_longest(*cells, fillvalue=""):
             texts = []
             for piece, value, width, right in zip(pieces, row, widths, rows.numeric, strict=True):
@@ -159,10 +164,25 @@ def _records(rows: Rows, width: int, whole: bool) -> Iterator[str]:
     for number, row in enumerate(rows.values, 1):
         yield style(f"─ row {number:,} ".ljust(width, "─"), dim=True)
         for name, value, numeric in zip(names, row, rows.numeric, strict=True):
-            pieces = _pieces(value, right, whole or numeric)
+            pieces = _indented_pieces(value, right, whole or numeric)
             for label, piece in zip_longest(name, pieces, fillvalue=""):
                 head = style(set_cell_size(label, left), bold=True)
                 yield head + _DIM_BETWEEN + _styled(piece, value)
+
+
+def _indented_pieces(value: str | None, width: int, whole: bool) -> list[str]:
+    """Like :func:`_pieces`, but indents a JSON object or list that does not fit on one line."""
+    if not (value and is_nested_json(value) and cell_len(_short(value)) > width):
+        return _pieces(value, width, whole)
+    pieces = (
+        " " * indent + piece
+        for indent, line in indented(value, indent_max=width // 3)
+        for piece in _wrapped(printable(line) if whole else _short(line), width - indent)
+    )
+    if whole:
+        return list(pieces)
+    first = list(islice(pieces, _JSON_LINES_MAX))
+    return first if next(pieces, None) is None else [*first[:-1], "…"]
 
 
 def _pieces(value: str | None, width: int, whole: bool) -> list[str]:

@@ -1,5 +1,6 @@
 """Tables fit the terminal, and say where they leave something out."""
 
+import json
 import random
 
 from click import unstyle
@@ -29,6 +30,40 @@ def test_wide_tables_are_expanded_and_numbers_are_never_truncated() -> None:
     assert plain(rows, 40)[1:] == ["n    │ " + "9" * 30, "text │ " + "x" * 32 + "…"]
     assert plain(rows, 40, expanded=True)[2:] == ["text │ " + "x" * 33, "     │ " + "x" * 7]
     assert plain(rows, 40, expanded=False)[2] == "9" * 30 + " │ " + "x" * 19 + "…"
+
+
+def test_json_that_does_not_fit_is_indented_with_its_values_unchanged() -> None:
+    nested = r'{"a":{"n":1.10,"b":[]}, "c":["x,\"{:",123456789012345678901]}'
+    rows = Rows(("doc",), (False,), [(nested,), ('{"a":1}',), ("[info] " + "x" * 40,)], 3)
+    assert plain(rows, 30)[2:] == [
+        "{",
+        '  "a": {',
+        '    "n": 1.10,',
+        '    "b": []',
+        "  },",
+        '  "c": [',
+        r'    "x,\"{:",',
+        "    123456789012345678901",
+        "  ]",
+        "}",
+        '{"a":1}',
+        "[info] " + "x" * 22 + "…",
+    ]
+
+
+def test_large_json_is_complete_only_in_expanded_display() -> None:
+    for value in (
+        json.dumps(["Z"] * 5000),
+        json.dumps(["Z" * 5000]),
+        "[" * 99 + '"Z\x9b"' + "]" * 99,
+    ):
+        rows = Rows(("doc",), (False,), [(value,)], 1)
+        for width in (20, 150):
+            short, whole = plain(rows, width)[2:], plain(rows, width, expanded=True)
+            assert len(short) <= 40
+            assert "…" in "".join(short)
+            assert "".join(whole).count("Z") == value.count("Z")
+            assert all(line.isprintable() and cell_len(line) <= width for line in short + whole)
 
 
 def test_a_plan_is_wrapped_inside_its_tree() -> None:
