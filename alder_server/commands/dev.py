@@ -5,6 +5,7 @@ import re
 import shlex
 import unicodedata
 from collections.abc import Sequence
+from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -22,6 +23,7 @@ from alder.client import connect
 from alder_server.commands.ingest import WAIT_S, send_files
 from alder_server.ingest.document_input import DocumentInput
 from alder_server.ingest.file_options import file_options
+from alder_server.serve.demo_stream import DEMO_COLLECTION, demo_stream
 from alder_server.serve.temporary_server import temporary_server
 
 _STEM_LENGTH_MAX: Final = 55
@@ -36,8 +38,11 @@ _STEM_LENGTH_MAX: Final = 55
     type=click.Path(file_okay=False, path_type=Path),
     help="Keep the data in this new directory, for `alder serve --data DIR`.",
 )
+@click.option("--demo", is_flag=True, help="Generate live service logs in the collection `events`.")
 @file_options
-def dev(files: tuple[str, ...], into: str | None, keep: Path | None, options: ReadOptions) -> None:
+def dev(
+    files: tuple[str, ...], into: str | None, keep: Path | None, demo: bool, options: ReadOptions
+) -> None:
     """Load each FILE into a collection named after it, and open a SQL prompt and a web page.
 
     Files are read the same way as by `alder ingest`. A temporary server listens on free local
@@ -51,18 +56,31 @@ def dev(files: tuple[str, ...], into: str | None, keep: Path | None, options: Re
     inputs = [DocumentInput(file, options) for file in files]
     names = zip(collection_names(files), inputs, strict=True)
     collections = {into: inputs} if into else {name: [one] for name, one in names}
+    if demo and DEMO_COLLECTION in collections:
+        raise click.UsageError(
+            f"--demo uses the collection {DEMO_COLLECTION}; choose another name with --into"
+        )
     _clear_client_credentials()
     _say("starting a server ...")
-    with exiting_on_signals(), temporary_server(keep) as server:
+    with exiting_on_signals(), temporary_server(keep) as server, ExitStack() as stack:
         _load(server.address, collections, keep_going=script is None)
+        if demo:
+            _say(f"generating live service logs in {DEMO_COLLECTION} ...")
+            stack.enter_context(demo_stream(server.address))
         if script is not None:
             run_script(server.address, script, Choices())
             return
         fate = f"kept for {again}" if keep else "removed on exit"
         _say(f"server: {server.address}, data {fate}")
         _say(f"web page: {server.page_url}")
-        if collections:
+        if demo:
+            _say(f"explore: {server.page_url}/#explore?table={DEMO_COLLECTION}")
+            _say(f"try: SELECT service, level, count(*) FROM {DEMO_COLLECTION} GROUP BY ALL;")
+        elif collections:
             _say(f"try: SELECT * FROM {spelled(next(iter(collections)))} LIMIT 10;")
+        else:
+            # A program that drives the prompt expects an empty server, and can't answer a question.
+            _say("no data yet: for a generated live stream to explore, run `alder dev --demo`")
         run_prompt(server.address, Choices(), server.directory / "history")
 
 

@@ -14,6 +14,7 @@ from terminal import ALDER, terminal
 from waiting import eventually
 
 from alder.cli.main import cli
+from alder.client import connect
 
 
 def is_alive(process: psutil.Process) -> bool:
@@ -48,6 +49,33 @@ def test_nothing_is_left_behind(tmp_path: Path, end: str) -> None:
             eventually(lambda: not is_alive(command), "the end of the command")
     eventually(lambda: not any(map(is_alive, processes)), "the end of all processes")
     assert sorted(tmp_path.rglob("*")) == [file, tmp_path / "tmp"]
+
+
+def test_the_demo_stream_grows_and_ends_with_the_prompt(tmp_path: Path) -> None:
+    with terminal(tmp_path, *ALDER, "dev", "--demo", TMPDIR=str(tmp_path)) as prompt:
+        address = prompt.shows(r"server: (\S+),.*:\d+/#explore\?table=events\n.*alder>$")[1]
+        with connect(address) as db:
+            sql = "SELECT count(*), date_diff('minute', min(_time), max(_time)) FROM events"
+            rows, minutes = db.execute(sql).fetchone()
+            assert minutes >= 179
+            eventually(lambda: db.execute(sql).fetchone()[0] > rows, "new events")
+            assert db.collections()[0].settings.retain_us
+        assert '\n  "request": {\n    "id": ' in prompt.enter("SELECT _doc FROM events LIMIT 1;")
+        prompt.type("\\q\r")
+        assert prompt.exit_code() == 0
+    assert not list(tmp_path.iterdir())
+
+
+def test_without_files_the_server_is_empty_and_the_demo_is_offered(tmp_path: Path) -> None:
+    with terminal(tmp_path, *ALDER, "dev") as prompt:
+        prompt.shows(r"alder dev --demo.*alder>$")
+        assert "(0 rows)" in prompt.enter("\\dt")
+
+
+def test_files_are_not_mixed_into_the_demo(tmp_path: Path) -> None:
+    (file := tmp_path / "events.jsonl").write_text("{}\n")
+    result = CliRunner().invoke(cli, ["dev", "--demo", str(file)], input="SELECT 1")
+    assert "choose another name with --into" in result.stderr
 
 
 def test_kept_data_opens_again(tmp_path: Path) -> None:
