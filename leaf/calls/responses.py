@@ -128,6 +128,7 @@ def describe_shard(
         damage = error.message
     ends = cut_ends(view.streams, view.positions)
     floor = view.streams.offsets_of(view.log_time.floor()).tolist()
+    log_times_us = (int(part.bounds("_log_time").high or 0) for part in parts_of(view))
     return leaf_pb2.ShardDescription(
         collection=collection,
         shard=number,
@@ -137,6 +138,7 @@ def describe_shard(
         tombstones=len(view.tombstones),
         history_from=PositionVector(dict(zip(view.streams, floor, strict=False))).to_proto(),
         retained_from_us=view.log_time.oldest_us(ends),
+        newest_log_time_us=max(log_times_us, default=0),
         damage=damage,
         tail_rows=view.tail_rows,
         segments=len(view.segments),

@@ -68,8 +68,12 @@ async def status(call: Call) -> None:
 
     def described() -> object:
         state = ClusterStatus.from_proto(response)
+        times_us = _last_record_times(response)
         return {
-            "collections": [_figures(state, name) for name in sorted(state.catalog.collections)],
+            "collections": [
+                _figures(state, name, times_us.get(name))
+                for name in sorted(state.catalog.collections)
+            ],
             "problems": [_fields(one, _PROBLEM) for one in state.problems],
             "unreachable": state.unreachable,
             "warnings": list(response.warnings),
@@ -78,7 +82,19 @@ async def status(call: Call) -> None:
     await call.reply(await asyncio.to_thread(described))
 
 
-def _figures(state: ClusterStatus, name: str) -> dict[str, object]:
+def _last_record_times(response: query_pb2.StatusResponse) -> dict[str, int]:
+    """The log time of each collection's newest record, if it is known.
+
+    A tailer knows only the records that it has read since its start. A leaf knows only the records
+    that are stored as rows, which excludes deletions.
+    """
+    times = [(one.collection, one.applied_log_time_us) for one in response.lags]
+    for leaf in response.leaves:
+        times += [(one.collection, one.newest_log_time_us) for one in leaf.shards]
+    return {name: time_us for name, time_us in sorted(times) if time_us}
+
+
+def _figures(state: ClusterStatus, name: str, last_record_us: int | None) -> dict[str, object]:
     lags = [one for one in state.lags if one.collection == name]
     progress = [one for one in state.progress() if one.collection == name]
     return {
@@ -88,7 +104,7 @@ def _figures(state: ClusterStatus, name: str) -> dict[str, object]:
         "quarantined": state.quarantined(name),
         "lag_records": state.lag_records(name),
         "lag_s": max((one.lag_s for one in lags if one.lag_s is not None), default=None),
-        "last_record_us": max((one.applied_log_time_us or 0 for one in lags), default=0) or None,
+        "last_record_us": last_record_us,
         "end_known": all(one.end_offset is not None for one in lags),
         "paused": any(one.paused for one in progress),
         "source_error": next((one.error for one in progress if one.error), None),

@@ -2,7 +2,7 @@
 import { get } from "../shared/api.js";
 import { h } from "../shared/dom.js";
 import { bytes, count, since, words } from "../shared/values.js";
-import { badge, figures, heading, problemsOf, table } from "./parts.js";
+import { badge, figures, heading, problemMessages, problemsOf, table } from "./parts.js";
 
 const JOBS_MAX = 20;
 const isWhole = (shard) => shard.serving >= shard.replicas_wanted;
@@ -43,7 +43,7 @@ export async function cluster() {
       "Nodes live": share(nodes, ({ state }) => ["live", "drained"].includes(state)),
       "Shards fully served": share(shards.filter(({ state }) => state === "serving"), isWhole),
       "Jobs in progress": count(jobs.filter((job) => !hasEnded(job)).length),
-      Problems: count(status.problems.length),
+      Problems: count(problemMessages(status).length),
     }),
     h("h2", {}, "Nodes"),
     table("Nodes", nodes, NODES),

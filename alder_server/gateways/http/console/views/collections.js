@@ -43,13 +43,14 @@ async function detail(one, status) {
   ];
   return [
     heading(one.name, facts.filter(Boolean).join(" · ")),
+    h("p", {}, link("explore", { table: one.name }, "Explore events")),
     figures({
       Rows: count(one.rows),
       "On disk": bytes(one.disk_bytes),
       "In quarantine": quarantined(one),
       Freshness: freshness(one, status),
     }),
-    h("h2", {}, "Explore"),
+    h("h2", {}, "Suggested queries"),
     await questionButtons(definition, ask).catch(errorNotice),
     h("h2", {}, "Columns"),
     await columnsOf(one.name).then((found) => table("Columns", found, columns), errorNotice),

@@ -32,16 +32,20 @@ export function action(text, label, work, update) {
   return h("button", { "aria-label": label, onclick }, text);
 }
 
-export function problemsOf({ problems, unreachable, warnings, collections }) {
+// The banners and the count of problems both use this list, so that they agree.
+export function problemMessages({ problems, unreachable, collections }) {
   const alike = [...Map.groupBy(problems, ({ message }) => message).values()];
-  return h(
-    "div",
-    {},
-    alike.map(([{ collection, part, message }, ...more]) =>
-      notice("bad", `${collection && `${collection}, `}${part}${more.length ? ` and ${more.length} more` : ""}: ${message}`),
+  return [
+    ...alike.map(
+      ([{ collection, part, message }, ...more]) =>
+        `${collection && `${collection}, `}${part}${more.length ? ` and ${more.length} more` : ""}: ${message}`,
     ),
-    collections.map(({ name, source_error: error }) => error && notice("bad", `${name}: ${error}`)),
-    unreachable.length > 0 && notice("bad", `No response from ${unreachable.join(", ")}. Figures may be too low.`),
-    warnings.map((text) => notice("warn", text)),
-  );
+    ...collections.map(({ name, source_error: error }) => error && `${name}: ${error}`),
+    unreachable.length > 0 && `No response from ${unreachable.join(", ")}. Figures may be too low.`,
+  ].filter(Boolean);
+}
+
+export function problemsOf(status) {
+  const problems = problemMessages(status).map((text) => notice("bad", text));
+  return h("div", {}, problems, status.warnings.map((text) => notice("warn", text)));
 }
