@@ -14,7 +14,6 @@ from aggregator.commands.parsing import reader_after
 from aggregator.execution.model import Run
 from aggregator.statement import views
 from aggregator.statement.reader_values import with_explicit_user
-from aggregator.subscriptions.evaluation import followed_tables
 from alder.catalog.positions import vectors_text
 from alder.common_errors import forbidden
 from alder.errors import AlderError, Reason
@@ -48,8 +47,7 @@ class CreateAlert:
         definition.reads[:] = views.reads(tables, server.follower.snapshot)
         if not run.lent_by:
             at = (await queries.prepare(run)).at
-            cut = {at.collections[one].name: at.positions[one] for one in followed_tables(at)}
-            definition.position = vectors_text(cut)
+            definition.position = vectors_text(at.followed_positions())
         request = alert_pb2.CreateAlertRequest(
             name=self.name, definition=definition, or_replace=self.or_replace
         )

@@ -159,6 +159,14 @@ class Cut:
         """The collections by id."""
         return {one.collection_id: one for one in self.collections.values()}
 
+    def followed_tables(self) -> list[str]:
+        """The tables of the statement that can change, because they have no AS OF."""
+        return [name for name in self.collections if TableName.decode(name).as_of is None]
+
+    def followed_positions(self) -> dict[str, PositionVector]:
+        """The positions of the tables that can change, by collection name."""
+        return {self.collections[one].name: self.positions[one] for one in self.followed_tables()}
+
     def rows_stored(self) -> dict[str, int]:
         """An upper bound on each collection's row count, by its table name in the statement."""
         return {

@@ -10,9 +10,8 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from typing import Any, Final
 
 from aggregator.statement.budget import COPY_STEPS, spend, too_large
-
-Node = dict[str, Any]
-"""A node of the syntax tree. DuckDB defines its values, hence Any."""
+from alder.sql.syntax_nodes import Node as Node
+from alder.sql.syntax_nodes import conjuncts as conjuncts
 
 TEXT_BYTES_MAX: Final = 96 << 20
 """The limit for a tree as JSON. Printing a tree takes many times as much memory."""
@@ -318,15 +317,6 @@ def conjunction(terms: list[Node]) -> Node | None:
 def disjunction(terms: list[Node]) -> Node:
     """One or more terms joined by OR."""
     return terms[0] if len(terms) == 1 else operation("CONJUNCTION_OR", *terms)
-
-
-def conjuncts(node: Node | None) -> list[Node]:
-    """Splits a condition into the terms that are joined by AND."""
-    if node is None:
-        return []
-    if node.get("type") == "CONJUNCTION_AND":
-        return [term for child in node["children"] for term in conjuncts(child)]
-    return [node]
 
 
 def named(node: Node, alias: str) -> Node:

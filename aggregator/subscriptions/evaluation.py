@@ -94,8 +94,7 @@ class Evaluation:
             (one.path, one.sql_type) for read in self._plan.reads for one in read.fragment.columns
         }
         self.basis = _hash(origin, sorted(columns), [at.states[key].rewrites for key, _ in ids])
-        cut = {at.collections[name].name: at.positions[name] for name in followed_tables(at)}
-        self._position = Position(cut, origin, self.basis, run.now_us)
+        self._position = Position(at.followed_positions(), origin, self.basis, run.now_us)
 
     async def advance(self, previous: State | None) -> State:
         """Computes the state at this cut. Raises NotIncremental."""
@@ -221,11 +220,6 @@ class Evaluation:
 
     async def _rows(self, prepared: Prepared) -> pa.Table:
         return (await self._queries.run_plan(self._run, prepared)).result
-
-
-def followed_tables(at: Cut) -> list[str]:
-    """The tables of a statement that can change, because they have no AS OF."""
-    return [name for name in at.collections if TableName.decode(name).as_of is None]
 
 
 async def off_loop(work: Callable[[], T], *inputs: pa.Table) -> T:

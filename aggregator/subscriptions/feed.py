@@ -18,7 +18,7 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.gather.coverage import leaf_of
-from aggregator.subscriptions.evaluation import State, followed_tables
+from aggregator.subscriptions.evaluation import State
 from aggregator.subscriptions.evaluator import Evaluator, Resources
 from aggregator.subscriptions.position import Position
 from alder.catalog.model import Collection
@@ -177,7 +177,7 @@ class Feed:
         at = state.prepared.at
         waits: list[asyncio.Future[object]] = [
             asyncio.ensure_future(self._passed(at.collections[name], at.positions[name]))
-            for name in followed_tables(at)
+            for name in at.followed_tables()
         ]
         waits.append(asyncio.ensure_future(self._wanted.wait()))
         try:

@@ -21,13 +21,13 @@ from alder.catalog.field_types import quote
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
+from alder.sql.syntax_nodes import Node
 from alder.sql.transformation_tree import (
     BRANCH,
     BRANCHES_MAX,
     INPUT,
     PLACES,
     ROW,
-    Node,
     branches_of,
     lists_max,
     numbered,

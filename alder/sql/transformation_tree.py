@@ -10,15 +10,14 @@ The added columns number the records and sort the documents of each record.
 
 from collections.abc import Iterator, Sequence
 from functools import cache
-from typing import Any, Final
+from typing import Final
 
 from alder.common_errors import forbidden, over_limit
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.sql.refused_functions import is_refused
+from alder.sql.syntax_nodes import Node, walk
 
-Node = dict[str, Any]
-"""A node of DuckDB's syntax tree in JSON, so its values can have any type."""
 INPUT: Final = "_input"
 LISTS_MAX: Final = 8
 """The most lists that one SELECT may ``unnest`` in its FROM."""
@@ -65,7 +64,7 @@ def branches_of(node: Node) -> Iterator[Node]:
         raise unsupported("it is not a plain SELECT")
     _check_source(_lists(node)[0])
     for expression in [*node["select_list"], node["where_clause"], node["from_table"]]:
-        for part in _walk(expression or {}):
+        for part in walk(expression or {}):
             _check_expression(part)
     yield node
 
@@ -116,7 +115,7 @@ def unnests(branch: Node) -> bool:
     return len(_lists(branch)) > 1 or any(
         part.get("function_name") == _UNNEST
         for expression in branch["select_list"]
-        for part in _walk(expression)
+        for part in walk(expression)
     )
 
 
@@ -201,17 +200,6 @@ def _functions() -> frozenset[str]:
         ).fetchall()
     names = {name for (name,) in rows if not is_refused(name)}
     return frozenset(names - _IMPURE | _MACROS)
-
-
-def _walk(node: Node) -> Iterator[Node]:
-    waiting: list[object] = [node]
-    while waiting:
-        current = waiting.pop()
-        if isinstance(current, dict):
-            yield current
-            waiting.extend(current.values())
-        elif isinstance(current, list):
-            waiting.extend(current)
 
 
 def unsupported(why: str) -> AlderError:

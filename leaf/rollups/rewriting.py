@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from alder.sql.syntax_nodes import Node
 from alder.sql.zone_names import MAKES_ZONED_VALUES
 from leaf.engine.duckdb_pool import ROWS
 from leaf.engine.projection import TABLE
@@ -25,7 +26,7 @@ from leaf.rollups.definition import (
     State,
     select,
 )
-from leaf.rollups.syntax import Grouping, Node, Syntax, column, mapped
+from leaf.rollups.syntax import Grouping, Syntax, column, mapped
 from leaf.rollups.time_steps import is_zoned, time_step
 from leaf.scan.unsupported import Unsupported
 

@@ -6,17 +6,17 @@ trees of two fragments compute equal values. The planner keeps volatile function
 
 import hashlib
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from alder.contract.flat_rows import UNNEST
+from alder.sql.syntax_nodes import Node, conjuncts, walk
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import ROWS, Cancellation, Engine
 from leaf.scan.unsupported import Unsupported
 
-Node = dict[str, Any]
 Columns = Mapping[str, leaf_pb2.ColumnBinding]
 SQL_CHARACTERS_MAX: Final = 1 << 15
 _SYNONYMS: Final = {
@@ -65,7 +65,7 @@ class Syntax:
             {one.name: one for one in columns.values()},
             dict(items[:keys]),
             dict(items[keys:]),
-            _conjuncts(select["where_clause"]),
+            conjuncts(select["where_clause"]),
         )
 
     def sql(self, node: Node) -> str:
@@ -109,16 +109,6 @@ def column_name(node: Node) -> str:
 def arguments(node: Node) -> list[Node]:
     """The arguments of a function call; empty for any other node."""
     return [one["expression"] for one in node.get("arguments", ())]
-
-
-def walk(value: object) -> Iterator[Node]:
-    """All nodes in a node or a list."""
-    if isinstance(value, dict):
-        yield value
-        value = list(value.values())
-    if isinstance(value, list):
-        for item in value:
-            yield from walk(item)
 
 
 def is_constant(node: Node) -> bool:
@@ -170,9 +160,3 @@ def _is_plain(select: Node) -> bool:
         and select["group_sets"] in ([], [places])
         and all(one["class"] == "FUNCTION" for one in select["select_list"][len(groups) :])
     )
-
-
-def _conjuncts(node: Node | None) -> list[Node]:
-    if node is not None and node["type"] == "CONJUNCTION_AND":
-        return [one for child in node["children"] for one in _conjuncts(child)]
-    return [] if node is None else [node]

@@ -9,7 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from leaf.rollups.syntax import Node, arguments, is_constant
+from alder.sql.syntax_nodes import Node
+from leaf.rollups.syntax import arguments, is_constant
 
 _FROM: Final = "COMPARE_GREATERTHANOREQUALTO"
 _UP_TO: Final = "COMPARE_LESSTHANOREQUALTO"

@@ -21,7 +21,6 @@ from tailer.sources.files.s3.identity import is_empty
 from tailer.sources.files.s3.objects import S3_SCHEME, StoredObject, list_objects, split_url
 
 FILE_SCHEME: Final = "file://"
-FILE_SCHEMES: Final = (FILE_SCHEME, S3_SCHEME)
 _ANY_DEPTH: Final = "**"
 
 logger = logging.getLogger(__name__)
