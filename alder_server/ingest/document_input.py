@@ -26,7 +26,7 @@ from alder.client.documents import (
 )
 from alder.contract.sent_types import types_of
 from alder.runtime.file_identity import identity_of
-from alder_server.ingest.local_file import LocalFile
+from alder_server.ingest.local_file import LocalFile, MemoryFile
 from alder_server.ingest.pipe import Pipe
 from alder_server.ingest.piped_records import PipedRecords
 from tailer.decode.typed.tables import TableDecoder
@@ -67,16 +67,20 @@ class DocumentInput:
     while the input is a pipe that is still open.
     """
 
-    def __init__(self, name: str, options: ReadOptions = NO_OPTIONS) -> None:
+    def __init__(self, name: str | MemoryFile, options: ReadOptions = NO_OPTIONS) -> None:
         """Raises CommandError if ``name`` is a directory, and OSError if it does not exist."""
-        if Path(name).is_dir():
+        self._file: LocalFile | MemoryFile
+        if isinstance(name, MemoryFile):
+            self._file, self._path, self.size_bytes = name, "", len(name.data)
+        elif Path(name).is_dir():
             raise CommandError(f"{name} is a directory; list the files in it instead")
-        self.size_bytes = 0 if name == STDIN else Path(name).stat().st_size
-        self.name = "stdin" if name == STDIN else name
+        else:
+            self._file, self._path = LocalFile(name, name), name
+            self.size_bytes = 0 if name == STDIN else Path(name).stat().st_size
+        self.name = "stdin" if name == STDIN else self._file.name
         self.refused = ""
         self.is_growing = False
         self._shown: set[str] = set()
-        self._path = name
         self._options = options
         self._format: FileFormat | None = None
         self._damages: list[str] = []
@@ -145,11 +149,11 @@ class DocumentInput:
         """Yields batches of undecoded records, each with the number of bytes read so far."""
         if self._path == STDIN:
             yield from self._piped(cast("io.BufferedReader", sys.stdin.buffer))
-        elif Path(self._path).is_fifo():
+        elif self._path and Path(self._path).is_fifo():
             with Path(self._path).open("rb") as stream:
                 yield from self._piped(stream)
         else:
-            file = LocalFile(self._path, self._path)
+            file = self._file
             self._format = choose_format(file, time_us_of(file.identity()), _LIMITS, self._options)
             for batch in self._format.batches(0):
                 yield batch, file.position_bytes

@@ -1,6 +1,7 @@
-"""Warns if documents have no time at the collection's time path, which may be misspelled."""
+"""Suggests a time path for a file, and warns if documents have no time at the chosen path."""
 
 import difflib
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -18,6 +19,28 @@ from tailer.rows.rules import rules_of
 _SAMPLE_ROWS: Final = 100
 _PATHS_NAMED: Final = 8
 _NO_TIME: Final = np.iinfo(np.int64).min
+_TIME_NAME: Final = re.compile(r"(?i:time|date|epoch|created|(\b|_)(ts|at|t)$)|[a-z]At$")
+_USUAL_NAMES: Final = ("@timestamp", "timestamp", "time", "ts", "event_time", "created_at")
+_PLAUSIBLE_US: Final = np.array(["1990", "2100"], "datetime64[us]").astype(np.int64)
+
+
+def time_paths(columns: pa.Table, paths: Sequence[str]) -> list[str]:
+    """Those of ``paths`` that look like the event time of these rows, the most likely first."""
+    columns, rules, engine = columns.slice(0, _SAMPLE_ROWS), rules_of(RULES_NEWEST), Engine()
+    missing = np.full(len(columns), _NO_TIME)
+    tags = {path: tag for tag, path in map(split_column_name, columns.column_names)}
+    ranks = {}
+    for path in paths:
+        times = event_times(columns, path, missing, rules, engine)
+        is_time, is_named = times != _NO_TIME, bool(_TIME_NAME.search(path))
+        tag = tags.get(path, "")
+        if not tag.startswith(("timestamp", "date")):
+            # Any number is a valid Unix time, also an id or a duration.
+            is_time &= (times >= _PLAUSIBLE_US[0]) & (times < _PLAUSIBLE_US[1])
+            is_time &= is_named or tag == "string"
+        if 2 * is_time.sum() > len(columns):
+            ranks[path] = path.lower() not in _USUAL_NAMES, tag == "date", not is_named
+    return sorted(ranks, key=ranks.__getitem__)
 
 
 class TimeCheck:

@@ -1,6 +1,7 @@
-"""A file that ``alder ingest`` reads, with its progress."""
+"""The files that documents are read from: on disk, or uploaded and held in memory."""
 
 import os
+from dataclasses import dataclass
 
 import pyarrow as pa
 
@@ -31,3 +32,25 @@ class LocalFile:
         """Opens the file for reading. Raises OSError."""
         self._opened = pa.OSFile(self._path)
         return self._opened
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryFile:
+    """An uploaded file. Its name is only a hint for the format. Implements StoredFile."""
+
+    name: str
+    data: bytearray
+    modified_ms: int
+
+    @property
+    def position_bytes(self) -> int:
+        """The size, because progress is not tracked."""
+        return len(self.data)
+
+    def identity(self) -> str:
+        """Identifies the file, as ``size:mtime_ns``."""
+        return f"{len(self.data)}:{self.modified_ms * 1_000_000}"
+
+    def open(self) -> pa.NativeFile:
+        """Opens the file for reading."""
+        return pa.BufferReader(self.data)

@@ -2,11 +2,12 @@
 
 import itertools
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 import pyarrow as pa
 
+from alder.catalog import paths
 from alder.catalog.field_types import split_column_name, sql_type
 from alder.cli.errors import CommandError
 from alder.cli.options import print_table
@@ -19,38 +20,72 @@ from tailer.decode.typed.tables import TableDecoder
 _ROWS_SHOWN: Final = 5
 
 
-def show(file: DocumentInput) -> None:
-    """Prints the columns and first documents of a file, without sending anything to the server.
+class Sample(NamedTuple):
+    """The first ``records`` of a file, as a tailer would decode them.
 
-    Raises CommandError if all records of the file are rejected.
+    ``types`` has each field path with its SQL type, ``documents`` the first valid documents as
+    JSON, and ``reasons`` one entry for each rejected record.
+    """
+
+    records: int
+    columns: pa.Table
+    types: list[tuple[str, str]]
+    documents: list[str]
+    reasons: list[str]
+
+
+def sample(file: DocumentInput, documents_max: int) -> Sample | None:
+    """Reads the first records of a file; None if it is empty.
+
+    Raises CommandError if the reader rejects all records of the file.
     """
     refused: list[str] = []
+    texts: list[pa.Array] = []
     for batch, _ in file.records():
         refused += (entry.reason for entry in batch.quarantined)
-        if len(batch.records):
-            _print(file.name, batch.records, refused)
-            return
+        if not len(batch.records):
+            continue
+        if isinstance(batch.records, pa.Table):
+            return _decode(batch.records, refused, documents_max)
+        # Even a small file has two batches if its last line has no line break.
+        texts.append(batch.records.cast(pa.binary()))
+        if file.is_growing or sum(map(len, texts)) >= documents_max:
+            break
+    if texts:
+        return _decode(pa.concat_arrays(texts), refused, documents_max)
     if refused:
         raise CommandError(refused[0])
-    click.echo(f"{file.name} has no documents")
+    return None
 
 
-def _print(name: str, records: pa.Array | pa.Table, refused: list[str]) -> None:
-    is_table = isinstance(records, pa.Table)
-    decoded = (
-        TableDecoder().decode(records) if is_table else JsonDecoder().decode(records, repairs=True)
-    )
-    click.echo(f"{name}:")
-    print_table(["column", "type"], _types(decoded, records.column_names if is_table else []))
+def show(file: DocumentInput) -> None:
+    """Prints the :func:`sample` of a file, without sending anything to the server."""
+    found = sample(file, _ROWS_SHOWN)
+    if found is None:
+        click.echo(f"{file.name} has no documents")
+        return
+    click.echo(f"{file.name}:")
+    print_table(["column", "type"], found.types)
     click.echo("\nThe first documents:")
-    first = records.slice(0, _ROWS_SHOWN)
-    texts = TableDecoder().documents(first) if is_table else first
-    for text in texts.to_pylist():
-        click.echo(printable(text if is_table else text.decode(errors="replace")))
-    reasons = [*refused, *decoded.rejected.reasons]
-    if reasons:
-        read = len(records) + len(refused)
+    for text in found.documents:
+        click.echo(printable(text))
+    if reasons := found.reasons:
+        read = found.records
         click.echo(f"\nRejected among the first {read:,} records: {len(reasons):,}; {reasons[0]}")
+
+
+def _decode(records: pa.Array | pa.Table, refused: list[str], documents_max: int) -> Sample:
+    if isinstance(records, pa.Table):
+        decoded = TableDecoder().decode(records)
+        types = _types(decoded, [paths.join([name]) for name in records.column_names])
+        texts = TableDecoder().documents(records.slice(0, documents_max)).to_pylist()
+    else:
+        decoded = JsonDecoder().decode(records, repairs=True)
+        types = _types(decoded, [])
+        first = records.take(decoded.kept[:documents_max])
+        texts = [text.decode(errors="replace") for text in first.to_pylist()]
+    reasons = [*refused, *decoded.rejected.reasons]
+    return Sample(len(records) + len(refused), decoded.batch, types, texts, reasons)
 
 
 def _types(decoded: Decoded, columns: Sequence[str]) -> list[tuple[str, str]]:

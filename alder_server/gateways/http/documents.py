@@ -17,10 +17,9 @@ from alder_server.gateways.http.call import Call, media_type
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.http.layouts import AnyLayout, Record, json_documents
 from alder_server.gateways.intake import collections
-from alder_server.gateways.intake.checks import TOO_LARGE, Checks
+from alder_server.gateways.intake.checks import REASONS_MAX, TOO_LARGE, Checks
 
 KEY_CHARACTERS_MAX: Final = 255
-REASONS_MAX: Final = 10
 _FORM: Final = "application/x-www-form-urlencoded"
 _MEDIA_TYPES: Final = re.compile(rf"|text/plain|.*json.*|application/octet-stream|{_FORM}")
 """Includes the defaults of curl and of HTTP libraries."""

@@ -8,7 +8,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from alder_server.gateways.http import documents, query, resources, subscription
+from alder_server.gateways.http import documents, files, query, resources, subscription
 from alder_server.gateways.http.call import Endpoint
 from alder_server.gateways.http.errors import JSON
 
@@ -18,6 +18,8 @@ API: Final = (
     Endpoint("POST", "/v1/subscribe", subscription.answer),
     Endpoint("PUT", _COLLECTION, resources.create_collection),
     Endpoint("POST", f"{_COLLECTION}/documents", documents.append, ("partition", "create")),
+    Endpoint("POST", f"{_COLLECTION}/files", files.load, (*files.PARAMETERS, "time_path")),
+    Endpoint("POST", f"{_COLLECTION}/files/preview", files.preview, files.PARAMETERS),
     Endpoint("GET", f"{_COLLECTION}/quarantine", resources.quarantine, ("after", "only")),
     Endpoint("POST", f"{_COLLECTION}/quarantine/redrive", resources.redrive, ("after", "only")),
     Endpoint("GET", "/v1/session", resources.session),

@@ -17,6 +17,8 @@ from alder.contract.key_count import key_count
 from tailer.decode.model import DecodeLimits
 
 LIMITS: Final = DecodeLimits()
+REASONS_MAX: Final = 10
+"""How many quarantined records a response explains."""
 TOO_LARGE: Final = f"the document exceeds {LIMITS.document_size_bytes_max >> 20} MiB"
 _TOO_DEEP: Final = f"the document is nested deeper than {LIMITS.depth_max} levels"
 _CHUNK: Final = 256

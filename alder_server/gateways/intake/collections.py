@@ -63,6 +63,18 @@ async def exists(backend: Backend, name: str) -> bool:
     return True
 
 
+async def must_create(backend: Backend, caller: Identity, name: str, creates: bool = True) -> bool:
+    """True if the collection is missing. Refuses a caller who could not append to it."""
+    await check_may_append(backend, caller, name)
+    if name in backend.follower.snapshot.collections or await exists(backend, name):
+        return False
+    if not (creates and caller.may(Right.DEFINE, name)):
+        advice = f", or grant {caller.user} the privilege define on it" if creates else ""
+        message = f"there is no collection {name!r}; create it{advice}"
+        raise AlderError(Reason.UNKNOWN_COLLECTION, message)
+    return True
+
+
 async def opened(
     backend: Backend,
     caller: Identity,
@@ -71,12 +83,7 @@ async def opened(
 ) -> Collection:
     """Returns the collection to append to. If it is missing, creates it as ``wanted``."""
     name, follower = wanted.name, backend.follower
-    await check_may_append(backend, caller, name)
-    if name not in follower.snapshot.collections and not await exists(backend, name):
-        if not (creates and caller.may(Right.DEFINE, name)):
-            advice = f", or grant {caller.user} the privilege define on it" if creates else ""
-            message = f"there is no collection {name!r}; create it{advice}"
-            raise AlderError(Reason.UNKNOWN_COLLECTION, message)
+    if await must_create(backend, caller, name, creates):
         try:
             await backend.catalog.create_collection(wanted, TIMEOUT_S)
         except AlderError:

@@ -152,6 +152,7 @@ def by_http(site: Site, route: str, caller: Caller) -> str:
         text = (answer.readline() if is_endless else answer.read()).decode()
     assert not caller.token or caller.token[-40:] not in text
     let_in = {"PUT": 409, "DELETE": 400}.get(method, 200)  # Already exists; no such query.
+    let_in = 400 if "the file is empty" in text else let_in
     return {let_in: ALLOWED, 401: STRANGER, 403: FORBIDDEN}.get(answer.status, text)
 
 

@@ -84,6 +84,8 @@ ROUTES = {
     "POST /v1/subscribe": QUERY,
     "PUT /v1/collections/{name}": DEFINE,
     "POST /v1/collections/{name}/documents": APPEND,
+    "POST /v1/collections/{name}/files": APPEND,
+    "POST /v1/collections/{name}/files/preview": APPEND,
     "GET /v1/collections/{name}/quarantine": RECORDS,
     "POST /v1/collections/{name}/quarantine/redrive": RECORDS,
     "POST /v1/logs": APPEND,

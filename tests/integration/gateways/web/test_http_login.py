@@ -31,6 +31,8 @@ ROUTES = {
     "POST /v1/subscribe": ("SUBSCRIBE (FROM t) FROM POSITION 'x'", {"admin", "query"}, 400),
     "PUT /v1/collections/{name}": (None, {"admin", "define"}, 409),
     "POST /v1/collections/{name}/documents": ("{}", {"admin", "append"}, 200),
+    "POST /v1/collections/{name}/files": (None, {"admin", "append"}, 400),
+    "POST /v1/collections/{name}/files/preview": (None, {"admin", "append"}, 400),
     "GET /v1/collections/{name}/quarantine": (None, {"admin"}, 200),
     "POST /v1/collections/{name}/quarantine/redrive": (None, {"admin"}, 200),
     "GET /v1/session": (None, ANYBODY, 200),

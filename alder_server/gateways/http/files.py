@@ -1,0 +1,165 @@
+"""Previews and loads an uploaded file, with the readers of ``alder ingest``.
+
+No state is kept between requests, so a preview, a load and a retry may reach different aggregators.
+"""
+
+import asyncio
+import hashlib
+import re
+import threading
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, asynccontextmanager
+from typing import Any, Final
+
+import orjson
+
+from alder.catalog.model import check_collection_name
+from alder.catalog.positions import PositionVector
+from alder.client.documents import Target
+from alder.client.token import Token
+from alder.common_errors import conflict, invalid, over_limit, unsupported
+from alder.errors import AlderError, Reason
+from alder.runtime.limited_process import LimitedProcess, LimitExceeded, Limits
+from alder.v1 import catalog_pb2, log_pb2
+from alder_server.gateways.backend import TIMEOUT_S
+from alder_server.gateways.http.call import Call, media_type
+from alder_server.gateways.http.errors import error_response
+from alder_server.gateways.intake import collections
+from alder_server.gateways.intake.checks import Checks
+from alder_server.gateways.intake.file_reader import FileReader
+
+PARAMETERS: Final = ("filename", "modified_ms", "option")
+FILE_BYTES_MAX: Final = 100 << 20
+"""``console/upload/requests.js`` has the same limit."""
+CONVERTED_BYTES_MAX: Final = 1 << 30
+UPLOAD_S: Final = 300.0
+LIMITS: Final = Limits(cpu_s=120, memory_bytes=1 << 30)
+READERS_MAX: Final = 2
+_READERS: Final = threading.BoundedSemaphore(READERS_MAX)
+_LINES: Final = "application/x-ndjson"
+_Reader = Callable[..., Awaitable[Any]]
+"""Calls the named method of a FileReader in its worker process."""
+
+
+async def preview(call: Call) -> None:
+    """Responds with the columns and first rows of the file in the body."""
+    await _check(call)
+    async with _worker() as reader:
+        await _receive(call, reader)
+        result = await reader("preview")
+    await call.reply(result)
+
+
+async def load(call: Call) -> None:
+    """Appends the records of the file in the body, except those that an earlier request stored."""
+    async with aclosing(_load(call)) as steps:
+        if call.request.headers.get("accept") == _LINES:
+            await call.stream(_lines(steps), _LINES)
+        else:
+            await call.reply([step async for step in steps][-1])
+
+
+async def _lines(steps: AsyncIterator[object]) -> AsyncIterator[bytes]:
+    # An error before the first line still gets its HTTP status.
+    yield orjson.dumps(await anext(steps)) + b"\n"
+    try:
+        async for step in steps:
+            yield orjson.dumps(step) + b"\n"
+    except AlderError as error:
+        yield bytes(error_response(error).body)
+
+
+async def _load(call: Call) -> AsyncGenerator[object]:
+    """Yields the progress before each append, and finally the result."""
+    backend, name = call.backend, call.name
+    time_path = call.request.query_params.get("time_path", "")
+    await _check(call)
+    async with _worker() as reader:
+        await _receive(call, reader)
+        # Converting everything first means that a file over a limit changes nothing.
+        count, digest = await reader("convert", CONVERTED_BYTES_MAX)
+        producer = _producer(call, digest)
+        wanted = catalog_pb2.CreateCollectionRequest(name=name, time_path=time_path)
+        collection = await collections.opened(backend, call.identity, wanted)
+        if time_path not in ("", collection.time_path):
+            raise conflict(f"{name} already exists with another time path; choose another name")
+        asked = log_pb2.ProducerRequest(topic=name, producer=producer)
+        repeated = (await backend.log.producer(asked, TIMEOUT_S)).next_sequence
+        # The changes of a key are ordered only within one partition.
+        target = Target(name, 0 if collection.key_path else None)
+        checks, ends = Checks(collection), PositionVector()
+        while request := await reader("next_message", target, checks):
+            yield {"stored": request.sequence, "documents": count}
+            request.producer = producer
+            ends = ends.merged(await collections.append(backend, request))
+        result = await reader("summary")
+    yield {**result, "repeated": repeated, "positions": str(Token({name: ends}))}
+
+
+def _producer(call: Call, digest: str) -> str:
+    """The log skips the records that a producer has already appended, which makes a retry safe."""
+    key = call.request.headers.get("idempotency-key", "")
+    return "file-" + hashlib.sha256(f"{call.identity.user}\n{key}\n{digest}".encode()).hexdigest()
+
+
+async def _check(call: Call) -> None:
+    """Refuses what can be refused without reading the body."""
+    check_collection_name(call.name)
+    await collections.must_create(call.backend, call.identity, call.name)
+    headers = call.request.headers
+    _check_size(int(headers.get("content-length", 0)))
+    if "content-encoding" in headers or media_type(call.request).startswith("multipart/"):
+        raise unsupported("send the file itself as the body, without a form or a Content-Encoding")
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > FILE_BYTES_MAX:
+        raise over_limit(
+            f"the file exceeds {FILE_BYTES_MAX >> 20} MiB; compress it, or use `alder ingest`"
+        )
+
+
+async def _receive(call: Call, reader: _Reader) -> None:
+    given = call.request.query_params
+    modified_ms = given.get("modified_ms", str(time.time_ns() // 1_000_000))
+    if not re.fullmatch(r"-?[0-9]{1,14}", modified_ms):
+        raise invalid("the URL parameter modified_ms must be a Unix time in milliseconds")
+    size_bytes = 0
+    try:
+        async with asyncio.timeout(UPLOAD_S):
+            async for piece in call.body:
+                size_bytes += len(piece)
+                _check_size(size_bytes)
+                if piece:
+                    await reader("receive", piece)
+    except TimeoutError:
+        raise invalid(f"the file did not arrive within {UPLOAD_S:g} s") from None
+    if not size_bytes:
+        raise invalid("the file is empty")
+    options = dict(one.partition("=")[::2] for one in given.getlist("option"))
+    await reader("open", given.get("filename") or "the file", int(modified_ms), options)
+
+
+@asynccontextmanager
+async def _worker() -> AsyncIterator[_Reader]:
+    """Gives each file a new process, which frees all of its memory afterwards."""
+    if not _READERS.acquire(blocking=False):
+        message = f"{READERS_MAX} other files are being read; retry shortly"
+        raise AlderError(Reason.OVERLOADED, message, 1.0)
+    process, cancelled = LimitedProcess(FileReader), threading.Event()
+
+    def close() -> None:
+        try:
+            process.close()
+        finally:
+            _READERS.release()
+
+    try:
+        yield lambda *arguments: asyncio.to_thread(process.call, LIMITS, cancelled, *arguments)
+    except LimitExceeded as error:
+        raise over_limit(f"reading the file {error.message}; load it with `alder ingest`") from None
+    finally:
+        cancelled.set()
+        # Without the shield, a disconnect could cancel this before a thread starts it.
+        await asyncio.shield(asyncio.to_thread(close))

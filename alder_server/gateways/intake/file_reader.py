@@ -1,0 +1,149 @@
+"""Reads an uploaded file in a worker process, where a malformed file can't harm the server.
+
+Everything stays in the worker's memory, so one limit covers it, and nothing is left after a crash.
+"""
+
+import hashlib
+import json
+import pickle
+from collections import deque
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from decimal import Decimal
+from typing import Any, Final
+
+import pyarrow as pa
+
+from alder.catalog import paths
+from alder.catalog.read_options import ReadOptions
+from alder.cli.errors import CommandError, one_line
+from alder.client.documents import Batch, Target, batches, message
+from alder.common_errors import invalid, over_limit
+from alder.errors import AlderError
+from alder.v1.log_pb2 import AppendRequest
+from alder_server.gateways.intake.checks import REASONS_MAX, TOO_LARGE, Checks, value_at
+from alder_server.ingest.document_input import DamagedInputError, DocumentInput
+from alder_server.ingest.event_times import time_paths
+from alder_server.ingest.local_file import MemoryFile
+from alder_server.ingest.preview import sample
+from tailer.sources.files.damage import BEFORE_IS_KEPT
+
+_ROWS_SHOWN: Final = 10
+_COLUMNS_SHOWN: Final = 200
+_NOTES_SHOWN: Final = 20
+_CHARACTERS_SHOWN: Final = 200
+
+
+class FileReader:
+    """Handles one file: ``receive`` and ``open`` it, then ``preview`` or ``convert`` it."""
+
+    def __init__(self) -> None:
+        self._data = bytearray()
+        self._input: DocumentInput
+        self._batches: deque[tuple[bytes, int]] = deque()
+        self._damage: str | None = None
+        self._count = self._quarantined = 0
+        self._reasons: list[str] = []
+
+    def receive(self, piece: bytes) -> None:
+        """Adds the next bytes of the file."""
+        self._data += piece
+
+    def open(self, name: str, modified_ms: int, options: Mapping[str, str]) -> None:
+        """Chooses how to read the received bytes."""
+        file = MemoryFile(name, self._data, modified_ms)
+        self._input = DocumentInput(file, ReadOptions.parse(options))
+
+    def preview(self) -> dict[str, object]:
+        """Describes the first records."""
+        with self._reading():
+            found = sample(self._input, _ROWS_SHOWN)
+            if found is None:
+                raise invalid(f"{self._input.name} has no records")
+            if not found.documents:
+                raise ValueError(found.reasons[0])
+            types = dict(found.types[:_COLUMNS_SHOWN])
+            documents = (json.loads(text, parse_float=Decimal) for text in found.documents)
+            return {
+                "columns": [{"name": path, "type": kind} for path, kind in types.items()],
+                "columns_omitted": len(found.types) - len(types),
+                "rows": [[_cell(one, path) for path in types] for one in documents],
+                "time_paths": time_paths(found.columns, list(types)),
+                **self._report(found.records, len(found.reasons), found.reasons),
+            }
+
+    def convert(self, size_bytes_max: int) -> tuple[int, str]:
+        """Converts the whole file to batches of documents, and returns their count and hash."""
+        digest, size_bytes, count = hashlib.sha256(), 0, 0
+        with self._reading():
+            for batch in self._readable_batches():
+                size_bytes += batch.size_bytes
+                if size_bytes > size_bytes_max:
+                    raise over_limit(
+                        f"the file's records exceed {size_bytes_max >> 20} MiB as JSON; load it "
+                        "with `alder ingest`"
+                    )
+                count += len(batch.values)
+                digest.update(b"\n".join([*batch.values, b""]))
+                data = pickle.dumps(batch)
+                self._batches.append((pa.compress(data, "zstd", asbytes=True), len(data)))
+        if not self._batches:
+            raise invalid(self._damage or f"{self._input.name} has no records")
+        return count, digest.hexdigest()
+
+    def next_message(self, target: Target, checks: Checks) -> AppendRequest | None:
+        """Returns the next converted batch with its sequence number, or None after the last."""
+        if not self._batches:
+            return None
+        batch: Batch = pickle.loads(pa.decompress(*self._batches.popleft(), "zstd"))
+        problems = checks.problems(batch.values)
+        for at in list(problems)[: REASONS_MAX - len(self._reasons)]:
+            reason = TOO_LARGE if batch.original_sizes[at] else problems[at]
+            self._reasons.append(f"record {self._count + at + 1}: {reason}")
+        request = message(target, batch)
+        request.sequence = self._count
+        self._count += len(batch.values)
+        self._quarantined += len(problems)
+        return request
+
+    def summary(self) -> dict[str, object]:
+        """Describes the records of all messages."""
+        # The reader knows what is wrong with a CSV row; the checks see only that it is not JSON.
+        reasons = [self._input.refused] if self._input.refused else self._reasons
+        return {**self._report(self._count, self._quarantined, reasons), "damage": self._damage}
+
+    def _readable_batches(self) -> Iterator[Batch]:
+        try:
+            for batch in self._input.batches():
+                yield from batches(batch.documents)
+        except DamagedInputError as error:
+            self._damage = one_line(error.message)
+
+    def _report(self, documents: int, quarantined: int, reasons: list[str]) -> dict[str, object]:
+        return {
+            "documents": documents,
+            "quarantined": quarantined,
+            "reasons": [one_line(one) for one in reasons[:REASONS_MAX]],
+            "notes": [one_line(one) for one in self._input.notes[:_NOTES_SHOWN]],
+        }
+
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        try:
+            yield
+        except AlderError:
+            raise
+        except CommandError as error:
+            raise invalid(one_line(error.message.partition(BEFORE_IS_KEPT)[0])) from None
+        except Exception as error:
+            # If the worker exited instead, the client would be told to retry, which can't help.
+            raise invalid(one_line(f"{self._input.name} can't be read: {error}")) from error
+
+
+def _cell(document: Any, path: str) -> str | None:
+    value = value_at(document, paths.split(path))
+    if value is None:
+        return None
+    is_plain = isinstance(value, str | Decimal)
+    text = str(value) if is_plain else json.dumps(value, ensure_ascii=False, default=float)
+    return text if len(text) <= _CHARACTERS_SHOWN else text[:_CHARACTERS_SHOWN] + "…"
