@@ -171,6 +171,7 @@ class Aggregator:
             self._running.listed(run.query_id, run.sql, client, run.progress) as query,
         ):
             check_size(request.sql)
+            run.now_us = _fixed_now_us(request)
             command = self._command(request)
             free = self._bypasses_admission(request.sql, command)
             with (
@@ -405,6 +406,13 @@ def _query_ids() -> Callable[[], str]:
     return lambda: f"{begin}{next(numbers):016x}"
 
 
+def _fixed_now_us(request: query_pb2.ExecuteRequest) -> int | None:
+    # A view may hide rows by now(). Its readers can't use as_of, so they can't move the clock.
+    if request.now_us and not request.as_of:
+        raise invalid("now_us needs as_of; pass both as an earlier result has reported them")
+    return request.now_us or None
+
+
 def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
     """Builds the trailer of a result.
 
@@ -421,4 +429,5 @@ def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
         finish_us=run.finish_us,
         references=() if run.lent_by else answer.references,
         warnings=() if run.lent_by else answer.warnings,
+        now_us=run.prepared.plan.now_us if run.prepared and not run.lent_by else None,
     )

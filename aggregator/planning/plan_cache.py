@@ -178,8 +178,7 @@ class PlanCache:
         )
         # A statement can repeat a parameter, and cache keys are built on the event loop.
         if is_large or sum(map(_size_bytes, values)) > SQL_BYTES_MAX:
-            plan, _ = await self._threads.run(lambda: self._uncached_plan(spec))
-            return plan
+            return await self._threads.run(lambda: self._uncached_plan(spec))
         left = json.dumps(others) if others else ""
         rest = (
             request.plan_class,
@@ -215,7 +214,8 @@ class PlanCache:
         found = self._plans.get(key)
         if isinstance(found, (Plan, Missing)):
             return found
-        plan, timeless = await self._threads.run(lambda: self._uncached_plan(spec))
+        plan = await self._threads.run(lambda: self._uncached_plan(spec))
+        timeless = isinstance(plan, Missing) or plan.now_us is None
         if timeless and not _lacks_spellings(plan):
             self._plans.put(key, plan, spec.parsed.weight)
         return plan
@@ -236,17 +236,9 @@ class PlanCache:
         node = statement_shapes.with_placeholders(spec.parsed.shape, values)
         return self._built(spec, node, build)
 
-    def _uncached_plan(self, spec: _PlanRequest) -> tuple[Plan | Missing, bool]:
-        """Builds a plan, and also returns whether it may be cached.
-
-        A plan must not be cached if its statement uses the current time.
-        """
-
-        def build(bound: Bound) -> tuple[Plan, bool]:
-            return self._planned(spec, bound), not security.reads_clock(bound.node)
-
-        built = self._built(spec, statement_shapes.whole(spec.parsed.shape, spec.values), build)
-        return (built, True) if isinstance(built, Missing) else built
+    def _uncached_plan(self, spec: _PlanRequest) -> Plan | Missing:
+        node = statement_shapes.whole(spec.parsed.shape, spec.values)
+        return self._built(spec, node, partial(self._planned, spec))
 
     def _built(
         self, spec: _PlanRequest, node: tree.Node, build: Callable[[Bound], T]
@@ -309,6 +301,7 @@ class PlanCache:
             warnings=bound.bindings.warnings(),
             members=tuple(bound.bindings.assumptions.resolved),
             is_filter=spec.incremental and len(plan.reads) == 1 and is_filter(fixed),
+            now_us=now_us if security.reads_clock(bound.node) else None,
         )
 
 

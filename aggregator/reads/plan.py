@@ -121,6 +121,8 @@ class Plan:
     warnings: tuple[str, ...] = ()
     members: tuple[str, ...] = ()
     is_filter: bool = False
+    now_us: int | None = None
+    """The value of now(), if the statement reads the clock. Such a plan must not be cached."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -112,6 +112,7 @@ def _info(trailer: query_pb2.ExecuteTrailer) -> dict[str, object]:
         "rows_scanned": sum(read.rows_scanned for read in info.collections),
         "elapsed_s": round(info.plan_s + info.scatter_s + info.finish_s, 6),
         "positions": str(info.token),
+        "now_us": trailer.now_us or None,
         "stale_s": info.stale_s,
         "warnings": list(info.warnings),
         "shards_missing": [

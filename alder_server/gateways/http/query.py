@@ -11,8 +11,9 @@ from google.protobuf.message import DecodeError
 from alder.client.cursor import request_of
 from alder.client.settings import DEFAULTS, TIMEOUT_S_MAX, leading
 from alder.client.token import Token
-from alder.common_errors import invalid
+from alder.common_errors import forbidden, invalid
 from alder.errors import AlderError, Reason
+from alder.sql.tokens import CHANGING_VERBS, verb_of
 from alder.v1 import query_pb2
 from alder_server.gateways.http.call import Call, media_type, members
 from alder_server.gateways.http.errors import JSON
@@ -24,9 +25,11 @@ MEMBERS: Final = {
     "min_positions": "string",
     "min_lsn": "string",
     "as_of": "string",
+    "now_us": "integer",
     "timeout_s": "number",
     "time_zone": "string",
     "query_id": "string",
+    "read_only": "boolean",
     "rows_max": "integer",
 }
 _FORMATS: Final = {kind.partition(";")[0]: form for form, kind in MEDIA_TYPES.items()}
@@ -89,12 +92,15 @@ def request_from(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, fl
             "the request has no statement; SET applies only to a statement that follows it in "
             "the same request"
         )
+    if given.get("read_only") and (verb := verb_of(script.rest)) in CHANGING_VERBS:
+        raise forbidden(f"{verb} changes something, but the request has read_only")
     settings = script.changed(DEFAULTS)
     timeout_s = given.get("timeout_s", settings.timeout_s)
     if timeout_s is not None and not 0 < timeout_s <= TIMEOUT_S_MAX:
         raise invalid(f"timeout_s must be above 0 and at most {TIMEOUT_S_MAX:.0f}")
-    if not 0 <= given.get("rows_max", 0) < 1 << 63:
-        raise invalid("rows_max must be a non-negative integer")
+    for name in "rows_max", "now_us":
+        if not 0 <= given.get(name, 0) < 1 << 63:
+            raise invalid(f"{name} must be a non-negative integer")
     try:
         request = request_of(
             settings,
@@ -106,6 +112,7 @@ def request_from(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, fl
         raise invalid("the parameters are nested too deeply") from None
     request.sql, request.query_id = script.rest, given.get("query_id", "")
     request.time_zone = given.get("time_zone", request.time_zone)
+    request.now_us = given.get("now_us", 0)
     if positions := given.get("min_positions"):
         request.min_positions.extend(Token.from_text(positions).to_proto())
     return request, timeout_s
