@@ -3,6 +3,7 @@
 import math
 import os
 import random
+import time
 from contextlib import closing
 from datetime import datetime, timedelta
 
@@ -10,6 +11,11 @@ from http_client import ENDLESS, Http
 from listening_server import listening
 from playwright.sync_api import expect
 from web_page import chromium, named, opened, run, write
+from webhook_receiver import receiving
+
+from aggregator.service import AggregatorSettings
+from alder_server.serve.demo_events import demo_events
+from alder_server.serve.standalone import StandaloneSettings
 
 CITIES = {"Paris": (48.9, 2.4), "Berlin": (52.5, 13.4), "Madrid": (40.4, -3.7), "Lyon": (45.8, 4.8)}
 LOOKS = {"phone": ("light", 390, 844), "dark": ("dark", 1280, 800), "light": ("light", 1280, 800)}
@@ -38,14 +44,70 @@ def fill(connection) -> None:
     users = [{"id": n, "plan": ["free", "plus", "team"][n % 7 % 3]} for n in range(500)]
     token = connection.append("rides", rides(random.Random(1)))
     token |= connection.append("users", [*users, '{"id": 7, "plan": "fr', '{"plan": "team"}'])
+    connection.create_collection("shop", time_path="time")
+    token |= connection.append("shop", demo_events(int(time.time())))
+    connection.execute("SELECT count(*) FROM shop", min_positions=token).fetchall()
     connection.execute("SELECT count(*) FROM rides, users", min_positions=token).fetchall()
     connection.execute("CREATE VIEW long_rides AS FROM rides WHERE km > 10").fetchall()
     connection.cluster.wait(connection.cluster.submit(connection.cluster.plan_split("rides", 0)))
 
 
+def explore(page, shoot) -> None:
+    settled = "#explore[aria-busy=false] "
+    named(page, "link", "Explore").click()
+    shoot("explore-rides", settled + ".event")
+    named(page, "combobox", "Collection or view").select_option("shop")
+    shoot("explore", settled + "th:text('message')")
+    named(page, "button", "Exclude level:=info").click()
+    shoot("filtered", settled + "#filters span")
+    page.locator(".event button").first.click()
+    shoot("event", ".detail")
+    named(page, "button", "Share").click()
+    shoot("share", "dialog .check")
+    page.keyboard.press("Escape")
+
+
+def alerts(page, shoot, webhook: str) -> None:
+    named(page, "button", "Alert on this").click()
+    named(page, "button", "Replay").click()
+    shoot("replay", "#replay-report table")
+    named(page, "button", "Create alert").click()
+    named(page, "textbox", "Name").fill("shop_errors")
+    named(page, "textbox", "Webhook").fill(webhook)
+    shoot("create-alert", "dialog .check")
+    page.keyboard.press("Enter")
+    named(page, "link", "Show the alert").click()
+    shoot("alert", "#view td")
+    named(page, "link", "Alerts").click()
+    shoot("alerts", "h1:text('Alerts')")
+
+
+def editor(page, shoot) -> None:
+    named(page, "link", "Query").click()
+    named(page, "tab", "Chart").click()
+    minutes = "SELECT date_trunc('minute', _time) AS minute, level, count(*) FROM shop GROUP BY ALL"
+    run(page, f"SELECT count(*) AS events FROM shop;\n{minutes}")
+    shoot("outage", "#chart canvas")
+    named(page, "button", "1 · SELECT").click()
+    shoot("number", "#chart dd")
+    named(page, "button", "History").click()
+    shoot("history", ".history")
+    page.keyboard.press("Escape")
+    named(page, "tab", "Table").click()
+    run(page, "FROM shop LIMIT 100")
+    page.get_by_role("columnheader", name="service").click()
+    named(page, "rowheader", "2").click()
+    shoot("row", "dialog dl")
+    page.keyboard.press("Escape")
+
+
 def test_screenshots(tmp_path) -> None:
+    def settings(hooks) -> StandaloneSettings:
+        return StandaloneSettings(aggregator=AggregatorSettings(webhook_hosts=hooks.url))
+
     with (
-        listening(tmp_path, auth=True, postgres=False, leaves=2) as server,
+        receiving() as hooks,
+        listening(tmp_path, auth=True, leaves=2, settings=settings(hooks)) as server,
         server.connect() as connection,
         chromium() as browser,
         opened(browser, server.http_port) as page,
@@ -77,6 +139,9 @@ def test_screenshots(tmp_path) -> None:
         shoot("plan", ".tree")
         write(page, "FROM rides SELECT pi")
         shoot("completion", "[role=listbox]")
+        explore(page, shoot)
+        alerts(page, shoot, hooks.url)
+        editor(page, shoot)
         for view in ("Cluster", "Quarantine", "Collections"):
             named(page, "link", view).click()
             shoot(view.lower(), f"h1:text('{view}')")

@@ -14,22 +14,17 @@ from jvm import free_port
 from listening_server import listening
 from playwright.sync_api import expect
 from waiting import eventually
-from web_page import chromium, named, opened, run, write
+from web_page import MARKUP, assert_text, chromium, drawn, load, named, opened, press, run, write
 
 from alder_server.nodes import gateways
 from alder_server.serve.standalone import StandaloneSettings
 from tailer.settings import DecodeLimits, TailerSettings
 
-MARKUP = "<img src=x onerror=alert(1)><i>\"a.b'</i>"
 TRIPS = [
     {"day": f"2026-03-0{1 + n % 2}T00:00:00", "city": "aab"[n % 3], "km": n, "fare": 2 * n}
     | {"at": {"lat": 50, "lon": n}}
     for n in range(60)
 ]
-DRAWN = """async (canvas) => {
-    const { Chart } = await import("/console/vendor/charts.js");
-    return Chart.getChart(canvas).data.datasets.map(({ data }) => data);
-}"""
 TOOLTIP = """async (canvas) => {
     const { Chart } = await import("/console/vendor/charts.js");
     const { tooltip } = Chart.getChart(canvas);
@@ -55,17 +50,6 @@ def server(browser, tmp_path_factory):
 def page(browser, server):
     with opened(browser, server.http_port) as one:
         yield one
-
-
-def load(server, name: str, documents: list) -> None:
-    with server.connect() as connection:
-        connection.create_collection(name, shards=1, log_partitions=1)
-        token = connection.append(name, documents)
-        connection.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
-
-
-def drawn(page, name: str) -> list:
-    return page.get_by_role("img", name=name).evaluate(DRAWN)
 
 
 def exported(page, form: str) -> bytes:
@@ -209,30 +193,26 @@ def test_a_slow_suggested_query_does_not_replace_a_later_query(page) -> None:
 
 
 def test_the_keyboard_alone_completes_runs_and_explains(page) -> None:
-    def press(*keys: str) -> None:
-        for key in keys:
-            page.keyboard.press(key)
-
     editor = named(page, "textbox", "SQL")
     expect(editor).to_be_focused()
     for typed, offered in [("FROM tr", "trips"), (" SELECT medi", "median"), ("(at.la", "at.lat")]:
         page.keyboard.insert_text(typed)
         expect(page.get_by_role("listbox").get_by_role("option").first).to_contain_text(offered)
-        press("Tab")
-    press(")", "Control+Enter")
+        press(page, "Tab")
+    press(page, ")", "Control+Enter")
     expect(editor).to_have_text('FROM trips SELECT median("at".lat)')
     expect(page.get_by_role("gridcell")).to_have_text(["50.0"])
-    press("Tab", "Tab", "Tab", "Enter")
+    press(page, "Tab", "Tab", "Tab", "Enter")
     lines = page.locator(".tree details details details li")
     expect(lines).to_have_count(2)
     operator, shard = lines.all()
     expect(operator).to_contain_text("operator handover")
     expect(shard).to_contain_text("60 rows in the cut")
-    press("Tab", "Tab", "Tab", "Tab", "Enter")
+    press(page, "Tab", "Tab", "Tab", "Tab", "Enter")
     expect(shard).to_be_hidden()
-    press("Shift+Tab", "Shift+Tab", "ArrowLeft", "ArrowLeft", "Tab", "Tab", "Enter")
+    press(page, "Shift+Tab", "Shift+Tab", "ArrowLeft", "ArrowLeft", "Tab", "Tab", "Enter")
     expect(page.get_by_role("dialog").locator("pre")).to_have_text("50.0")
-    press("Escape")
+    press(page, "Escape")
     expect(named(page, "grid", "Rows")).to_be_focused()
 
 
@@ -247,30 +227,26 @@ def test_a_view_gets_suggested_queries_for_its_zoned_timestamps(page, server) ->
 
 @pytest.mark.smoke
 def test_markup_stays_text_everywhere(page, server) -> None:
-    def shows(selector: str, text: str = MARKUP) -> None:
-        expect(page.locator(selector).filter(has_text=text).first).to_be_visible()
-        assert page.locator("img[src=x], i").count() == 0
-
     tag = MARKUP[:30]
     load(server, "odd", [{MARKUP: MARKUP, "__proto__": 7}, MARKUP])
     page.reload()
-    shows("#names", tag)
+    assert_text(page, "#names", tag)
     page.get_by_role("button", name="Rows by <img").click()
     assert drawn(page, "Bars") == [[1]]
     named(page, "button", "Explain").click()
-    shows(".tree", tag)
+    assert_text(page, ".tree", tag)
     run(page, "FROM odd")
     expect(page.get_by_role("gridcell")).to_have_text([MARKUP, "7"])
-    shows("[role=columnheader]")
+    assert_text(page, "[role=columnheader]")
     named(page, "gridcell", MARKUP).dblclick()
-    shows("dialog pre")
+    assert_text(page, "dialog pre")
     page.keyboard.press("Escape")
     run(page, f'SELECT "{tag}" FROM odd')
-    shows("#failure", tag)
+    assert_text(page, "#failure", tag)
     run(page, f"""SELECT "{tag}" > '2018-02-05' FROM (SELECT 1 AS "{tag}")""")
-    shows("#failure", f"epoch_ms({tag})")
+    assert_text(page, "#failure", f"epoch_ms({tag})")
     named(page, "link", "Quarantine").click()
-    shows("td")
+    assert_text(page, "td")
 
 
 def test_queries_are_stopped_and_cancelled(page, server) -> None:

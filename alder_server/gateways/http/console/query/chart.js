@@ -1,67 +1,64 @@
 // The chart of a result, with the controls to choose another kind of chart.
-import { byId, empty, h } from "../shared/dom.js";
-import { counted } from "../shared/values.js";
+import { byId, empty, h, patch } from "../shared/dom.js";
+import { counted, grouped } from "../shared/values.js";
+import { figures } from "../views/parts.js";
 import { draw } from "./drawing.js";
-import { choicesFor, rolesOf, seriesOf } from "./series.js";
+import { choicesFor, KINDS, rolesOf, seriesOf } from "./series.js";
 
-const KINDS = { time: "Time series", bars: "Bars", scatter: "Scatter", map: "Map" };
 const BAR_PX = 18;
 export const canvas = h("canvas", { role: "img" });
 const frame = h("div", { class: "frame" }, canvas);
 const controls = h("div", { class: "toolbar" });
-const note = h("span", { class: "muted" });
-let result;
-let choice;
-let shape;
+const instead = h("div", { class: "instead" });
+byId("chart").append(controls, frame, instead);
 
-// The user's chart settings are kept while results have the same columns,
-// unless the caller requests a kind of chart by its title.
-export function showChart(next, title) {
-  result = next;
-  if (title || shape !== JSON.stringify(result.columns) || !choice || !result.rows.length) {
-    shape = JSON.stringify(result.columns);
-    const choices = choicesFor(result);
-    choice = choices.find(({ kind }) => KINDS[kind] === title) ?? choices[0];
-    const lack = result.rows.length ? "A chart needs a column of numbers, such as count(*)." : "No rows.";
-    byId("chart").replaceChildren(...(choice ? [controls, frame] : [empty(lack)]));
-    if (choice) showControls();
+// `view` has the user's settings. `periods` are those in which a replayed alert fired.
+export function showChart(result, view, periods, setView) {
+  const choices = result ? choicesFor(result) : [];
+  controls.hidden = frame.hidden = !choices.length;
+  if (!choices.length) {
+    const lack = result?.rows.length ? "A chart needs a column of numbers, such as count(*)." : "No rows.";
+    return patch(instead, empty(result ? lack : "Run a query to see a chart."));
   }
-  if (choice) redraw();
-}
-
-function showControls() {
-  const { all, numbers, times } = rolesOf(result);
-  const choices = choicesFor(result);
-  const named = (names) => names.map((name) => [name, name]);
-  const isAlong = ["time", "bars"].includes(choice.kind);
-  const [x, y] = { bars: ["Label", "Value"], map: ["Longitude", "Latitude"] }[choice.kind] ?? ["X", "Y"];
-
-  function select(label, key, options) {
-    function onchange({ target: { value } }) {
-      choice = key === "kind" ? choices.find(({ kind }) => kind === value) : { ...choice, [key]: value };
-      showControls();
-      byId(`chart-${key}`).focus();
-      redraw();
-    }
+  const roles = rolesOf(result);
+  const choice = chosen(choices, roles, view);
+  const select = ([key, label, options], onchange = ({ target }) => setView({ ...choice, [key]: target.value })) => {
     const entries = options.map(([value, text]) => h("option", { value, selected: value === choice[key] }, text));
     return h("label", {}, label, h("select", { id: `chart-${key}`, onchange }, entries));
-  }
+  };
+  const kinds = ["kind", "Kind", choices.map(({ kind }) => [kind, KINDS[kind]])];
+  const kind = select(kinds, ({ target }) => setView(choices.find((one) => one.kind === target.value)));
+  frame.hidden = choice.kind === "numbers";
+  patch(instead, frame.hidden && figures(Object.fromEntries(roles.all.map((name) => [name, grouped(result.rows[0][name])]))));
+  if (frame.hidden) return patch(controls, kind);
 
-  controls.replaceChildren(
-    select("Kind", "kind", choices.map(({ kind }) => [kind, KINDS[kind]])),
-    select(x, "x", named({ time: times, bars: all }[choice.kind] ?? numbers)),
-    select(y, "y", [...(isAlong && numbers.length > 1 ? [["", "All numbers"]] : []), ...named(numbers)]),
-    select("Split by", "by", [["", "Nothing"], ...named(all)]),
-    note,
-  );
+  const drawn = seriesOf(result, choice);
+  const note = drawn.notes.length > 0 && h("span", { class: "muted" }, `Shows ${drawn.notes.join("; ")}.`);
+  patch(controls, kind, settingsOf(choice.kind, roles).map((one) => select(one)), note);
+  const values = drawn.series.reduce((sum, { data }) => sum + data.filter((point) => !point?.isGap).length, 0);
+  const names = drawn.series.map(({ label }) => label).join(", ");
+  frame.style.minHeight = `${Math.max(220, (drawn.labels?.length ?? 0) * BAR_PX + 60)}px`;
+  draw(canvas, { ...choice, periods, hidden: view.hide, onHide: (hide) => setView({ hide }) }, drawn);
+  canvas.ariaLabel = `${KINDS[choice.kind]} of ${names} by ${choice.x}, ${counted(values, "value")}. The table has them all.`;
 }
 
-function redraw() {
-  const drawn = seriesOf(result, choice);
-  const values = drawn.series.reduce((sum, { data }) => sum + data.length, 0);
-  const names = drawn.series.map(({ label }) => label).join(", ");
-  note.textContent = drawn.notes.length ? `Shows ${drawn.notes.join("; ")}.` : "";
-  frame.style.minHeight = `${Math.max(240, (drawn.labels?.length ?? 0) * BAR_PX + 60)}px`;
-  draw(canvas, choice, drawn);
-  canvas.ariaLabel = `${KINDS[choice.kind]} of ${names} by ${choice.x}, ${counted(values, "value")}. The table has them all.`;
+// The user's settings apply for as long as the result has the columns that they name.
+function chosen(choices, roles, { kind, x, y = "", by = "" }) {
+  const wanted = { kind, x, y, by };
+  const ofKind = choices.find((one) => one.kind === kind);
+  if (!ofKind || !x) return ofKind ?? choices[0];
+  const fits = settingsOf(kind, roles).every(([key, , options]) => options.some(([value]) => value === wanted[key]));
+  return fits ? wanted : choices[0];
+}
+
+// Each setting is [key, label, options].
+function settingsOf(kind, { all, numbers, times }) {
+  const named = (names) => names.map((name) => [name, name]);
+  const [x, y] = { bars: ["Label", "Value"], map: ["Longitude", "Latitude"] }[kind] ?? ["X", "Y"];
+  const hasAll = ["time", "bars"].includes(kind) && numbers.length > 1;
+  return [
+    ["x", x, named({ time: times, bars: all }[kind] ?? numbers)],
+    ["y", y, [...(hasAll ? [["", "All numbers"]] : []), ...named(numbers)]],
+    ["by", "Split by", [["", "Nothing"], ...named(all)]],
+  ];
 }

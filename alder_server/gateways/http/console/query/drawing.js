@@ -1,28 +1,32 @@
 // Draws series on a canvas.
-import { clipped } from "../shared/values.js";
+import { clipped, timeText } from "../shared/values.js";
 import { Chart, roundTicks, utcTicks } from "../vendor/charts.js";
 import { rings } from "../vendor/countries.js";
 
-const PALETTE = ["#1f9e78", "#4c86e8", "#e8912d", "#d9568b", "#8f6be0", "#26aec4", "#b5a520", "#dd5a4a", "#7f8c99", "#a3714b"];
+const PALETTE = ["#1f9e78", "#4c86e8", "#e8912d", "#d9568b", "#8f6be0", "#26aec4", "#b5a520", "#3f51a3", "#7f8c99", "#a3714b"];
+// Errors in green would mislead.
+const RED = "#dd5a4a";
+const ALARMING = /^(errors?|firing)$/i;
 const DAY_MS = 86_400_000;
-const iso = (time) => new Date(time).toISOString().replace("T", " ").replace(/(\.000)?Z/, "");
 const title = (text) => ({ display: Boolean(text), text });
 // By default a tooltip has three decimals, so 0.0004 would be 0.
 Chart.defaults.scales.linear.ticks.format = { maximumSignificantDigits: 6, roundingPriority: "morePrecision" };
 
 export function draw(canvas, choice, { series, labels }) {
   const style = getComputedStyle(canvas);
-  const old = Chart.getChart(canvas);
-  const hidden = old?.data.datasets.filter((_, index) => !old.isDatasetVisible(index)) ?? [];
-  old?.destroy();
+  const { hidden = [], onHide } = choice;
+  // Hiding a series replaces the chart, which must first finish with the click.
+  const onClick = (_, { text }) => setTimeout(onHide, 0, [...new Set(hidden).symmetricDifference(new Set([text]))]);
+  Chart.getChart(canvas)?.destroy();
   Object.assign(Chart.defaults, { color: style.color, borderColor: style.borderTopColor });
   Chart.defaults.font.family = style.fontFamily;
   const { type, look, options, tooltip = {}, plugins = [] } = KINDS[choice.kind](choice, series, style);
   const points = Math.max(...series.map(({ data }) => data.length));
+  const alarming = series.findIndex(({ label }) => ALARMING.test(label));
   const datasets = series.map((one, index) => ({
     ...one,
-    ...look(PALETTE[index], points),
-    hidden: series.length > 1 && hidden.some(({ label }) => label === one.label),
+    ...look(index === alarming ? RED : PALETTE[index], points),
+    hidden: series.length > 1 && hidden.includes(one.label),
   }));
   new Chart(canvas, {
     type,
@@ -34,15 +38,16 @@ export function draw(canvas, choice, { series, labels }) {
       locale: "en-US",
       ...options,
       plugins: {
-        legend: { display: series.length > 1, position: "bottom", labels: { boxWidth: 10, boxHeight: 10 } },
-        decimation: { enabled: choice.kind === "time" },
+        legend: { display: series.length > 1, position: "bottom", labels: { boxWidth: 10, boxHeight: 10 }, onClick },
+        // Decimation would close the gaps in a line.
+        decimation: { enabled: choice.kind === "time" && series.every(({ data }) => data.every(({ y }) => y !== null)) },
         tooltip: { callbacks: tooltip },
       },
     },
   });
 }
 
-function time({ x, y }, series) {
+function time({ x, y, isStepped, periods = [] }, series) {
   const isAlone = series.length === 1;
   const axis = {
     type: "linear",
@@ -63,20 +68,38 @@ function time({ x, y }, series) {
       borderColor: colour,
       backgroundColor: isAlone ? `${colour}22` : colour,
       borderWidth: points > 500 ? 1 : 2,
-      pointRadius: points > 60 ? 0 : 2.5,
-      fill: isAlone,
+      pointBackgroundColor: colour,
+      pointRadius: points <= 60 ? 2.5 : series.some(({ data }) => data.some(isIsolated)) ? isolatedRadius : 0,
+      fill: isAlone && !isStepped,
+      stepped: isStepped,
     }),
-    tooltip: { title: ([point]) => iso(point.parsed.x) },
+    plugins: [shading(periods)],
+    tooltip: { title: ([point]) => timeText(point.parsed.x) },
     options: {
       parsing: false,
       interaction: { mode: "nearest", axis: "x", intersect: false },
-      scales: { x: axis, y: { title: title(y), beginAtZero: isAlone } },
+      scales: { x: axis, y: { title: title(y), beginAtZero: isAlone, ...(isStepped && { suggestedMax: 2, ticks: { precision: 0 } }) } },
     },
   };
 }
 
-function timeLabel(value, index, ticks) {
-  const [day, clock] = iso(value).split(" ");
+// A point between two gaps has no line, so it needs a dot.
+const isIsolated = (_, index, data) => data[index - 1]?.y == null && data[index + 1]?.y == null;
+const isolatedRadius = ({ raw, dataIndex, dataset }) => (isIsolated(raw, dataIndex, dataset.data) ? 2 : 0);
+
+function shading(periods) {
+  function beforeDatasetsDraw({ ctx, chartArea, scales: { x } }) {
+    ctx.fillStyle = `${RED}30`;
+    for (const [from, to] of periods.filter(([begin, end]) => end >= x.min && begin <= x.max)) {
+      const [left, right] = [Math.max(from, x.min), Math.min(to, x.max)].map((one) => Math.round(x.getPixelForValue(one)));
+      ctx.fillRect(left, chartArea.top, Math.max(2, right - left), chartArea.height);
+    }
+  }
+  return { id: "shading", beforeDatasetsDraw };
+}
+
+export function timeLabel(value, index, ticks) {
+  const [day, clock] = timeText(value).split(" ");
   const allAre = (unitMs) => ticks.every((tick) => tick.value % unitMs === 0);
   if (allAre(DAY_MS)) return day;
   const short = allAre(60_000) ? clock.slice(0, 5) : clock;

@@ -4,11 +4,11 @@ import * as cm from "../vendor/editor.js";
 
 const dialect = cm.SQLDialect.define({
   keywords:
-    "all alter analyze and anti as asc asof between by cancel case cast create cross desc describe " +
+    "alert all alter analyze and anti as asc asof between by cancel case cast create cross delete desc describe " +
     "diff distinct drop else end except execute exists explain filter from full group having ilike " +
-    "in inner intersect interval is join lateral left like limit not nulls of offset on or order " +
+    "in inner insert intersect interval into is join lateral left like limit not nulls of offset on or order " +
     "over partition pivot qualify queries query recursive right select semi set show summarize " +
-    "tables then try_cast union unpivot using values view views when where window with",
+    "tables then try_cast union unpivot update using values view views when where window with",
   types: "bigint blob boolean date decimal double integer json timestamp timestamptz varchar",
 });
 
@@ -23,7 +23,7 @@ const theme = cm.EditorView.theme({
   "&": { maxHeight: "35vh" },
   "&.cm-focused": { outline: "none" },
   ".cm-scroller": { font: "13.5px/1.6 var(--mono)", overflow: "auto" },
-  ".cm-content": { minHeight: "128px", padding: "10px 0", caretColor: "var(--text)" },
+  ".cm-content": { minHeight: "108px", padding: "10px 0", caretColor: "var(--text)" },
   ".cm-gutters": { background: "none", border: "none", color: "var(--muted)", padding: "0 6px" },
   ".cm-placeholder": { color: "var(--muted)" },
   ".cm-tooltip": { background: "var(--surface)", border: "1px solid var(--border)", boxShadow: "var(--shadow)" },
@@ -61,7 +61,8 @@ async function complete(context) {
   return found(columns, typed.from + (isPath ? 0 : head.length));
 }
 
-export function createEditor(host, onRun) {
+// The editor keeps the `text` of the tab that it shows up to date.
+export function createEditor(host, tab, onRun, onEdit) {
   const names = cm.ifNotIn(["String", "QuotedIdentifier", "LineComment", "BlockComment"], (context) =>
     complete(context).catch(() => null),
   );
@@ -70,42 +71,48 @@ export function createEditor(host, onRun) {
     onRun();
     return true;
   };
-  const view = new cm.EditorView({
-    // In a shadow root CodeMirror needs no <style> element, which the page's policy forbids.
-    parent: host.attachShadow({ mode: "open" }),
-    doc: sessionStorage.draft ?? "",
-    extensions: [
-      cm.keymap.of([
-        { key: "Mod-Enter", run },
-        { key: "Ctrl-Enter", run },
-        { key: "Tab", run: cm.acceptCompletion },
-        // Enter never accepts a completion, which would replace an alias at the end of a line.
-        ...cm.completionKeymap.filter(({ key }) => key !== "Enter"),
-        ...cm.defaultKeymap,
-        ...cm.historyKeymap,
-      ]),
-      cm.autocompletion({
-        override: [names, cm.keywordCompletionSource(dialect, true)],
-        icons: false,
-        defaultKeymap: false,
-        interactionDelay: 0,
-      }),
-      cm.history(),
-      cm.lineNumbers(),
-      cm.bracketMatching(),
-      cm.placeholder("Write SQL, or pick a suggested query below"),
-      cm.syntaxHighlighting(highlighting),
-      cm.EditorView.lineWrapping,
-      cm.EditorView.contentAttributes.of({ "aria-label": "SQL" }),
-      cm.EditorView.updateListener.of(({ docChanged, state }) => {
-        if (docChanged) sessionStorage.draft = state.doc.toString();
-      }),
-      dialect,
-      theme,
-    ],
-  });
+  const extensions = [
+    cm.keymap.of([
+      { key: "Mod-Enter", run },
+      { key: "Ctrl-Enter", run },
+      { key: "Tab", run: cm.acceptCompletion },
+      // Enter never accepts a completion, which would replace an alias at the end of a line.
+      ...cm.completionKeymap.filter(({ key }) => key !== "Enter"),
+      ...cm.defaultKeymap,
+      ...cm.historyKeymap,
+    ]),
+    cm.autocompletion({
+      override: [names, cm.keywordCompletionSource(dialect, true)],
+      icons: false,
+      defaultKeymap: false,
+      interactionDelay: 0,
+    }),
+    cm.history(),
+    cm.lineNumbers(),
+    cm.bracketMatching(),
+    cm.placeholder("Write SQL, or pick a suggested query below"),
+    cm.syntaxHighlighting(highlighting),
+    cm.EditorView.lineWrapping,
+    cm.EditorView.contentAttributes.of({ "aria-label": "SQL" }),
+    cm.EditorView.updateListener.of(({ docChanged, state }) => {
+      if (!docChanged) return;
+      tab.text = state.doc.toString();
+      onEdit();
+    }),
+    dialect,
+    theme,
+  ];
+  // In a shadow root CodeMirror needs no <style> element, which the page's policy forbids.
+  const view = new cm.EditorView({ parent: host.attachShadow({ mode: "open" }), doc: tab.text, extensions });
+  const EditorState = view.state.constructor;
   return {
     focus: () => view.focus(),
+    // Each tab has its own selection and undo history.
+    show(next) {
+      tab.editorState = view.state;
+      tab = next;
+      view.setState(tab.editorState ?? EditorState.create({ doc: tab.text, extensions }));
+    },
     set: (insert) => view.dispatch({ changes: { from: 0, to: view.state.doc.length, insert } }),
     insert(text) {
       view.dispatch(view.state.replaceSelection(text));

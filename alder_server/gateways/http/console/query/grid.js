@@ -1,6 +1,7 @@
 // A table of any size: only the visible cells are in the DOM.
 import { h, patch, showDialog } from "../shared/dom.js";
 import { clipped, count, isNumeric, textOf } from "../shared/values.js";
+import { sorted } from "./sorting.js";
 
 const ROW_PX = 28;
 const HEAD_PX = 44;
@@ -16,6 +17,7 @@ export class Grid {
   #columns = [];
   #row = 0;
   #column = 0;
+  #given = {};
 
   element = h("div", {
     role: "grid",
@@ -31,19 +33,23 @@ export class Grid {
     new ResizeObserver(() => this.#draw()).observe(this.element);
   }
 
-  show({ columns, rows }, keepPlace) {
+  // `sort` names the column to sort by. `onSort` gets the order that the user chooses.
+  show({ columns, rows }, { sort, desc }, keepPlace, onSort) {
+    if (rows === this.#given.rows && sort === this.#given.sort && desc === this.#given.desc) return;
+    this.#given = { rows, sort, desc, onSort };
+    const by = columns.find(({ name }) => name === sort);
     const sample = [...rows.slice(0, 200), ...rows.slice(-50)];
     let end = widthOf(count(rows.length).length);
-    this.#rows = rows;
+    this.#rows = by ? sorted(rows, by, desc) : rows;
     this.#columns = columns.map((column, index) => {
       // A truncated number would be misread, so the width of every number is measured.
       const longest = (isNumeric(column) ? rows : sample).reduce(
         (most, row) => Math.max(most, textOf(row[column.name]).length),
-        Math.max(column.name.length, 9),
+        Math.max(column.name.length + 2, 9),
       );
       const [left, width] = [end, widthOf(longest)];
       end += width;
-      return { ...column, index, left, width, end };
+      return { ...column, index, left, width, end, order: column === by && (desc ? "descending" : "ascending") };
     });
     this.element.ariaRowCount = rows.length + 1;
     this.element.ariaColCount = columns.length + 1;
@@ -57,8 +63,8 @@ export class Grid {
     const first = Math.max(0, Math.floor(scrollTop / ROW_PX) - SPARE_ROWS);
     const rows = this.#rows.slice(first, first + Math.ceil(clientHeight / ROW_PX) + 2 * SPARE_ROWS);
     const columns = this.#columns.filter(({ left, end }) => end > scrollLeft && left < scrollLeft + clientWidth);
-    const head = this.#line(-1, columns, ({ name, type }) => [
-      { role: "columnheader", title: `${name} ${type}` },
+    const head = this.#line(-1, columns, ({ name, type, order }) => [
+      { role: "columnheader", title: `${name} ${type}. Click to sort.`, "aria-sort": order, onclick: () => this.#sort(name) },
       [h("b", {}, name), h("small", {}, type.toLowerCase())],
     ]);
     const lines = rows.map((_, index) => this.#line(first + index, columns, (one) => this.#cell(first + index, one)));
@@ -79,6 +85,7 @@ export class Grid {
   #line(row, columns, cellOf) {
     const isHead = row < 0;
     const number = { role: isHead ? "columnheader" : "rowheader", "aria-colindex": 1 };
+    if (!isHead) Object.assign(number, { title: "Show the whole row", onclick: () => this.#openRow(row) });
     return h(
       "div",
       { role: "row", "aria-rowindex": row + 2, style: { top: px(isHead ? 0 : HEAD_PX + row * ROW_PX) } },
@@ -124,8 +131,22 @@ export class Grid {
     }[event.key];
     if (step) this.#select(this.#row + step[0], this.#column + step[1]);
     else if (event.key === "Enter") this.#open();
+    else if (event.key === " ") this.#openRow(this.#row);
+    else if (event.key.toLowerCase() === "s" && !far) this.#sort(this.#columns[this.#column].name);
     else return;
     event.preventDefault();
+  }
+
+  // Ascending, then descending, then in the query's order again.
+  #sort(name) {
+    const { sort, desc, onSort } = this.#given;
+    onSort(sort !== name ? { sort: name, desc: "" } : desc ? { sort: "", desc: "" } : { sort, desc: "1" });
+  }
+
+  #openRow(index) {
+    const row = this.#rows[index];
+    const entry = ({ name }) => [h("dt", {}, name), h("dd", {}, h("code", { class: row[name] === null && "null" }, textOf(row[name], 2)))];
+    if (row) showDialog(`Row ${count(index + 1)}`, h("dl", { class: "record" }, this.#columns.map(entry)));
   }
 
   #open() {

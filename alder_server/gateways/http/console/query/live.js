@@ -17,7 +17,9 @@ export async function follow(sql, pauseMs, signal, show) {
       previous?.abort();
       signal.throwIfAborted();
       if (rows.length > ROWS_MAX) throw tooLarge();
-      show({ columns, rows, positions: position.startsWith("opaque:") ? "" : position.split("#")[0] });
+      // A position is the cut, two checksums, and the value of now() if the query uses it.
+      const [positions, checks] = position.startsWith("opaque:") ? ["", ""] : position.split("#");
+      show({ columns, rows, time: new Date(), info: { rows: rows.length, positions, now_us: checks.split(".")[2], isLive: true } });
       const pause = new Promise((resolve) => setTimeout(resolve, pauseMs));
       // A batch without rows counts too, because the same rows may now have another order.
       while ((await events.next()).value.id === position);

@@ -5,40 +5,34 @@ import { counted } from "../shared/values.js";
 import { canvas, showChart } from "./chart.js";
 import { Grid } from "./grid.js";
 import { planTree } from "./plan.js";
+import { isRepeatable, resultOf } from "./runner.js";
 
 const FORMATS = { csv: "CSV", jsonl: "JSON lines", json: "JSON", arrow: "Arrow" };
 const tabs = [...byId("tabs").children];
 const panelOf = (tab) => tab.getAttribute("aria-controls");
 const grid = new Grid();
+const [noRows, noPlan] = [byId("table").firstChild, byId("plan").firstChild];
+byId("table").append(grid.element);
 let result;
+let plan;
 
-function showTab(name, kind) {
-  for (const tab of tabs) {
-    const isChosen = panelOf(tab) === name;
-    tab.ariaSelected = isChosen;
-    tab.tabIndex = isChosen ? 0 : -1;
-    byId(panelOf(tab)).hidden = !isChosen;
+export function showResults(tab, setView) {
+  const { view } = tab;
+  const chosen = tabs.find((one) => panelOf(one) === view.show) ?? tabs[0];
+  for (const one of tabs) {
+    one.ariaSelected = one === chosen;
+    one.tabIndex = one === chosen ? 0 : -1;
+    one.onclick = () => setView({ show: panelOf(one) });
+    byId(panelOf(one)).hidden = one !== chosen;
   }
-  redraw(kind);
-}
-
-export function redraw(kind) {
-  if (result && !byId("chart").hidden) showChart(result, kind);
-}
-
-export function showPlan({ rows }) {
-  byId("plan").replaceChildren(planTree(rows.map(({ plan }) => plan)));
-  showTab("plan");
-}
-
-export function showRows(next, { kind, isRefresh, isRepeatable }) {
-  result = next;
-  byId("export").disabled = !isRepeatable;
-  if (!grid.element.isConnected) byId("table").replaceChildren(grid.element);
-  const isTable = kind ? kind === "Table" : byId("chart").hidden;
-  if (isRefresh) redraw();
-  else showTab(isTable ? "table" : "chart", kind);
-  grid.show(result, isRefresh);
+  const isRefresh = result === resultOf(tab);
+  result = resultOf(tab);
+  byId("export").disabled = !result || !isRepeatable(result);
+  [noRows.hidden, grid.element.hidden] = [Boolean(result), !result];
+  if (result) grid.show(result, view, isRefresh, setView);
+  if (view.show === "chart") showChart(result, view, tab.replay?.periods, setView);
+  if (plan !== tab.plan) byId("plan").replaceChildren(tab.plan ? planTree(tab.plan.rows.map((row) => row.plan)) : noPlan);
+  plan = tab.plan;
 }
 
 // An apostrophe keeps a string from being run as a formula. The byte order mark declares UTF-8.
@@ -77,7 +71,6 @@ function offerExport() {
 }
 
 tabs.forEach((tab, index) => {
-  tab.onclick = () => showTab(panelOf(tab));
   tab.onkeydown = ({ key }) => {
     const to = { ArrowLeft: index - 1, ArrowRight: (index + 1) % tabs.length, Home: 0, End: -1 }[key];
     if (to === undefined) return;
@@ -86,4 +79,3 @@ tabs.forEach((tab, index) => {
   };
 });
 byId("export").onclick = offerExport;
-showTab("start");

@@ -1,6 +1,7 @@
 // Chooses a chart for a result and computes its points. Nothing here touches the DOM.
 import { count, counted, isNumeric, numberOf, textOf, timeOf } from "../shared/values.js";
 
+export const KINDS = { time: "Time series", bars: "Bars", scatter: "Scatter", map: "Map", numbers: "Numbers" };
 const SERIES_MAX = 10;
 const BARS_MAX = 40;
 const POINTS_MAX = 20_000;
@@ -43,6 +44,7 @@ export function choicesFor(result) {
   const isForBars = rows.length <= BARS_MAX || (texts.includes(all[0]) && !repeats(all[0]));
   return [
     points("map", longitude, latitude),
+    rows.length === 1 && numbers.length === all.length && { kind: "numbers", x: "", y: "", by: "" },
     times.length && along("time", times[0]),
     ...(isForBars ? [bars, scatter] : [scatter, bars]),
   ].filter(Boolean);
@@ -77,7 +79,26 @@ export function seriesOf(result, { kind, x, y, by }) {
     one.data = kept.sort((a, b) => a.x - b.x);
   }
   if (lost) notes.push(`all but ${counted(lost, "point")} without ${kind === "time" ? "a time" : "both numbers"}`);
+  if (kind === "time" && breakAtGaps(series)) notes.push("gaps where there are no rows");
   return { series, notes };
+}
+
+// A line across missing rows would hide an outage. Zero would be wrong for an average, so the line
+// just ends there. Returns true if there is such a gap.
+function breakAtGaps(series) {
+  const ascending = (a, b) => a - b;
+  const times = [...new Set(series.flatMap(({ data }) => data.map(({ x }) => x)))].sort(ascending);
+  const stepsOf = (list) => list.slice(1).map((time, index) => time - list[index]).filter(Boolean).sort(ascending);
+  const steps = stepsOf(times);
+  // Months, and days in a time zone, differ a little in length.
+  const isBucketed = steps[steps.length >> 2] < 1.2 * steps[0] || times.every((time) => time % 60_000 === 0);
+  for (const one of series) {
+    const own = stepsOf(one.data.map(({ x }) => x));
+    const longest = isBucketed ? 1.5 * steps[0] : 10 * own[own.length >> 1];
+    const gapAfter = ({ x }, next) => (next?.x - x > longest ? [{ x: x + steps[0], y: null, isGap: true }] : []);
+    one.data = one.data.flatMap((point, index) => [point, ...gapAfter(point, one.data[index + 1])]);
+  }
+  return series.some(({ data }) => data.some(({ isGap }) => isGap));
 }
 
 function asBars(series, names, notes) {

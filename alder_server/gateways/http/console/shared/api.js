@@ -1,4 +1,5 @@
 // Calls to the server. Paths are relative, so the page also works below a proxy's prefix.
+import { duration } from "./values.js";
 
 // Events: "lost", "refused" (a login is needed) and "back" (after either).
 export const server = new EventTarget();
@@ -12,9 +13,10 @@ function lost(cause) {
   throw Object.assign(error, { offline: true });
 }
 
+export const authorization = () => (sessionStorage.token ? { authorization: `Bearer ${sessionStorage.token}` } : {});
+
 async function request(method, path, body, signal) {
-  const headers = { "content-type": "application/json" };
-  if (sessionStorage.token) headers.authorization = `Bearer ${sessionStorage.token}`;
+  const headers = { "content-type": "application/json", ...authorization() };
   const options = { method, headers, signal, body: JSON.stringify(body) };
   const response = await fetch(`v1/${path}`, options).catch(lost);
   if (response.ok) return response;
@@ -22,7 +24,7 @@ async function request(method, path, body, signal) {
   fail(await response.json().catch(lost));
 }
 
-function fail({ error }) {
+export function fail({ error }) {
   if (error.reason === "UNAUTHENTICATED") server.dispatchEvent(new Event("refused"));
   throw Object.assign(new Error(), error);
 }
@@ -43,8 +45,14 @@ function exact(key, value, context) {
 export const parseExact = (text) => JSON.parse(text, exact);
 export const tooLarge = () => new Error("The result is too large for this page. Select fewer rows or columns.");
 
-export async function query(sql, { signal, onBytes } = {}) {
-  const response = await request("POST", "query", { sql, rows_max: ROWS_MAX }, signal);
+const pinned = (at, now) => at && { as_of: at, now_us: Number(now) || undefined };
+
+// Only what the user has asked for with a button or a key may go through `change`.
+export const query = (sql, options) => execute({ sql, read_only: true }, options);
+export const change = (sql, options) => execute({ sql }, options);
+
+async function execute(body, { signal, onBytes, pin = {} } = {}) {
+  const response = await request("POST", "query", { ...body, ...pinned(pin.at, pin.now), rows_max: ROWS_MAX }, signal);
   const reader = response.body.getReader();
   const decoder = new TextDecoder();
   let text = "";
@@ -60,7 +68,15 @@ export async function query(sql, { signal, onBytes } = {}) {
     }
   }
   const { columns, rows, info } = parseExact(text);
-  return { sql, columns, rows, info: JSON.parse(JSON.stringify(info)) };
+  return { columns, rows, info: JSON.parse(JSON.stringify(info)), time: new Date() };
+}
+
+export function warningsOf(info) {
+  return [
+    ...info.warnings,
+    info.stale_s && `Rows of the last ${duration(info.stale_s)} may be missing.`,
+    ...info.shards_missing.map((one) => `Shard ${one.shard} of ${one.collection} is missing: ${one.reason}`),
+  ].filter(Boolean);
 }
 
 // Yields the `id` and `data` of each batch until `signal` aborts. EventSource can't send a token.
@@ -89,6 +105,6 @@ export async function* subscribe(sql, signal) {
 
 // Fetches all rows of a result, as of the same positions as the rows that are shown.
 export async function exported({ sql, info }, format) {
-  const response = await request("POST", `query?format=${format}`, { sql, as_of: info.positions });
+  const response = await request("POST", `query?format=${format}`, { sql, read_only: true, ...pinned(info.positions, info.now_us) });
   return response.blob().catch(lost);
 }

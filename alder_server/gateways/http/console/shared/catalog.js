@@ -1,5 +1,6 @@
 // Names of the live catalog, and how to write them in SQL.
 import { get, query } from "./api.js";
+import { identifier } from "./sql.js";
 
 const KEEP_MS = 4000;
 const kept = new Map();
@@ -13,7 +14,7 @@ function remembered(key, keepMs, load) {
   return kept.get(key).answer;
 }
 
-export const forget = () => kept.delete("catalog");
+export const forget = () => kept.keys().forEach((key) => key === "language" || kept.delete(key));
 export const catalog = () => remembered("catalog", KEEP_MS, () => get("catalog"));
 export const language = () => remembered("language", Infinity, () => get("functions"));
 
@@ -22,19 +23,20 @@ export async function quoting() {
   const keywords = new Set((await language()).keywords);
   return (name) => {
     const isPlain = /^[a-z_]\w*$/i.test(name) && !keywords.has(name.toLowerCase());
-    return isPlain ? name : `"${name.replaceAll('"', '""')}"`;
+    return isPlain ? name : identifier(name);
   };
 }
 
-// Columns of a collection or view: {name, type, sql, isField}.
+// Columns of a collection or view: {name, type, keys, sql, isField, isMember}. A member is inside a list.
 export function columnsOf(table) {
   return remembered(`columns ${table}`, KEEP_MS, async () => {
     const quote = await quoting();
     const { rows } = await query(`DESCRIBE ${quote(table)}`);
     const isView = (await catalog()).views.includes(table);
     return rows.map(({ column_name: name, column_type: type, physical_types: stored }) => {
-      const sql = (isView ? [name] : keysOf(name)).map(quote).join(".");
-      return { name, type, sql, isField: isView || (stored.length > 0 && !/^\\|\\e/.test(name)) };
+      const keys = isView ? [name] : keysOf(name);
+      const isField = isView || (stored.length > 0 && !/^\\|\\e/.test(name));
+      return { name, type, keys, sql: keys.map(quote).join("."), isField, isMember: !isView && name.includes("[]") };
     });
   });
 }

@@ -1,6 +1,7 @@
 // Signing in, and waiting for a server that is down.
 import { get, server } from "./api.js";
 import { byId } from "./dom.js";
+import { clearHistory, keepHistoryOf } from "./history.js";
 
 const RETRY_MS = 1000;
 const login = byId("login");
@@ -9,12 +10,10 @@ let retry;
 async function check() {
   try {
     const { user } = await get("session");
-    const before = byId("user").textContent;
-    // What one user has seen must not stay on the screen for the next.
-    if (before && before !== user) {
-      delete sessionStorage.draft;
-      return location.reload();
-    }
+    const before = sessionStorage.user;
+    if (before && before !== user) return startOver(sessionStorage.token);
+    sessionStorage.user = user ?? "";
+    keepHistoryOf(sessionStorage.user);
     byId("user").textContent = user;
     byId("sign-out").hidden = !user || !sessionStorage.token;
     byId("offline").hidden = true;
@@ -26,6 +25,18 @@ async function check() {
     if (error.reason === "UNAUTHENTICATED") delete sessionStorage.token;
     else checkSoon();
   }
+}
+
+// What one user has seen or written must not stay for the next.
+function startOver(token) {
+  // A query that ends just now would store the tabs again, so this happens last.
+  addEventListener("pagehide", () => {
+    sessionStorage.clear();
+    if (token) sessionStorage.token = token;
+    clearHistory();
+  });
+  history.replaceState(null, "", location.pathname);
+  location.reload();
 }
 
 function checkSoon() {
@@ -51,7 +62,4 @@ login.onsubmit = (event) => {
   sessionStorage.token = byId("token").value.trim();
   check();
 };
-byId("sign-out").onclick = () => {
-  sessionStorage.clear();
-  location.reload();
-};
+byId("sign-out").onclick = () => startOver();

@@ -18,6 +18,8 @@ export function timeOf(value) {
   return Date.parse(value.replace(" ", "T") + (found[1] && !found[4] ? "Z" : ""));
 }
 
+export const timeText = (time) => new Date(time).toISOString().replace("T", " ").replace(/(\.000)?Z/, "");
+export const grouped = (value) => textOf(value).replace(/\d+/, (digits) => count(BigInt(digits)));
 export const count = (number) => number.toLocaleString("en-US");
 export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 export const words = (name) => name.replaceAll("_", " ");

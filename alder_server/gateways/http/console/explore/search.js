@@ -1,0 +1,131 @@
+// One search: its histogram, events and top values, which are all read at the same positions.
+import { query, warningsOf } from "../shared/api.js";
+import { pinOf } from "../shared/links.js";
+import { timeOf } from "../shared/values.js";
+import { fieldsOf, flattened, sampledValues, withColumnNames } from "./documents.js";
+import { sourceOf } from "./source.js";
+import { boundsSql, eventsSql, histogramSql, scopeSql, valuesSql } from "./statements.js";
+import { bucketsOf, rangeOf, widthFor } from "./time.js";
+
+export const PAGE = 200;
+export const EVENTS_MAX = 2000;
+const UNIQUE_SHARE = 0.9;
+
+// The parts of a search appear as its properties, and `onChange` is called after each.
+export class Search {
+  warnings = new Set();
+  // By path: {rows} or {error}.
+  values = new Map();
+  begun = performance.now();
+  #all = new AbortController();
+  #requests = new Map();
+  #pending = 0;
+  #state;
+  #onChange;
+
+  constructor(state, onChange) {
+    [this.#state, this.#onChange] = [state, onChange];
+    this.#attempt(() => this.#prepare(), this.#all.signal);
+  }
+
+  get isBusy() {
+    return this.#pending > 0;
+  }
+
+  // The server cancels a query when its request is aborted.
+  abort() {
+    this.#all.abort();
+  }
+
+  async #attempt(work, signal, onError) {
+    if (!this.#pending++) this.begun = performance.now();
+    try {
+      await work();
+      this.need(this.#state);
+    } catch (error) {
+      if (!signal.aborted && onError) onError(error);
+      else if (!signal.aborted) {
+        this.error = error;
+        this.abort();
+      }
+    }
+    this.#pending--;
+    this.elapsedMs = performance.now() - this.begun;
+    this.#onChange(this);
+  }
+
+  async #prepare() {
+    const [state, { signal }] = [this.#state, this.#all];
+    this.source = await sourceOf(state.table, signal);
+    if (!this.source) return;
+    const { times } = this.source;
+    if (state.time && !times.has(state.time)) throw new Error(`${this.source.name} has no time field ${state.time}.`);
+    this.timeField = state.time || times.keys().next().value;
+    this.time = times.get(this.timeField);
+    const { rows: [bounds], info } = await query(boundsSql(this.source, this.time), { signal, pin: state });
+    const range = this.time ? rangeOf(state, timeOf(bounds.now) + 1) : {};
+    this.pin = pinOf(info);
+    this.newest = timeOf(bounds.high);
+    this.from = range.from ?? timeOf(bounds.low);
+    this.to = range.to ?? this.newest + 1;
+    this.width = this.from < this.to && widthFor(this.from, this.to);
+    this.scope = scopeSql(this.source, state, this.time, range);
+    this.histogramSql = histogramSql(this.scope, this.time, this.width);
+  }
+
+  // Starts the statements that a state needs, and cancels those that it no longer needs.
+  need(state) {
+    this.#state = state;
+    if (!this.scope || this.#all.signal.aborted) return;
+    const limit = Math.min(Math.max(parseInt(state.limit) || 0, PAGE), EVENTS_MAX);
+    this.eventsSql = eventsSql(this.source, this.scope, this.time, limit);
+    const wanted = new Map([
+      [this.eventsSql, [(result) => this.#setEvents(result, limit)]],
+      [this.histogramSql, [(result) => this.#setHistogram(result)]],
+    ]);
+    for (const field of this.fields?.filter((one) => this.counts(one)) ?? []) {
+      const set = (found) => this.values.set(field.path, found);
+      wanted.set(valuesSql(this.scope, field), [set, (error) => set({ error })]);
+    }
+    for (const [sql, request] of this.#requests) {
+      if (wanted.has(sql)) continue;
+      request.abort();
+      this.#requests.delete(sql);
+    }
+    for (const [sql, handlers] of wanted) if (!this.#requests.has(sql)) this.#request(sql, ...handlers);
+  }
+
+  // True if the server counts a field's values. That is needless if all events are here, and it is
+  // slow and says little for a field such as an id, so the user must ask for that.
+  counts({ path, sql, present }) {
+    if (!sql || this.hasAll || !this.#state.open?.includes(path)) return false;
+    const isUnique = present > PAGE / 2 && sampledValues(this.events, path).length > UNIQUE_SHARE * present;
+    return !isUnique || Boolean(this.#state.count?.includes(path));
+  }
+
+  #request(sql, onResult, onError) {
+    this.#requests.set(sql, new AbortController());
+    const signal = AbortSignal.any([this.#all.signal, this.#requests.get(sql).signal]);
+    const work = async () => {
+      const result = await query(sql, { signal, pin: this.pin });
+      for (const text of warningsOf(result.info)) this.warnings.add(text);
+      onResult(result);
+    };
+    this.#attempt(work, signal, onError);
+  }
+
+  #setHistogram({ rows }) {
+    this.total = rows.reduce((sum, { events }) => sum + events, 0);
+    this.buckets = this.width ? bucketsOf(rows, this.from, this.to) : [];
+  }
+
+  #setEvents({ columns, rows }, limit) {
+    const timeColumn = this.time && columns.at(-1).name;
+    this.events = rows.map(({ [timeColumn]: time, ...row }, index) => {
+      const [id, document] = this.source.isView ? [`${time ?? ""}#${index}`, row] : [row._id, row._doc];
+      return { id, time: timeOf(time), document, fields: flattened(this.source.isView ? document : withColumnNames(document)) };
+    });
+    this.hasAll = rows.length < limit;
+    this.fields = fieldsOf(this.source, this.events);
+  }
+}

@@ -1,0 +1,63 @@
+// The state of a view is in the fragment of the URL, which browsers never send to a server.
+import { h, notice, showDialog } from "./dom.js";
+
+// A list repeats its name. An empty list has one empty value, to tell it from a missing one.
+export function hashOf(view, state) {
+  const valuesOf = (value) => (Array.isArray(value) ? (value.length ? value : [""]) : value ? [value] : []);
+  const pairs = Object.entries(state).flatMap(([name, value]) => valuesOf(value).map((one) => [name, one]));
+  return `#${view}${pairs.length ? "?" : ""}${new URLSearchParams(pairs)}`;
+}
+
+export function stateOf(options, lists = []) {
+  const valueOf = (name) => (lists.includes(name) ? options.getAll(name).filter(Boolean) : options.get(name));
+  return Object.fromEntries([...new Set(options.keys())].map((name) => [name, valueOf(name)]));
+}
+
+export function currentView() {
+  const [, name, search] = location.hash.match(/^#?([^?]*)(.*)/s);
+  return { name: name || "query", options: new URLSearchParams(search) };
+}
+
+// The view's link in the header leads back to this state. The Back button undoes a step.
+export function remember(view, state, isStep) {
+  const hash = hashOf(view, state);
+  document.querySelector(`nav a[href^="#${view}"]`).setAttribute("href", hash);
+  if (currentView().name === view && hash !== location.hash) history[isStep ? "pushState" : "replaceState"](null, "", hash);
+}
+
+// A pin is what makes a result repeatable: its positions, and the value of now().
+export const pinOf = (info) => ({ at: info.positions, now: info.now_us });
+export const UNPINNED = { at: "", now: "" };
+
+export function pinNotice({ at }, onclick) {
+  const text = h("span", { title: at }, "Pinned: this is the data as it was when the link was made.");
+  return at && notice("good row", text, h("button", { class: "end", onclick }, "Show current data"));
+}
+
+// `pinned` is the state that repeats the visible result; it has no `at` if that is impossible.
+export function share(view, state, pinned) {
+  const address = h("input", { readonly: "", "aria-label": "Link", onfocus: () => address.select() });
+  const pin = h("input", { type: "checkbox", checked: Boolean(pinned?.at), disabled: !pinned?.at, onchange: show });
+  const outcome = h("span", { role: "status", class: "muted" });
+
+  function show() {
+    address.value = new URL(hashOf(view, pin.checked ? pinned : { ...state, ...UNPINNED }), location).href;
+    outcome.textContent = "";
+  }
+
+  // Unlike navigator.clipboard, this also works without HTTPS.
+  function copy() {
+    address.select();
+    outcome.textContent = document.execCommand("copy") ? "Copied." : "Press Ctrl-C to copy.";
+  }
+
+  show();
+  const lack = pin.disabled && " Pinning needs a result from collections that you may read directly.";
+  showDialog(
+    "Share a link",
+    address,
+    h("label", { class: "check" }, pin, "Pin the position, so that later events and changes are left out"),
+    h("p", { class: "muted" }, "Others open the link with their own privileges.", lack),
+    h("div", { class: "row" }, h("button", { class: "primary", autofocus: "", onclick: copy }, "Copy"), outcome),
+  );
+}

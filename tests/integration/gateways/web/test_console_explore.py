@@ -1,0 +1,349 @@
+"""The console's Explore view in a real browser, compared with the events that were loaded."""
+
+import re
+from collections import Counter
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from http_client import ENDLESS
+from listening_server import listening
+from playwright.sync_api import expect
+from waiting import eventually
+from web_page import (
+    MARKUP,
+    append,
+    assert_text,
+    chromium,
+    link_to,
+    load,
+    named,
+    opened,
+    press,
+    shared_link,
+    tab_to,
+    view_reader,
+    visit,
+)
+
+# Ten hours with an event each minute, except for an outage in the sixth.
+LOGS = [
+    {
+        "time": f"2026-03-01T{n // 60:02}:{n % 60:02}:00Z",
+        "level": "info" if n % 10 else "error",
+        "service": ["pay", "cart", "cart"][n % 3],
+        "message": f"{'served' if n % 4 else 'timeout'} r{n}",
+        "tags": ["a", "b", "a"][: n % 4],
+        "items": [{"sku": "mug"}],
+        "secret": "hidden",
+        **({} if n % 5 else {"user": {"country": "de" if n % 3 else "fr"}}),
+    }
+    for n in range(600)
+    if n // 60 != 5
+]
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as context:
+        yield context
+
+
+@pytest.fixture(scope="module")
+def server(browser, tmp_path_factory):
+    with listening(tmp_path_factory.mktemp("explore"), auth=True, postgres=False) as one:
+        load(one, "logs", LOGS, time_path="time")
+        yield one
+
+
+@pytest.fixture
+def page(browser, server):
+    with opened(browser, server.http_port, link_to("explore", table="logs"), server.token) as one:
+        finds(one, len(LOGS))
+        yield one
+
+
+def finds(page, events: int) -> None:
+    expect(page.locator("#matches")).to_have_text(re.compile(rf"^{events:,} events?(in|live|pau)"))
+
+
+def shows(page, events: list) -> None:
+    finds(page, len(events))
+    newest = [one["message"] for one in events[::-1][:200]]
+    expect(page.locator(".event td:last-child")).to_have_text(newest)
+    has_values(page, "service", Counter(one["service"] for one in events))
+
+
+def has_values(page, field: str, counts: dict) -> None:
+    listed = named(page, "group", field).get_by_role("listitem")
+    expect(listed).to_have_count(len(counts))
+    values, numbers = (listed.locator(one).all_text_contents() for one in (".value", "small"))
+    assert dict(zip(values, map(int, numbers), strict=True)) == counts
+
+
+def search(page, text: str) -> None:
+    named(page, "textbox", "Search").fill(text)
+    press(page, "Enter")
+
+
+def test_search_filters_and_the_back_button(page) -> None:
+    shows(page, LOGS)
+    search(page, "timeout")
+    timeouts = [one for one in LOGS if "timeout" in one["message"]]
+    shows(page, timeouts)
+    named(page, "button", "Exclude level:=info").click()
+    errors = [one for one in timeouts if one["level"] == "error"]
+    shows(page, errors)
+    named(page, "button", "Invert -level:=info").click()
+    shows(page, [one for one in timeouts if one not in errors])
+    page.go_back()
+    shows(page, errors)
+    page.reload()
+    shows(page, errors)
+    named(page, "button", "Remove -level:=info").click()
+    shows(page, timeouts)
+    search(page, "levle:error")
+    expect(page.get_by_role("alert")).to_contain_text("levle")
+    expect(page.locator(".event")).to_have_count(0)
+    search(page, "")
+    named(page, "button", "Show older events").click()
+    expect(page.locator(".event")).to_have_count(400)
+
+
+def test_the_histogram_shows_an_outage_and_zooms_by_dragging(page) -> None:
+    heights = page.locator("#bars span span").evaluate_all("all => all.map(a => a.offsetHeight)")
+    assert [bool(one) for one in heights] == [True] * 60 + [False] * 12 + [True] * 48
+    bars = page.locator("#bars > span")
+    bars.nth(23).drag_to(bars.nth(12), force=True)
+    shows(page, LOGS[60:120])
+    named(page, "button", "Zoom out").click()
+    shows(page, LOGS[30:150])
+    named(page, "button", "2026-03-01 00:30:00 to 02:30:00 UTC").click()
+    for wrong in "soon", "2026-02-30":
+        named(page, "textbox", "From").fill(wrong)
+        press(page, "Enter")
+        expect(page.get_by_role("dialog")).to_contain_text(f"{wrong} is not a time")
+    named(page, "textbox", "From").fill("2026-03-01 03:00+01:00")
+    press(page, "Enter")
+    shows(page, LOGS[120:150])
+    named(page, "combobox", "Time range").select_option("Last hour")
+    expect(page.get_by_text("The newest event is from 2026-03-01 09:59:00")).to_be_visible()
+    named(page, "combobox", "Time field").select_option("_log_time")
+    shows(page, LOGS)
+
+
+def test_top_values_and_coverage_of_each_kind_of_field(page) -> None:
+    for field, counts, coverage in [
+        ("user.country", {"de": 72, "fr": 36}, "In 20% of 540 events"),
+        ("tags", {"a": 405, "b": 270}, "In 75% of 540 events"),
+        ("items.sku", {"mug": 200}, "In 100% of the newest 200"),
+    ]:
+        named(page, "button", field).click()
+        has_values(page, field, counts)
+        expect(named(page, "group", field)).to_contain_text(coverage)
+    named(page, "button", "message").click()
+    expect(named(page, "group", "message")).to_contain_text("of the newest 200")
+    named(page, "button", "Count all events").click()
+    expect(named(page, "group", "message")).to_contain_text("of 540 events")
+    named(page, "button", "Filter for tags:=b").click()
+    finds(page, 270)
+    named(page, "button", "Exclude user.country:*").click()
+    shows(page, [one for one in LOGS if "b" in one["tags"] and "user" not in one])
+
+
+ODD = {
+    MARKUP: MARKUP,
+    "a.b": "back\\slash\\",
+    "not": "OR",
+    "events": "star*",
+    "value": "",
+    "-x y": -1.5e-9,
+    "__proto__": 2**63 - 1,
+    "select": False,
+    "nul": "a\0b\n');--",
+    "day": "2026-03-01",
+}
+
+
+@pytest.mark.parametrize("table", ["odd", "odd_view"])
+def test_a_click_finds_as_many_events_as_the_value_has(page, server, table) -> None:
+    name = f"{table}_rows" if "view" in table else table
+    others = [{"events": f"e{n % 7}"} for n in range(210)]
+    load(server, name, [*others, *[ODD] * 40, {"__proto__": 2**63 - 2, "not": 1}])
+    if "view" in table:
+        view_reader(server, table, f"FROM {name}")
+    visit(page, "explore", table=table, open="")
+    for field in ODD:
+        finds(page, 251)
+        group = named(page, "group", field)
+        named(page, "button", field).click()
+        expect(group.locator("li small").first).to_have_text("40")
+        expect(group).to_contain_text(f"In {'>99' if field == 'events' else 16}% of 251 events")
+        group.locator("li button").first.click()
+        finds(page, 40)
+        page.get_by_role("button", name="Invert").click()
+        finds(page, 211)
+        page.get_by_role("button", name="Remove").click()
+        named(page, "button", field).click()
+
+
+def test_markup_in_events_and_links_stays_text(page, server) -> None:
+    load(server, "marked", [{MARKUP: MARKUP, "_id": "own", "": 1}])
+    visit(page, "explore", table="marked")
+    assert_text(page, ".event")
+    named(page, "button", f"Show {MARKUP} as a column").click()
+    named(page, "button", MARKUP).click()
+    page.locator(".event").click()
+    for selector in "th", ".value", ".detail dt", ".detail dd":
+        assert_text(page, selector)
+    for index in range(3):
+        page.locator(".detail").get_by_role("button", name="Filter for").nth(index).click()
+        finds(page, 1)
+        page.locator(".event").click()
+    assert_text(page, "#filters", MARKUP[:30])
+    for name in "table", "time", "from", "q", "filter", "at":
+        visit(page, "explore", **{"table": "marked", name: MARKUP})
+        expect(page.locator("#explore[aria-busy=false] #explore-notices .bad")).to_be_visible()
+        assert page.locator("img[src=x], i").count() == 0
+    visit(page, "explore", table="marked", column=MARKUP, open=MARKUP, limit="1; DROP TABLE marked")
+    assert_text(page, "th")
+    visit(page, "explore", table="marked", q="\"x') OR true OR search('x\"")
+    finds(page, 0)
+
+
+def test_the_keyboard_alone_explores(page) -> None:
+    tab_to(page, "button", "Search syntax", "Enter")
+    expect(page.get_by_role("dialog")).to_contain_text("level:=error")
+    press(page, "Escape")
+    tab_to(page, "textbox", "Search", *"served", "Enter")
+    finds(page, 405)
+    tab_to(page, "button", "Filter for service:=pay", "Enter")
+    finds(page, 135)
+    tab_to(page, "searchbox", "Filter fields", *"coun")
+    expect(page.locator(".field")).to_have_count(1)
+    press(page, "Tab", "Enter", "Tab", "Enter")
+    has_values(page, "user.country", {"fr": 27})
+    expect(page.locator("#events th").last).to_have_text("user.country")
+    tab_to(page, "button", "Skip the fields", "Enter")
+    expect(named(page, "button", "Invert service:=pay")).to_be_focused()
+    tab_to(page, "slider", "Histogram", "Home", "Shift+ArrowRight")
+    said = "3 events from 2026-03-01 00:00:00 to 2026-03-01 00:10:00"
+    expect(named(page, "slider", "Histogram")).to_have_attribute("aria-valuetext", said)
+    press(page, "Enter")
+    finds(page, 3)
+    tab_to(page, "button", "2026-03-01 00:06:00.000", "Enter")
+    tab_to(page, "button", "Show JSON", "Enter")
+    expect(page.get_by_role("dialog")).to_contain_text('"message": "served r6"')
+    press(page, "Escape")
+    sent = []
+    page.on("request", lambda one: one.post_data and sent.append(one.post_data_json["sql"]))
+    tab_to(page, "button", 'Exclude message:="served r6"', "Enter")
+    finds(page, 2)
+    events, histogram = (one for one in sent if "search(" in one)
+    tab_to(page, "button", "Open as SQL", "Enter")
+    expect(page.locator(".cm-line")).to_have_text(f"{histogram};\n\n{events}".split("\n"))
+    expect(page.locator("#summary")).to_contain_text("2 rows")
+
+
+def test_live_tail_and_a_pinned_link(page, browser, server) -> None:
+    def event(key: int, message: str) -> dict:
+        time = datetime.now(UTC) - timedelta(seconds=10 - key)
+        return {"id": key, "ts": time.isoformat(), "message": message, "service": "pay"}
+
+    first = [event(1, "one"), event(2, "two")]
+    load(server, "tail", first, key_path="id", time_path="ts")
+    visit(page, "explore", table="tail", **{"from": "now-1h", "to": "now"})
+    shows(page, first)
+    pinned, current = shared_link(page), shared_link(page, pinned=False)
+    period = page.locator("#exact-range").text_content()
+    tab_to(page, "button", "Live", "Enter")
+    later = [event(2, "replaced"), event(3, "three")]
+    append(server, "tail", later)
+    shows(page, [first[0], *later])
+    page.locator(".event").first.click()
+    expect(page.locator("#matches")).to_contain_text("paused")
+    later.append(event(4, "four"))
+    append(server, "tail", later[-1:])
+    page.locator(".event").first.click()
+    shows(page, [first[0], *later])
+    with opened(browser, server.http_port, pinned, server.token) as other:
+        shows(other, first)
+        expect(other.locator("#exact-range")).to_have_text(period)
+        named(other, "button", "Show current data").click()
+        finds(other, 4)
+    with opened(browser, server.http_port, current, server.token) as other:
+        finds(other, 4)
+
+
+def test_queries_that_are_no_longer_needed_are_cancelled(page, server) -> None:
+    def slow_down(route) -> None:
+        is_slow = re.search("'slow'|SELECT secret", route.request.post_data)
+        endless = {"sql": ENDLESS, "timeout_s": 3600}
+        route.continue_(post_data=endless if is_slow else None)
+
+    def running(count: int) -> None:
+        def has_count() -> bool:
+            page.wait_for_timeout(10)  # Lets Playwright handle the routes.
+            return sum(one.sql == ENDLESS for one in admin.queries()) == count
+
+        eventually(has_count, f"{count} running queries")
+
+    page.route("**/v1/query", slow_down)
+    with server.connect() as admin:
+        search(page, "slow")
+        running(2)
+        search(page, "served")
+        running(1)
+        named(page, "button", "secret").click()
+        running(0)
+        finds(page, 405)
+        search(page, "slow")
+        running(2)
+        named(page, "link", "Cluster").click()
+        running(0)
+
+
+def test_a_reader_of_one_view_explores_it_on_a_phone(browser, server) -> None:
+    load(server, "all_logs", LOGS)
+    sql = "SELECT * EXCLUDE (secret) FROM all_logs WHERE service = 'cart'"
+    carts = [one for one in LOGS if one["service"] == "cart"]
+    with opened(browser, server.http_port, "#explore", view_reader(server, "carts", sql)) as page:
+        page.set_viewport_size({"width": 360, "height": 700})
+        named(page, "button", "Fields").click()
+        shows(page, carts)
+        expect(named(page, "combobox", "Collection or view")).to_have_text("carts")
+        named(page, "button", "user.country").click()
+        has_values(page, "user.country", {"de": 72})
+        named(page, "button", "Live").click()
+        append(server, "all_logs", LOGS[-3:])
+        finds(page, len(carts) + 2)
+        tab_to(page, "slider", "Histogram", "Home", "Enter")
+        shows(page, carts[:3])
+        page.locator(".event").first.click()
+        expect(page.locator(".detail dt").first).to_have_text("time")
+        expect(page.locator("main")).not_to_contain_text("secret")
+        assert page.locator("main").evaluate("one => one.scrollWidth") == 360
+        named(page, "button", "Share").click()
+        expect(page.get_by_role("checkbox")).to_be_disabled()
+        press(page, "Escape")
+        search(page, "hidden")
+        finds(page, 0)
+        visit(page, "explore", table="all_logs")
+        expect(page.get_by_role("alert")).to_contain_text("no collection or view all_logs")
+
+
+def test_tables_without_events_or_times_and_with_many_fields(page, server) -> None:
+    with server.connect() as admin:
+        admin.create_collection("unused")
+        admin.execute("CREATE VIEW levels AS SELECT level, count(*) AS n FROM logs GROUP BY 1")
+        days = "(VALUES (DATE '1900-01-01'), (NULL), (DATE '2026-03-01')) t(day)"
+        admin.execute(f"CREATE VIEW days AS FROM {days}")
+    load(server, "wide", [{f"f{n}": n for n in range(745)}])
+    for table, events, bars in ("unused", 0, 0), ("levels", 2, 0), ("days", 3, 2), ("wide", 1, 1):
+        visit(page, "explore", table=table)
+        finds(page, events)
+        expect(page.locator(".event")).to_have_count(events)
+        expect(page.locator("#bars span span:visible")).to_have_count(bars)
+    expect(page.locator(".field")).to_have_count(100)
+    named(page, "searchbox", "Filter fields").fill("f744")
+    named(page, "button", "f744").click()
+    has_values(page, "f744", {"744": 1})
