@@ -56,9 +56,12 @@ def public_routes() -> list[Route]:
 
 
 def _file(path: str, file: Path) -> Route:
+    # Browsers fetch the icon whenever the address changes, which each click in Explore does.
+    caching = "max-age=3600" if file.suffix == ".svg" else "no-cache"
+
     def answer(request: Request) -> Response:
         data = file.read_bytes()
-        headers = {"etag": f'"{xxhash.xxh3_64_hexdigest(data)}"', "cache-control": "no-cache"}
+        headers = {"etag": f'"{xxhash.xxh3_64_hexdigest(data)}"', "cache-control": caching}
         if request.headers.get("if-none-match") == headers["etag"]:
             return Response(status_code=304, headers=headers)
         return Response(data, headers=headers, media_type=_MEDIA_TYPES[file.suffix])

@@ -134,8 +134,9 @@ def assert_text(page: Page, selector: str, text: str = MARKUP) -> None:
 
 
 def view_reader(server, view: str, sql: str) -> str:
-    """Creates a view, and returns the token of a user who may read nothing else."""
+    """Returns the token of a user who may read only a new view, with one query at a time."""
     with server.connect() as admin:
         admin.execute(f"CREATE VIEW {view} AS {sql}")
         admin.access.grant(view, ["query"], on=view)
+        admin.access.set_quotas(view, concurrent_queries=1)
         return admin.access.create_token(f"reader_of_{view}", roles=[view]).secret

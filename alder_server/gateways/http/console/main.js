@@ -2,6 +2,7 @@
 import * as explore from "./explore/explore.js";
 import * as query from "./query/workbench.js";
 import { server } from "./shared/api.js";
+import { language } from "./shared/catalog.js";
 import { byId, errorNotice, h, patch } from "./shared/dom.js";
 import { currentView } from "./shared/links.js";
 import { signedIn } from "./shared/session.js";
@@ -64,6 +65,8 @@ matchMedia("(prefers-color-scheme: dark)").onchange = applyTheme;
 applyTheme();
 
 await signedIn();
+// Most views need the keywords before their first query.
+language();
 addEventListener("hashchange", navigate);
 document.addEventListener("visibilitychange", update);
 server.addEventListener("back", update);

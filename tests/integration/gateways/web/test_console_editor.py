@@ -44,6 +44,16 @@ POST = """async (body) => {
     return (await fetch("v1/query", options)).json();
 }"""
 
+LEGEND = """async (canvas) => {
+    const { Chart } = await import("/console/vendor/charts.js");
+    const { legendItems, legendHitBoxes: [{ left, top }] } = Chart.getChart(canvas).legend;
+    return [{ x: left + 4, y: top + 4 }, legendItems.map(({ hidden }) => hidden)];
+}"""
+RED_SHARE = """(canvas) => {
+    const { data } = canvas.getContext("2d").getImageData(0, canvas.height / 3, canvas.width, 1);
+    return data.filter((red, at) => at % 4 === 0 && red > data[at + 1] + 12).length / canvas.width;
+}"""
+
 
 @pytest.fixture(scope="module")
 def browser():
@@ -85,9 +95,13 @@ def test_a_pinned_link_repeats_the_rows_the_clock_and_the_chart(page, browser, s
     for setting, value in ("Kind", "Bars"), ("Label", "kind"), ("Split by", "city"):
         named(page, "combobox", setting).select_option(value)
     assert drawn(page, "Bars of a, b by kind") == [[4, 4], [2, 5]]
+    chart = page.locator("#chart canvas")
+    chart.click(position=chart.evaluate(LEGEND)[0])
+    expect(page).to_have_url(re.compile("hide=a"))
     append(server, "pins", SALES)
     with opened(browser, server.http_port, shared_link(page), server.token) as other:
         assert drawn(other, "Bars of a, b by kind") == [[4, 4], [2, 5]]
+        assert other.locator("#chart canvas").evaluate(LEGEND)[1] == [True, False]
         named(other, "tab", "Table").click()
         has_cells(other, *cells)
         tab_to(other, "button", "Show current data", "Enter")
@@ -260,6 +274,12 @@ def test_a_replay_is_drawn_on_the_chart(page) -> None:
     assert points[-1]["x"] - points[0]["x"] == 3_600_000
     assert len(points) >= 7
     assert [one["y"] for one in points] == [1 - one["x"] // 600_000 % 2 for one in points]
+    assert 0.3 < page.locator("#replay-chart").evaluate(RED_SHARE) < 0.6
+    sql = "SELECT now() - to_hours(range) AS t, 0 AS n FROM range(3)"
+    visit(page, "query", sql=sql, show="alert", key="()", replay="1 hour")
+    expect(page.get_by_role("img", name="fired 1 time")).to_be_visible()
+    named(page, "tab", "Chart").click()
+    assert 0.3 < page.get_by_role("img", name="Time series").evaluate(RED_SHARE) < 0.6
 
 
 def test_an_alert_from_creation_to_drop_by_keyboard(page, server, hooks) -> None:
@@ -302,9 +322,11 @@ def test_a_reader_of_one_view(page, browser, server, hooks) -> None:
         expect(reader.get_by_role("alert")).to_contain_text("as_of")
         named(reader, "button", "Show current data").click()
         has_cells(reader, "2", "5")
+        reader.locator(".questions").wait_for(state="attached")
         # Another time would reveal the hidden rows.
         for more in {}, {"as_of": ""}, {"as_of": "other=log/0:1"}:
-            assert "error" in reader.evaluate(POST, {"sql": "FROM own", "now_us": 1, **more})
+            refusal = reader.evaluate(POST, {"sql": "FROM own", "now_us": 1, **more})
+            assert "as_of" in refusal["error"]["message"]
         expect(reader.locator("#names button span")).to_have_text(["own", "n"])
         tab_to(reader, "button", "History", "Enter")
         expect(reader.locator(".history")).to_have_text("No statements.")

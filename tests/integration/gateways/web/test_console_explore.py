@@ -222,7 +222,7 @@ def test_the_keyboard_alone_explores(page) -> None:
     expect(page.locator(".field")).to_have_count(1)
     press(page, "Tab", "Enter", "Tab", "Enter")
     has_values(page, "user.country", {"fr": 27})
-    expect(page.locator("#events th").last).to_have_text("user.country")
+    expect(page.locator("#events th").nth(3)).to_have_text("user.country")
     tab_to(page, "button", "Skip the fields", "Enter")
     expect(named(page, "button", "Invert service:=pay")).to_be_focused()
     tab_to(page, "slider", "Histogram", "Home", "Shift+ArrowRight")

@@ -3,7 +3,7 @@ import { textOf } from "../shared/values.js";
 
 export const VALUES_SHOWN = 5;
 const RESERVED = /^_(id|time|log_time|source|partition|offset|doc|key|headers)$/;
-const MESSAGE = /^(message|msg|body|text|log)$/i;
+export const MESSAGE = /^(message|msg|body|text|log)$/i;
 
 export const isScalar = (value) => typeof value !== "object" || JSON.isRawJSON(value);
 

@@ -1,6 +1,7 @@
 // The newest events, each with a row that expands to all of its fields.
 import { byId, empty, h, patch, showDialog } from "../shared/dom.js";
 import { clipped, count, textOf, timeText } from "../shared/values.js";
+import { MESSAGE } from "./documents.js";
 import { filterButtons, valueText } from "./fields.js";
 import { EVENTS_MAX, PAGE } from "./search.js";
 
@@ -16,7 +17,8 @@ export function showEvents(search, state, actions) {
   if (events && inputs.every((one, index) => one === drawn[index])) return;
   drawn = inputs;
   if (!events?.length) return patch(byId("events"), events && nothing(search, state, actions));
-  const paths = state.column ?? [];
+  // The last column gets the remaining width.
+  const paths = (state.column ?? []).toSorted((a, b) => MESSAGE.test(a) - MESSAGE.test(b));
   const timePath = search.timeField === "_time" ? source.time_path : search.timeField;
   const titleOf = (path) => search.fields.find((one) => one.path === path)?.keys.join(".") ?? path;
   const titles = [time ? "Time (UTC)" : "Row", ...(paths.length ? paths.map(titleOf) : ["Event"])];

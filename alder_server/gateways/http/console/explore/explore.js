@@ -50,16 +50,16 @@ function moveTo(wanted, isStep) {
   state = wanted;
   remember("explore", state, isStep);
   stopTail();
-  if (isNew) restart();
-  else search.need(state);
+  if (isNew) return restart(isStep && !search.error ? search.source : undefined);
+  search.need(state);
   render();
 }
 
-function restart() {
+function restart(source) {
   stopTail();
   search?.abort();
-  search = new Search(state, onChange);
   byId("events").scrollTop = 0;
+  search = new Search(state, onChange, source);
   render();
 }
 

@@ -5,6 +5,7 @@ import { isScalar, sampledValues, VALUES_SHOWN } from "./documents.js";
 import { negated, termOf } from "./statements.js";
 
 const FIELDS_SHOWN = 100;
+const LINE_PX = 25;
 // The longest text that search() takes, less one character for the negation.
 const TERM_MAX = 4095;
 
@@ -63,7 +64,11 @@ function topValues(search, field, actions) {
   const { rows, error } = isCounted ? (search.values.get(path) ?? {}) : { rows: sampledValues(search.events, path) };
   const total = isCounted ? search.total : search.events.length;
   if (error) return h("p", { class: "danger" }, error.message);
-  if (!rows || total === undefined) return h("p", { class: "muted" }, "Counting…");
+  if (!rows || total === undefined) {
+    // With the probable height, the fields below don't jump.
+    const lines = Math.min(VALUES_SHOWN, sampledValues(search.events, path).length) + 1;
+    return h("p", { class: "muted", style: { height: `${lines * LINE_PX - 1}px` } }, "Counting…");
+  }
   const present = isCounted ? rows.reduce((rest, one) => rest - (one.value === null ? one.events : 0), total) : field.present;
   const isSample = !isCounted && !search.hasAll;
   const line = ({ value, events }) =>

@@ -12,9 +12,15 @@ let latest;
 let anchor = null;
 let cursor = null;
 let isDragging = false;
+let widthPx = 0;
 
-export function showHistogram(search, zoom) {
-  latest = { ...search, zoom };
+export function showHistogram({ buckets, width }, zoom) {
+  if (latest && buckets === latest.buckets) return;
+  latest = { buckets, width, zoom };
+  draw();
+}
+
+function draw() {
   // Live updates must not move the bars under a selection.
   if (isDragging || anchor !== cursor) return;
   shown = latest;
@@ -27,8 +33,8 @@ export function showHistogram(search, zoom) {
   bars.dataset.most = count(most);
   bars.ariaValueMax = buckets.length - 1;
   const [begin, span] = [buckets[0].start, buckets.length * width.ms];
-  const margin = (span * 35) / (bars.clientWidth || Infinity);
-  const ticks = utcTicks(begin + margin, begin + span - margin, Math.max(2, bars.clientWidth / TICK_PX)).map((one) => ({ value: +one }));
+  const margin = (span * 35) / (widthPx || Infinity);
+  const ticks = utcTicks(begin + margin, begin + span - margin, Math.max(2, widthPx / TICK_PX)).map((one) => ({ value: +one }));
   const label = ({ value }, index) =>
     h("span", { style: { left: `${(100 * (value - begin)) / span}%` } }, [timeLabel(value, index, ticks)].flat().join("\n"));
   patch(byId("axis"), ticks.map(label));
@@ -52,7 +58,7 @@ function select(index, isExtending) {
 function clear() {
   isDragging = false;
   select(null);
-  if (shown !== latest) showHistogram(latest, latest.zoom);
+  if (shown !== latest) draw();
 }
 
 function zoomIn() {
@@ -83,4 +89,7 @@ bars.onkeydown = (event) => {
   else return;
   event.preventDefault();
 };
-new ResizeObserver(() => latest && showHistogram(latest, latest.zoom)).observe(bars);
+new ResizeObserver(([{ contentRect }]) => {
+  widthPx = contentRect.width;
+  if (latest) draw();
+}).observe(bars);

@@ -23,8 +23,9 @@ export class Search {
   #state;
   #onChange;
 
-  constructor(state, onChange) {
-    [this.#state, this.#onChange] = [state, onChange];
+  // `source` saves looking up the table again.
+  constructor(state, onChange, source) {
+    [this.#state, this.#onChange, this.source] = [state, onChange, source];
     this.#attempt(() => this.#prepare(), this.#all.signal);
   }
 
@@ -56,7 +57,7 @@ export class Search {
 
   async #prepare() {
     const [state, { signal }] = [this.#state, this.#all];
-    this.source = await sourceOf(state.table, signal);
+    this.source = await (this.source ?? sourceOf(state.table, signal));
     if (!this.source) return;
     const { times } = this.source;
     if (state.time && !times.has(state.time)) throw new Error(`${this.source.name} has no time field ${state.time}.`);

@@ -5,6 +5,7 @@ import { duration } from "./values.js";
 export const server = new EventTarget();
 export const ROWS_MAX = 200_000;
 const RESULT_BYTES_MAX = 256 << 20;
+const QUOTA_ATTEMPTS = 20;
 
 function lost(cause) {
   if (cause?.name === "AbortError") throw cause;
@@ -48,8 +49,19 @@ export const tooLarge = () => new Error("The result is too large for this page. 
 const pinned = (at, now) => at && { as_of: at, now_us: Number(now) || undefined };
 
 // Only what the user has asked for with a button or a key may go through `change`.
-export const query = (sql, options) => execute({ sql, read_only: true }, options);
 export const change = (sql, options) => execute({ sql }, options);
+
+// A view sends several queries at once. Under a quota on concurrent queries, they take turns.
+export async function query(sql, options) {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await execute({ sql, read_only: true }, options);
+    } catch (error) {
+      if (error.details?.quota !== "concurrent_queries" || attempt === QUOTA_ATTEMPTS) throw error;
+      await new Promise((resolve) => setTimeout(resolve, attempt * (50 + 50 * Math.random())));
+    }
+  }
+}
 
 async function execute(body, { signal, onBytes, pin = {} } = {}) {
   const response = await request("POST", "query", { ...body, ...pinned(pin.at, pin.now), rows_max: ROWS_MAX }, signal);
