@@ -15,7 +15,7 @@ ROWS: Final = (
     *(f"A{number}" for number in range(1, 8)),
     *(f"T{number}" for number in range(1, 11)),
     *(f"L{number}" for number in (*range(1, 7), 9, 10, 11)),
-    *(f"S{number}" for number in range(1, 11)),
+    *(f"S{number}" for number in range(1, 12)),
 )
 
 
@@ -43,7 +43,7 @@ class Options:
         "seconds after which a peer that indexes every field stops loading in B6",
     )
     runs: int = _size(11, "runs of each query of B3, B8 and A3")
-    cold_runs: int = _size(3, "restarts per query and system in B5, and restarts in L10")
+    cold_runs: int = _size(3, "restarts per query and system in B5, and restarts in L10, S10, S11")
     budget_s: float = _size(
         5.0, "seconds that a system may spend on one query before its remaining runs are skipped"
     )
@@ -71,6 +71,7 @@ class Options:
     scan_tpch_scale: float = _size(1.0, "scale factor of S4: 6 million line items at 1")
     list_documents: int = _size(1_000_000, "carts, and traces, in S6 and S7")
     rollup_events: int = _size(20_000_000, "events in S10")
+    explore_events: int = _size(10_000_000, "log lines in S11")
     data_seed: int = _size(1, "seed of the tables of the S rows except S4")
     literal_seed: int = _size(1, "seed of the literals in the statements of the S rows except S4")
     statements: str = _size("", "statements to run in S1 to S4 and S6, such as top_pages,rereads")
@@ -112,6 +113,7 @@ SHORT: Final = Options(
     log_lines=50_000,
     list_documents=10_000,
     rollup_events=200_000,
+    explore_events=50_000,
     scan_tpch_scale=0.01,
 )
 """Sizes for a smoke test that takes a few minutes. Its figures are meaningless."""

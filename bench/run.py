@@ -23,6 +23,7 @@ from bench.rows import (
     analytics,
     clients,
     decoding,
+    explore,
     freshness,
     groups,
     ingest,
@@ -92,6 +93,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "S7": lists.load,
     "S6": lists.statements,
     "S10": rollups.dashboard,
+    "S11": explore.explore,
 }
 """The rows in run order. Rows that modify the shared collections follow those that only read."""
 
