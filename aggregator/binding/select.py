@@ -6,6 +6,7 @@ from functools import partial
 
 from aggregator.binding import grouping_sets, search, text_functions
 from aggregator.binding.columns import Columns
+from aggregator.binding.constant_conditions import bound_where
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Query
 from aggregator.binding.scope import BOUND, Column, Scope, Table, bound_node
@@ -51,9 +52,8 @@ class Select:
         groups = self._group()
         for position in range(len(self._items)):
             self._item(position)
-        made["where_clause"] = self._condition(
-            node["where_clause"], replace(scope, keys=self._outer)
-        )
+        bind = partial(self._condition, scope=replace(scope, keys=self._outer))
+        made["where_clause"] = bound_where(node["where_clause"], bind, self._context.parser)
         groups = self._with_implicit_keys(groups)
         if node["having"]:
             identities = frozenset(tree.identity(one.node) for one in groups)

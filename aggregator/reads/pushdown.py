@@ -71,6 +71,8 @@ def _rest_of_where(
         plain = unaliased(condition, node["select_list"]) if alone else condition
         plain = plain and memberships.without_any(plain)
         alias = only_alias(plain, aliases) if plain is not None else None
+        if alone and tree.literal(condition) == ("BOOLEAN", "false"):
+            alias = node["from_table"]["alias"]
         if plain is not None and alias in reachable and not is_volatile(plain):
             found[str(alias)].append(over_rows(plain))
         else:
