@@ -35,6 +35,8 @@ from alder.v1 import leaf_pb2
 K1: Final = 1.2
 B: Final = 0.75
 CLAUSES_MAX: Final = 16
+PHRASE: Final = "tests_phrase"
+"""Marks the test for a phrase. A user's own CASE of the same form may match fewer rows."""
 _SUBJECT: Final = "subject"
 _SEARCHABLE: Final = frozenset({"VARCHAR", "VARCHAR[]", "JSON", "JSON[]", "VARIANT", ""})
 _LIST_STRINGS: Final = "array_to_string(a0, a1)"
@@ -64,7 +66,12 @@ def matched(call: tree.Node, typed: Typed, parser: Parser) -> tree.Node:
             f"match searches text and JSON, not {sql_type}; cast the value to VARCHAR",
         )
     holds = text_search.holds_sql if sql_type == "VARCHAR" else text_search.value_holds_sql
-    return parser.expression(_condition(query, partial(holds, _SUBJECT)), lambda _: value)
+    return _marked(parser.expression(_condition(query, partial(holds, _SUBJECT)), lambda _: value))
+
+
+def _marked(condition: tree.Node) -> tree.Node:
+    is_phrase = condition["type"] == "CASE_EXPR"
+    return {**condition, PHRASE: True} if is_phrase else tree.mapped(condition, _marked)
 
 
 def held_by_any(
@@ -76,7 +83,7 @@ def held_by_any(
     """
     if len(values) == 1 and values[0].kind is Kind.TEXT:
         sql = text_search.holds_sql(_SUBJECT, words, prefix)
-        return parser.expression(sql, lambda _: values[0].node)
+        return _marked(parser.expression(sql, lambda _: values[0].node))
     between = tree.constant("STRING", text_search.separator(words))
     in_json = tree.constant("STRING", text_search.json_filter(words))
 
@@ -87,7 +94,7 @@ def held_by_any(
 
     joined = {**tree.function("concat_ws", between, *map(strings, values)), _JOINED: True}
     sql = text_search.joined_holds_sql(_SUBJECT, words, prefix)
-    return parser.expression(sql, lambda _: joined)
+    return _marked(parser.expression(sql, lambda _: joined))
 
 
 def alternative_terms(

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
+from aggregator.reads import search_terms
 from aggregator.reads.index_terms import exact
 from aggregator.reads.member_terms import is_list
 from aggregator.statement import tree
@@ -95,7 +96,9 @@ def _call(
 def _condition(
     node: tree.Node, parser: Parser, field_of: Callable[[str], Field | None]
 ) -> leaf_pb2.RowCondition:
-    return leaf_pb2.RowCondition(value=_value(node, parser), terms=exact(node, field_of))
+    value = _value(node, parser)
+    terms = exact(node, field_of) or search_terms.exact(node, field_of)
+    return leaf_pb2.RowCondition(value=value, terms=terms)
 
 
 def _value(node: tree.Node, parser: Parser) -> leaf_pb2.RowValue:

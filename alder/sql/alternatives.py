@@ -12,15 +12,19 @@ import orjson
 from alder.v1 import leaf_pb2
 
 OPERATOR: Final = "or"
+ANY: Final = "any of"
+NONE: Final = "none of"
+"""The operators for terms that are equivalent to a condition on words: it is true if a row meets
+any branch, or none. A leaf must understand all terms inside, or else evaluate the SQL."""
 
 
-def term(branches: Iterable[Iterable[leaf_pb2.Term]]) -> leaf_pb2.Term:
-    """The term that a row meets if it meets all terms of any branch."""
+def term(branches: Iterable[Iterable[leaf_pb2.Term]], operator: str = OPERATOR) -> leaf_pb2.Term:
+    """The term with these branches. A row meets a branch if it meets all its terms."""
     values = (
         [(one.path, one.operator, [*map(orjson.loads, one.values_json)]) for one in terms]
         for terms in branches
     )
-    return _term("", OPERATOR, values)
+    return _term("", operator, values)
 
 
 def branches(either: leaf_pb2.Term) -> list[list[leaf_pb2.Term]]:

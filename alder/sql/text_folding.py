@@ -25,13 +25,18 @@ _FOLDED: Final = (
     " 104B0-104D3 10570-10595 10C80-10CB2 118A0-118BF 16E40-16E5F 1E900-1E921"
 )
 """The ranges whose letters and digits are folded."""
+COMPOSED: Final = (
+    "00-2FF 388-482 48A-58F 5D0-5EA 621-64A 1E00-1EFF 2002-20BF 2190-2328 2500-27FF 3000-3029"
+    " 3040-3098 309B-30FF 3400-9FFF AC00-D7A3 FF00-FFFD 1F000-1FAFF"
+)
+"""Common characters that normalization never changes, so that any string of them is in NFC."""
 _SPELLINGS: Final = "æae ðd øo þth đd ħh \u0131i łl œoe ŧt ƀb ƶz ǥg ȼc ɇe ɉj ɍr ɏy ɨi ʉu ᵽp ⱥa ⱦt"
 """Letters with strokes and ligatures that Unicode does not decompose, each with its spelling."""
 _SHORT_I: Final = "й"
 """A letter of its own in Unicode's collation, although it decomposes."""
 
 
-def _characters(ranges: str) -> Iterator[str]:
+def characters(ranges: str) -> Iterator[str]:
     """The characters of hexadecimal ranges such as ``41-5A AA``."""
     for one in ranges.split():
         first, _, last = one.partition("-")
@@ -55,9 +60,9 @@ def variants() -> Mapping[str, str]:
 
 @cache
 def _table() -> Mapping[int, str]:
-    table = dict.fromkeys(map(ord, _characters(ACCENTS)), "")
+    table = dict.fromkeys(map(ord, characters(ACCENTS)), "")
     simplified = table | {ord(one[0]): one[1:] for one in _SPELLINGS.split()}
-    for character in filter(str.isalnum, _characters(_FOLDED)):
+    for character in filter(str.isalnum, characters(_FOLDED)):
         decomposed = unicodedata.normalize("NFKD", character).translate(simplified)
         result = decomposed.casefold().translate(simplified).replace("·", "")
         table[ord(character)] = _SHORT_I if character.lower() == _SHORT_I else result

@@ -22,7 +22,7 @@ from functools import cache
 from itertools import count, pairwise
 from typing import Final
 
-from alder.sql.text_folding import ACCENTS, folded, variants
+from alder.sql.text_folding import ACCENTS, COMPOSED, folded, variants
 
 VERSION: Final = 2
 """The version of the rules for words, stored with every index of words."""
@@ -145,7 +145,7 @@ def json_filter(words: Sequence[str]) -> str:
 
 def _search_sql(lacks: str, text: str, words: Sequence[str], prefix: bool) -> str:
     # CASE fixes the order of the tests. DuckDB compiles the pattern of a full match less often.
-    search = f"regexp_full_match({_expanded_sql(text, words, prefix)}, '{pattern(words, prefix)}')"
+    search = f"regexp_full_match({expanded_sql(text, words, prefix)}, '{pattern(words, prefix)}')"
     return f"CASE WHEN {lacks} THEN false ELSE {search} END"
 
 
@@ -155,7 +155,7 @@ def occurrences_sql(text: str, words: Sequence[str], prefix: bool) -> str:
     A match includes the characters before and after the phrase. The SQL puts two spaces after each
     word, so that adjacent occurrences don't compete for one character.
     """
-    expanded = _expanded_sql(text, words, prefix)
+    expanded = expanded_sql(text, words, prefix)
     padded = rf"regexp_replace({expanded}, '{_WORD}', '\0{_PADDING}', 'g')"
     return f"len(regexp_extract_all({padded}, '{_phrase(words, prefix, _PADDING)}'))"
 
@@ -186,16 +186,27 @@ def _composed_sql(text: str) -> str:
     return f"nfc_normalize(replace({text}, chr(0), ' '))"
 
 
-def _expanded_sql(text: str, words: Sequence[str], prefix: bool) -> str:
+def expanded_sql(text: str, words: Sequence[str], prefix: bool) -> str:
+    """Builds the SQL that normalizes a text and applies the :func:`expansions` of a phrase."""
     sql = _composed_sql(text)
     for character, letters in expansions(words, prefix):
         sql = f"replace({sql}, '{character}', '{letters}')"
     return sql
 
 
+def expansion_filter(words: Sequence[str], prefix: bool) -> str:
+    """A regular expression that accepts at least the texts that need :func:`expanded_sql`."""
+    return "|".join([f"[^{_ranges(COMPOSED)}]", *(one for one, _ in expansions(words, prefix))])
+
+
+def phrase_pattern(words: Sequence[str], prefix: bool) -> str:
+    """The regular expression that finds a phrase in a result of :func:`expanded_sql`."""
+    return _phrase(words, prefix, "")
+
+
 def pattern(words: Sequence[str], prefix: bool) -> str:
     """The regular expression for a whole text that contains a phrase."""
-    return rf"(?:\Q{written(words, prefix)}\E){{0}}(?s).*{_phrase(words, prefix, '')}.*"
+    return rf"(?:\Q{written(words, prefix)}\E){{0}}(?s).*{phrase_pattern(words, prefix)}.*"
 
 
 def _phrase(words: Sequence[str], prefix: bool, padding: str) -> str:

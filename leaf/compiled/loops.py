@@ -6,6 +6,7 @@ converting them. All functions raise IndexError for an index that is too large.
 
 import secrets
 from collections.abc import Callable, Sequence
+from functools import reduce
 from typing import Any, Final
 
 import numpy as np
@@ -18,6 +19,8 @@ from leaf.compiled.library import LIBRARY
 Array = NDArray[Any]
 ROWS_MIN: Final = 1 << 12
 """For fewer rows, numpy is done before a compiled loop has started."""
+_CACHED_BYTES: Final = 1 << 18
+"""Several passes over this many bytes stay in the processor's cache."""
 _SEED: Final = secrets.randbits(63) | 1
 """It is secret, so that nobody can write keys that all fall into one slot of a hash table."""
 
@@ -58,6 +61,35 @@ def take(values: Array, indexes: Array) -> Array:
     taken = np.empty(len(indexes), values.dtype)
     is_done = _run(source.take, [taken, values, indexes], len(indexes), len(values))
     return taken if is_done else values.take(indexes)
+
+
+def strings_with(texts: pa.Array, word: bytes, pairs: NDArray[np.bool_]) -> NDArray[np.int64]:
+    """The indexes of at least the strings with an ASCII word in any case, or a marked character.
+
+    ``pairs`` is a matrix that marks characters other than ASCII by their first two bytes. Only
+    three bytes of the word are compared, in the bytes of all strings at once.
+    """
+    if texts.type != pa.string() or pairs.shape != (256, 256) or not word:
+        raise AssertionError("a search needs strings, a word, and a flag for each pair of bytes")
+    if texts.null_count == len(texts):
+        return np.empty(0, np.int64)
+    offsets, flags = _buffer(texts, "i4", 1), np.zeros(len(texts), np.bool_)
+    data = np.frombuffer(texts.buffers()[2] or b"", np.uint8, int(offsets[-1]))
+    begin, places = int(offsets[0]), (0, len(word) // 2, len(word) - 1)
+    end = max(begin, len(data) - len(word) - source.BLOCK_BYTES)
+    probe = np.asarray([*(word[at] for at in places), *places[1:], end], np.int64)
+    arrays = [flags.view(np.uint8), offsets, probe, pairs.view(np.uint8), data]
+    if _run(source.find_bytes, arrays, len(texts)):
+        begin = end
+    for start in range(begin, len(data), _CACHED_BYTES):
+        own = data[start : start + _CACHED_BYTES + len(word)]
+        upper, size = own & source.WITHOUT_CASE, max(len(own) - places[-1], 0)
+        equal = (upper[at : at + size] == word[at] & source.WITHOUT_CASE for at in places)
+        leads = np.flatnonzero(own[:-1] >= source.LEAD_BYTE_MIN)
+        marked = leads[pairs[own[leads], own[leads + 1]]]
+        found = np.concatenate([np.flatnonzero(reduce(np.logical_and, equal)), marked]) + start
+        flags[offsets.searchsorted(found.astype(np.int32), "right") - 1] = True
+    return np.flatnonzero(flags)
 
 
 def dictionary_encode(values: pa.Array) -> pa.DictionaryArray:

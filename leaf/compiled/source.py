@@ -12,6 +12,11 @@ import numpy as np
 
 Pointer = Any
 PREFIX: Final = "alder"
+BLOCK_BYTES: Final = 64
+WITHOUT_CASE: Final = 0xDF
+"""The bits that both cases of an ASCII letter share."""
+LEAD_BYTE_MIN: Final = 0xC0
+"""From this value on, a byte of UTF-8 begins a character that is not ASCII."""
 _MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
 _INDEXES: Final = ("uint8", "uint16", "int32")
 _VALUES: Final = ("int8", "int16", "int32", "int64", "float64")
@@ -152,6 +157,42 @@ def strings_differ(data: Pointer, offsets: Pointer, others: Pointer, rows: int) 
     return 1 if differences else 0
 
 
+def find_bytes(
+    flags: Pointer, offsets: Pointer, probe: Pointer, pairs: Pointer, data: Pointer, rows: int
+) -> int:
+    """Flags the strings in which a probe or a marked pair of bytes begins.
+
+    ``probe`` has three bytes, the distances of the last two from the first, and the end of the
+    search, which leaves a block and these distances before the end of ``data``.
+    """
+    first, second, third = np.uint8(probe[0]), np.uint8(probe[1]), np.uint8(probe[2])
+    near, far, row = probe[3], probe[4], 0
+    for block in range(offsets[0], probe[5], BLOCK_BYTES):
+        lowest, highest = np.uint8(0xFF), np.uint8(0)
+        # Without a branch, and with every result cast to a byte, this becomes vector instructions.
+        for step in range(BLOCK_BYTES):
+            at = block + step
+            differs = np.uint8(data[at] ^ first) | np.uint8(data[at + near] ^ second)
+            differs = np.uint8(differs | np.uint8(data[at + far] ^ third))
+            lowest = min(lowest, np.uint8(differs & WITHOUT_CASE))
+            highest = max(highest, data[at])
+        if lowest and highest < LEAD_BYTE_MIN:
+            continue
+        for at in range(block, block + BLOCK_BYTES):
+            if data[at] >= LEAD_BYTE_MIN:
+                found = pairs[np.int64(data[at]) << 8 | data[at + 1]] != 0
+            elif lowest:
+                continue
+            else:
+                others = (data[at + near] ^ second) | (data[at + far] ^ third)
+                found = ((data[at] ^ first) | others) & WITHOUT_CASE == 0
+            if found:
+                while row < rows - 1 and offsets[row + 1] <= at:
+                    row += 1
+                flags[row] = 1
+    return 0
+
+
 _REDUCED: Final = [
     ("float64" if value == "float64" else "int64", index, value)
     for index in _INDEXES[1:]
@@ -167,6 +208,7 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     number: [("int32", "int32", "int32", "uint64")],
     hash_strings: [("uint64", "uint8", "int32")],
     strings_differ: [("uint8", "int32", "int32")],
+    find_bytes: [("uint8", "int32", "int64", "uint8", "uint8")],
     take: [(value, value, index) for value in _INDEXES for index in _INDEXES],
 }
 """The element types of the pointers for which each loop is compiled."""

@@ -62,6 +62,25 @@ class RowSet:
         found += np.repeat(self.begins - firsts, lengths)
         return found
 
+    @property
+    def size_bytes(self) -> int:
+        """The memory of the set's arrays."""
+        arrays = self.numbers, self.begins, self.ends, self.bits
+        return sum(one.nbytes for one in arrays if one is not None)
+
+    def range_or_rows(self) -> NDArray[np.int64] | range:
+        """Like :meth:`rows`, but a single range stays one."""
+        return range(self.begins[0], self.ends[0]) if len(self.begins) == 1 else self.rows()
+
+    def mask(self, rows: NDArray[np.int64] | range) -> NDArray[np.bool_]:
+        """Like :meth:`holds` for at least one ascending row, and faster for many."""
+        if not self.count:
+            return np.zeros(len(rows), np.bool_)
+        begin, end = int(rows[0]), int(rows[-1]) + 1
+        found = np.zeros(end - begin, np.bool_)
+        found[self.intersected(of_ranges(np.array([begin]), np.array([end]))).rows() - begin] = True
+        return found if isinstance(rows, range) else found[rows - begin]
+
     def holds(self, rows: Numbers) -> NDArray[np.bool_]:
         """Tests whether each given row number is in the set. The numbers need not be sorted."""
         if self.bits is not None:

@@ -40,7 +40,7 @@ from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entr
 from leaf.indexes.paged import rows_in_ranges
 from leaf.indexes.row_sets import Bounds, RowSet, no_rows, of_bits, of_numbers
 from leaf.indexes.search_values import SearchValues
-from leaf.indexes.words import may_hold
+from leaf.indexes.words import holds
 
 PATH: Final = "postings"
 _REPEATS_MIN: Final = 2
@@ -126,7 +126,7 @@ class _TermIndex:
         terms = self._blocks.terms()
         if not pa.types.is_string(terms.type) or terms.nbytes > _TESTED_BYTES_MAX:
             return None
-        numbers = may_hold(terms, phrases)
+        numbers = np.flatnonzero(np.any([holds(terms, str(one)) for one in phrases], axis=0))
         return replace(self._of_terms(numbers, numbers + 1), exact=not len(numbers))
 
     def _of_terms(self, firsts: Bounds, lasts: Bounds) -> Candidates:

@@ -49,7 +49,6 @@ _ROW_BYTES: Final = 4
 _ROW_BITS: Final = np.uint64(32)
 _NO_PAIR: Final = np.uint64((1 << 64) - 1)
 _TOP: Final = pa.schema([("words", pa.string()), ("ends", pa.uint32())])
-_SPLIT: Final = f"SELECT {text_search.words_sql('t')} FROM texts"
 Rows = NDArray[np.uint32]
 
 
@@ -111,6 +110,12 @@ class Text:
         The index reads its blocks lazily, when a lookup needs them.
         """
         return _TextIndex(blocks, details[_VERSION])
+
+
+def decides(phrase: Sequence[str]) -> bool:
+    """True if the index finds just the matching rows: for one word, too short to be truncated."""
+    first, *others = (one for word in phrase for one in text_search.indexed_words(word))
+    return not others and len(first) < WORD_CHARACTERS_MAX
 
 
 def is_outdated(index: IndexMeta) -> bool:
@@ -222,8 +227,7 @@ class _TextIndex:
     ) -> tuple[list[tuple[int, int]], bool]:
         """Finds, for each word of a search phrase, the range of dictionary words that match it.
 
-        Also returns whether the lookup is exact. It is exact if the phrase is a single word that is
-        too short to have been truncated in the index.
+        Also returns whether the lookup is exact.
         """
         words = [one for word in row for one in text_search.indexed_words(word)]
         last = len(words) - 1
@@ -231,7 +235,7 @@ class _TextIndex:
             _range(top.words, word[:WORD_CHARACTERS_MAX], prefix and place == last)
             for place, word in enumerate(words)
         ]
-        return ranges, not last and len(words[0]) < WORD_CHARACTERS_MAX
+        return ranges, decides(row)
 
     def _holding_all(self, top: _Top, ranges: Sequence[tuple[int, int]]) -> RowSet:
         """Finds the rows that contain at least one word from each range of dictionary words.
@@ -305,14 +309,16 @@ def _runs(values: pa.Array) -> Iterator[tuple[int, pa.Array]]:
         yield begin, values.slice(begin, count)
 
 
+def evaluated(sql: str, texts: pa.Array) -> pa.Array:
+    """Evaluates an SQL expression for each string, which it refers to as ``t``."""
+    with _engine().cursor() as cursor:
+        cursor.register("texts", pa.table({"t": texts}))
+        return cursor.sql(f"SELECT {sql} FROM texts").to_arrow_table().column(0).combine_chunks()
+
+
 def _split(texts: pa.Array, first_row: int) -> _Words:
     """Tokenizes strings into the distinct words of each row. Long words are truncated."""
-    cursor = _engine().cursor()
-    try:
-        cursor.register("texts", pa.table({"t": texts}))
-        lists = cursor.sql(_SPLIT).to_arrow_table().column(0).combine_chunks()
-    finally:
-        cursor.close()
+    lists = evaluated(text_search.words_sql("t"), texts)
     words, codes = _folded(lists.flatten())
     pairs = np.asarray(pc.list_parent_indices(lists)).astype(np.uint64) << _ROW_BITS | codes
     pairs.sort()

@@ -1,7 +1,11 @@
-"""A quick test for words in strings that have no text index."""
+"""Finds phrases in strings that have no text index.
+
+Each step is slower than the one before, and sees fewer strings: a search in the bytes of all
+strings, normalization where it may change something, and the regular expression of the SQL.
+"""
 
 from collections.abc import Sequence
-from functools import reduce
+from functools import cache, lru_cache
 from typing import Final
 
 import numpy as np
@@ -9,42 +13,78 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.sql import text_search
-from leaf.indexes.base import Scalar
+from alder.sql import text_folding, text_search
+from leaf.compiled import loops
+from leaf.format.buffers import string_parts, true_mask
+from leaf.indexes.text import evaluated
 
-_LOWER_CASE: Final = 0x20
-"""Setting this bit makes an ASCII letter lower case, and does not change a digit."""
-_COMPARED_BYTES: Final = 4
-
-
-def may_hold(texts: pa.Array, values: Sequence[Scalar], is_json: bool = False) -> NDArray[np.int64]:
-    """The ascending positions of the strings that may contain a phrase of a `match` term."""
-    phrases = [text_search.of_written(str(one)) for one in values]
-    pattern = "|".join(
-        text_search.json_filter(words) if is_json else text_search.string_filter(words, prefix)
-        for words, prefix in phrases
-    )
-    longest = [max(words, key=len).encode() for words, _ in phrases]
-    found = _with_bytes(texts, [*longest, b"\\u"] if is_json else longest)
-    matches = pc.match_substring_regex(texts.take(found), pattern).fill_null(False)
-    return found[np.asarray(matches, np.bool_)]
+Mask = NDArray[np.bool_]
+_WORDS_CACHED: Final = 64
 
 
-def _with_bytes(texts: pa.Array, words: Sequence[bytes]) -> NDArray[np.int64]:
-    """At least the strings that are not ASCII, or contain a word in any case.
+def holds(values: pa.Array, phrase: str) -> Mask:
+    """True for exactly the strings, or lists of strings, that contain a serialized phrase."""
+    found = np.zeros(len(values), np.bool_)
+    if pa.types.is_list(values.type):
+        lengths = np.asarray(pc.list_value_length(values).fill_null(0))
+        found[np.arange(len(values)).repeat(lengths)[holds(values.flatten(), phrase)]] = True
+        return found
+    words, prefix = text_search.of_written(phrase)
+    if len(rows := _with_word(values, max(words, key=len))):
+        found[rows] = _with_phrase(values.take(rows), words, prefix)
+    return found
 
-    Comparing the bytes of all strings at once is many times faster than a regular expression.
-    """
-    _, offsets_data, data = texts.buffers()
-    if not (len(texts) and data):
-        return np.empty(0, dtype=np.int64)
-    offsets = np.frombuffer(offsets_data, np.int32, len(texts) + 1, 4 * texts.offset)
-    lower = np.frombuffer(data, np.uint8)[offsets[0] : offsets[-1]] | _LOWER_CASE
-    hits = lower > 0x7F
-    for word in (one[-_COMPARED_BYTES:] for one in words):
-        size = max(len(lower) - len(word) + 1, 0)
-        equal = (lower[at : at + size] == byte | _LOWER_CASE for at, byte in enumerate(word))
-        hits[:size] |= reduce(np.logical_and, equal)
-    if np.count_nonzero(hits) > len(texts):
-        return np.arange(len(texts))
-    return np.unique(offsets.searchsorted(np.flatnonzero(hits) + offsets[0], "right") - 1)
+
+def json_may_hold(texts: pa.Array, phrase: str) -> Mask:
+    """True for at least the JSON texts whose strings contain a serialized phrase."""
+    words, _ = text_search.of_written(phrase)
+    found = np.zeros(len(texts), np.bool_)
+    found[_with_word(texts, max(words, key=len))] = True
+    found[loops.strings_with(texts, b"\\u", _uncommon_pairs())] = True
+    found[found] = _matches(texts.filter(found), text_search.json_filter(words))
+    return found
+
+
+def _with_word(texts: pa.Array, word: str) -> NDArray[np.int64]:
+    return loops.strings_with(texts, word.encode(), _pairs_for(word))
+
+
+def _with_phrase(texts: pa.Array, words: Sequence[str], prefix: bool) -> Mask:
+    if string_parts(texts)[1].max(initial=0) < 0x80:
+        return _matches(texts, text_search.string_filter(words, prefix))
+    changes = ~true_mask(pc.string_is_ascii(texts).fill_null(True))
+    changes[changes] = _matches(texts.filter(changes), text_search.expansion_filter(words, prefix))
+    if changes.any():
+        expanded = evaluated(text_search.expanded_sql("t", words, prefix), texts.filter(changes))
+        texts = pc.replace_with_mask(texts, changes, expanded.cast(texts.type))
+    return _matches(texts, text_search.phrase_pattern(words, prefix))
+
+
+def _matches(texts: pa.Array, pattern: str) -> Mask:
+    return true_mask(pc.match_substring_regex(texts, pattern))
+
+
+@lru_cache(_WORDS_CACHED)
+def _pairs_for(word: str) -> Mask:
+    """Marks the characters other than ASCII that can be a part of a match of the word."""
+    pairs, letters = _uncommon_pairs().copy(), set(word)
+    variants = (own for folded, own in text_folding.variants().items() if letters & {*folded})
+    for character in word + "".join(variants):
+        if not character.isascii():
+            pairs[tuple(character.encode()[:2])] = True
+    return pairs
+
+
+@cache
+def _uncommon_pairs() -> Mask:
+    """Marks accents, and the characters that normalization may change."""
+    is_common = np.zeros(0x110000, np.bool_)
+    is_common[list(map(ord, text_folding.characters(text_folding.COMPOSED)))] = True
+    is_common[list(map(ord, text_folding.characters(text_folding.ACCENTS)))] = False
+    pairs = np.zeros((256, 256), np.bool_)
+    # For each length in UTF-8: its code points, and how many of them share their first two bytes.
+    for codes in range(0x80, 0x800), range(0x800, 0x10000, 64), range(0x10000, 0x110000, 4096):
+        for code in codes:
+            pair = tuple(chr(code).encode(errors="surrogatepass")[:2])
+            pairs[pair] = not is_common[code : code + codes.step].all()
+    return pairs

@@ -1,11 +1,12 @@
 """Applies an aggregation's conditions to a whole segment, or to a chunk of the live tail.
 
-Conditions on columns of numbers or dictionary codes go through the row filter. DuckDB evaluates all
-others, and its result is cached as one flag per row.
+Conditions on columns of numbers or dictionary codes go through the row filter, as do those on
+words. DuckDB evaluates all others, and its result is cached as one flag per row.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from operator import ge, gt, le, lt
 from typing import Final
 
 import numpy as np
@@ -13,13 +14,14 @@ import numpy as np
 from leaf.format.segment_meta import Index
 from leaf.kernels.column_codes import FLAGS, ColumnCodes
 from leaf.kernels.grouping import Mask
-from leaf.scan.checks import Comparison
+from leaf.scan.checks import Check, Comparison
 from leaf.scan.conditions import EQUAL_OR_IN
 from leaf.scan.row_filter import RowCondition
 from leaf.scan.row_values import Rows, ShardPart
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
+_RANGES: Final[Mapping[str, Callable[..., bool]]] = {"<": lt, "<=": le, ">": gt, ">=": ge}
 _SHARE_MASKED_MIN: Final = 0.2
 """If more rows match, grouping all rows under a mask is cheaper than picking them."""
 
@@ -39,7 +41,10 @@ def matching_rows(
     """The rows among ``rows`` (None: all) that meet every condition. Raises like mask_of."""
     mask: Mask | None = None
     for condition in conditions if part.data.rows else ():
-        found = mask_of(part, condition, columns)
+        if _holds_for_all(part, condition):
+            continue
+        found = _with_words_among(part, condition, columns, mask)
+        found = mask_of(part, condition, columns) if found is None else found
         mask = found if mask is None else mask & found
         if not mask.any():
             break
@@ -56,16 +61,58 @@ def matching_rows(
 def mask_of(part: ShardPart, condition: RowCondition, columns: ColumnCodes) -> Mask:
     """Which rows of a part meet a condition. Raises Unsupported, AlderError: CORRUPT, DEADLINE."""
     found = None
-    if not isinstance(part.data, Segment) or _checked_column(part.data, condition):
+    is_direct = _is_search(condition, columns)
+    if is_direct or not isinstance(part.data, Segment) or _checked_column(part.data, condition):
         found = condition.mask(columns.batch(part), columns.reader)
     return columns.flags(part, condition.value) if found is None else found
 
 
 def is_cached(part: ShardPart, condition: RowCondition, columns: ColumnCodes) -> bool:
-    """True if :func:`mask_of` need not decode anything. Raises Unsupported."""
+    """True if the condition has no input to build first. Raises Unsupported.
+
+    Words count as cached, because a scan would search for them in the same way.
+    """
+    if _is_search(condition, columns) or _holds_for_all(part, condition):
+        return True
     if isinstance(part.data, Segment) and (name := _checked_column(part.data, condition)):
         return part.data.has_cached(name)
     return columns.has(part, condition.value, FLAGS)
+
+
+def _is_search(condition: RowCondition, columns: ColumnCodes) -> bool:
+    return condition.words is not None and columns.reader.finds_words
+
+
+def _with_words_among(
+    part: ShardPart, condition: RowCondition, columns: ColumnCodes, left: Mask | None
+) -> Mask | None:
+    """Searches only the rows that are left; None if they are many, or for another condition."""
+    if left is None or not _is_search(condition, columns):
+        return None
+    if np.count_nonzero(left) >= _SHARE_MASKED_MIN * len(left):
+        return None
+    batch, found = columns.batch(part).narrowed(left), np.zeros_like(left)
+    if (own := condition.mask(batch, columns.reader)) is None:
+        return None
+    found[batch.numbers()] = own
+    return found
+
+
+def _holds_for_all(part: ShardPart, condition: RowCondition) -> bool:
+    """True if a segment's integers or times all lie in a range, as most do in a range of time."""
+    segment = part.data
+
+    def holds(check: Check) -> bool:
+        if not isinstance(check, Comparison) or check.operator not in _RANGES:
+            return False
+        if not isinstance(segment, Segment) or not segment.has(check.column):
+            return False
+        zone, (value,) = segment.bounds(check.column), check.values
+        are_integers = all(isinstance(one, int) for one in (zone.low, zone.high, value))
+        inside = (_RANGES[check.operator](end, value) for end in (zone.low, zone.high))
+        return are_integers and not zone.nulls and all(inside)
+
+    return bool(condition.checks) and all(map(holds, condition.checks))
 
 
 def _checked_column(segment: Segment, condition: RowCondition) -> str | None:

@@ -111,16 +111,20 @@ def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema, keyed: bool) -> 
             raise Unsupported("several values are counted with DISTINCT")
         distinct = argument
         calls.append(None)
+    conditions = tuple(sorted(map(condition, wanted.conditions), key=RowCondition.cost))
+    # The kernels use the text index of a field, unless DuckDB must evaluate a condition on it.
+    for_engine = {own.path for one in conditions if not one.words for own in one.value.bindings}
     return KernelPlan(
         keys=tuple(value(entry.value) for entry in wanted.keys),
         distinct=distinct,
         calls=tuple(calls),
-        conditions=tuple(sorted(map(condition, wanted.conditions), key=RowCondition.cost)),
+        conditions=conditions,
         schema=schema,
         top=wanted.top if wanted.HasField("top") else None,
         searched=tuple(
             (column_name(tag, term.path), index)
             for term in fragment.terms
+            if term.operator != text_search.OPERATOR or term.path in for_engine
             for tag, index in _SEARCHED.get(term.operator, ())
         ),
         zone=fragment.time_zone,

@@ -10,15 +10,10 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
-from numpy.typing import NDArray
 
 from alder.catalog.field_types import EMPTY_LIST, column_name
 from alder.sql import text_search
-from leaf.format.segment_meta import Index
-from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, of_unordered, union
-from leaf.indexes.words import may_hold
+from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, union
 from leaf.query.index_filter import (
     WHOLE_SHARE,
     CandidateRows,
@@ -27,12 +22,14 @@ from leaf.query.index_filter import (
     match_column,
 )
 from leaf.scan.conditions import Condition
+from leaf.scan.phrase_rows import PhraseRows, picked
+from leaf.scan.word_conditions import INDEX_KINDS
 from leaf.segment.reader import Segment
 
-COLUMN_SCAN: Final = "word scan"
 _ROWS_FEW: Final = 64
 """Checking so many rows costs less than a lookup for each branch."""
-_BATCH_ROWS: Final = 1 << 14
+_SAMPLE_ROWS: Final = 1 << 14
+"""If most of this many first rows match, the search would not narrow the rows enough to pay."""
 _WITH_STRINGS: Final = frozenset({"string", "list<string>", "json"})
 _WITHOUT_STRINGS: Final = frozenset(
     {"int", "float", "bool", "list<int>", "list<float>", "list<bool>", EMPTY_LIST}
@@ -66,8 +63,7 @@ class _Search:
 
     def rows_of(self, found: CandidateRows) -> RowSet:
         self.paths.update(dict.fromkeys(found.paths))
-        rows = found.rows
-        return all_rows(self.segment.rows) if rows is None else of_numbers(rows.astype(np.uint32))
+        return found.row_set or all_rows(self.segment.rows)
 
     def of_all(self, conditions: Sequence[Condition], within: RowSet) -> RowSet:
         simple = [one for one in conditions if one.operator != text_search.OPERATOR]
@@ -95,33 +91,22 @@ class _Search:
         name = column_name(tag, condition.path)
         if not self.segment.has(name):
             return no_rows()
-        if tag not in _WITH_STRINGS:
+        if tag not in _WITH_STRINGS or not within.count:
             return within
+        if not any(kind in self.scope.excluded_indexes for kind in INDEX_KINDS):
+            each = (PhraseRows(self.segment, name, str(p), self.check) for p in condition.values)
+            return union([self._with_phrase(one, condition.path, within) for one in each])
         indexes = self.segment.indexes(name)
         if found := match_column(indexes, condition.operator, condition.values, self.scope):
             self.paths[f"{found.path}({condition.path})"] = None
             return within.intersected(found.rows())
-        if Index.TEXT in self.scope.excluded_indexes:
+        return within
+
+    def _with_phrase(self, search: PhraseRows, path: str, within: RowSet) -> RowSet:
+        self.paths[f"{search.lookup.path}({path})"] = None
+        if (indexed := search.lookup.rows) is not None:
+            return within.intersected(indexed) if indexed.count else indexed
+        rows = within.range_or_rows()
+        if len(rows) > _SAMPLE_ROWS and search.mask(rows[:_SAMPLE_ROWS]).mean() > WHOLE_SHARE:
             return within
-        self.paths[f"{COLUMN_SCAN}({condition.path})"] = None
-        rows, kept = within.rows(), no_rows()
-        for begin in range(0, len(rows), _BATCH_ROWS):
-            self.check()
-            if kept.count > WHOLE_SHARE * begin:
-                return within
-            own = rows[begin : begin + _BATCH_ROWS]
-            first, end = int(own[0]), int(own[-1]) + 1
-            read = self.segment.column(name, range(first, end) if end - first == len(own) else own)
-            for chunk in read.chunks:
-                kept = kept.united(
-                    of_unordered(own[_matching(chunk, condition, tag)].astype(np.uint32))
-                )
-                own = own[len(chunk) :]
-        return kept
-
-
-def _matching(values: pa.Array, condition: Condition, tag: str) -> NDArray[np.int64]:
-    if not pa.types.is_list(values.type):
-        return may_hold(values, condition.values, tag == "json")
-    lengths = np.asarray(pc.list_value_length(values).fill_null(0))
-    return np.arange(len(values)).repeat(lengths)[may_hold(values.flatten(), condition.values)]
+        return of_numbers(picked(rows, search.mask(rows)).astype(np.uint32))

@@ -35,6 +35,7 @@ from leaf.query.top_n import keep_first_rows
 from leaf.rollups.matching import noting_refusal
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
+from leaf.scan.word_conditions import INDEX_KINDS
 from leaf.segment.read_counts import counting_reads
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
@@ -74,7 +75,12 @@ def run_fragment(
             raise invalid("only rows that changed between two cuts have causes")
         mode = replace(mode, kernels=False, point_lookup=False)
     reader = ValueReader(
-        tools.kernels.engine, prepared.columns.fields, keyed, cancellation, threads=tools.threads
+        tools.kernels.engine,
+        prepared.columns.fields,
+        keyed,
+        cancellation,
+        threads=tools.threads,
+        finds_words=INDEX_KINDS.isdisjoint(mode.excluded_indexes),
     )
     filtering = Filtering(prepared.terms, reader, mode.excluded_indexes, prepared.terms_decide)
     others: list[ShardAtCut] = []
@@ -224,7 +230,7 @@ def _kernels(run: _Run, _: Step) -> FragmentResult:
     if any(shard.changes for shard in run.shards):
         job = replace(job, tasks=_changed_tails(run))
     if run.mode.defers_builds:
-        run.choice = choose(run.shards, job)
+        run.choice = choose(run.shards, job, run.reader.finds_words and run.prepared.has_words)
     if run.choice is not Choice.KERNELS:
         raise Unsupported(run.choice.value)
     found = job.run(run.requested)

@@ -99,7 +99,12 @@ class CandidateRows:
     @cached_property
     def rows(self) -> NDArray[np.int64] | None:
         """The ascending numbers of the candidates; None for all rows. Raises CORRUPT."""
-        return None if self._found is None else self._found().rows()
+        return None if self.row_set is None else self.row_set.rows()
+
+    @cached_property
+    def row_set(self) -> RowSet | None:
+        """The same rows as a set."""
+        return None if self._found is None else self._found()
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from leaf.kernels.runner import KernelJob
 from leaf.kernels.states import is_number
 from leaf.query.estimate import distinct_values
 from leaf.query.shard_read import ShardAtCut
-from leaf.scan.batches import row_bytes
+from leaf.scan.row_values import plain_column
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
@@ -29,6 +29,11 @@ _SCANNED_SHARE: Final = 4
 _BUILT_FACTOR: Final = 64
 """Bounds the work that is lost if the kernels give up, as a multiple of BUILT_ROWS_MAX."""
 _SELECTIVE_SHARE: Final = 32
+_SEARCHED_ROWS_FEW: Final = 1 << 10
+_SEARCHED_SHARE: Final = 1 << 13
+"""DuckDB reads a page of strings to test a candidate for words. For more than 1/N of the rows, that
+costs as much as a pass over all rows."""
+_NARROW_BYTES_MAX: Final = 16
 _COPIED_FACTOR: Final = 4
 _GROUPS_FEW: Final = 1 << 16
 _PASS_ROWS_MAX: Final = 1 << 23
@@ -43,15 +48,20 @@ class Choice(Enum):
     BUILD_INPUTS = "the inputs are being built in the background"
 
 
-def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
+def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Choice:
     """Chooses how to run an aggregation, and marks the tasks that indexes rule out.
 
+    ``has_words``: the kernels can evaluate a condition on words without reading the strings.
     Raises Unsupported, and AlderError: CORRUPT, DEADLINE.
     """
     rows = sum(shard.rows_total for shard in shards)
     if rows <= BUILT_ROWS_MAX or job.has_all_partials():
         return Choice.KERNELS
-    candidates = _candidates(shards) if rows > _PASS_ROWS_MAX else None
+    candidates = _candidates(shards) if has_words or rows > _PASS_ROWS_MAX else None
+    few = max(_SEARCHED_ROWS_FEW, rows // _SEARCHED_SHARE)
+    saves_strings = has_words and (candidates or 0) > few and _reads_narrow_columns(job)
+    if saves_strings:
+        candidates = rows
     if candidates is not None and candidates * _SELECTIVE_SHARE <= rows:
         raise Unsupported("indexes leave few rows")
     missing = job.missing()
@@ -63,7 +73,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob) -> Choice:
         if any(task.pruned for task in job.tasks):
             missing = job.missing()
     built_max = min(BUILT_ROWS_MAX, candidates * _SELECTIVE_SHARE)
-    if missing.rows > built_max and job.fits(missing) and _is_cheap_to_build(job):
+    if missing.rows > built_max and job.fits(missing) and _is_cheap_to_build(job, saves_strings):
         built_max = min(candidates * _SCANNED_SHARE, BUILT_ROWS_MAX * _BUILT_FACTOR)
     if missing.rows <= max(built_max, candidates // _BUILT_SHARE):
         return Choice.KERNELS
@@ -76,11 +86,34 @@ def is_selective(shards: Sequence[ShardAtCut]) -> bool:
     return rows > BUILT_ROWS_MAX and _candidates(shards) * _SELECTIVE_SHARE <= rows
 
 
-def _is_cheap_to_build(job: KernelJob) -> bool:
+def _reads_narrow_columns(job: KernelJob) -> bool:
+    """True if, apart from its words, an aggregation reads numbers and codes in most rows."""
+    plan = job.plan()
+    conditions = [*plan.conditions, *(one.only for one in plan.states if one.only)]
+    values = [*plan.grouped_by, *(one.argument for one in plan.states if one.argument)]
+    values += [one.value for one in conditions if not one.words]
+    names = [plain_column(binding) for one in values for binding in one.bindings]
+    parts = (task.selected.part for task in job.tasks if not task.pruned)
+    wide = (
+        part.rows
+        for part in parts
+        if isinstance(part, Segment)
+        and any(not name or part.row_bytes(name) > _NARROW_BYTES_MAX for name in names)
+    )
+    return sum(wide) <= BUILT_ROWS_MAX
+
+
+def _is_cheap_to_build(job: KernelJob, saves_strings: bool) -> bool:
     """True if building an aggregation's inputs costs about as much time and memory as a scan."""
     plan, parts = job.plan(), [task.selected.part for task in job.tasks if not task.pruned]
     segments = [part for part in parts if isinstance(part, Segment)]
-    size_bytes = sum(part.rows * row_bytes(job.projected.needs.stored, part) for part in segments)
+    # Checks read a column in the form in which it is cached, so codes don't become strings.
+    checked = {one.value.stored for one in plan.conditions if one.checks}
+    size_bytes = sum(
+        part.rows * (part.cached_row_bytes(name) if name in checked else part.row_bytes(name))
+        for part in segments
+        for name in (() if saves_strings else job.projected.needs.stored)
+    )
     names = [key.stored for key in plan.grouped_by if key.stored and not key.sql]
     # Strings without a stored dictionary are copied several times on their way into a shared one.
     strings = [name for name in names if name.startswith("string:")]

@@ -108,6 +108,12 @@ class PreparedFragment:
         own, complete = self._conditions
         return complete and all(one.terms and {*one.terms} <= {*self.terms} for one in own)
 
+    @cached_property
+    def has_words(self) -> bool:
+        """True if a condition on words can be evaluated without DuckDB."""
+        own, _ = self._conditions
+        return any(one.words for one in own)
+
     def row_filter(self, reader: ValueReader) -> RowFilter:
         """Creates the filter for one run."""
         checks = [check for binding, keys in self._keys if (check := key_check(binding, keys))]

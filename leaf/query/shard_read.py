@@ -64,6 +64,7 @@ class ShardAtCut:
         self.engine = leaf_pb2.FRAGMENT_ENGINE_UNSPECIFIED
         self.access_paths: dict[str, None] = {}
         self.rows_candidate = self.rows_scanned = self.segments_pruned = 0
+        self._word_paths = filtering.reader.word_paths
         self._pages_read = self._pages_cached = 0
 
     def candidates(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:
@@ -97,6 +98,7 @@ class ShardAtCut:
 
     def scan(self, operators: Sequence[str] = ()) -> leaf_pb2.ShardScan:
         """The statistics of what has been read so far."""
+        of_words = {path: None for scope, path in self._word_paths.copy() if scope in self._scopes}
         return leaf_pb2.ShardScan(
             shard=self.number,
             operators=operators,
@@ -109,7 +111,7 @@ class ShardAtCut:
             partials_stored=sum(not task.cache_hit for task in self.kept),
             partials_hits=sum(task.cache_hit for task in (*self.tasks, *self.kept)),
             partials_misses=sum(task.cache_missed for task in self.tasks),
-            access_paths=list(self.access_paths),
+            access_paths=list(self.access_paths | of_words),
             pages_read=self._pages_read,
             pages_cached=self._pages_cached,
             engine=leaf_pb2.FRAGMENT_ENGINE_STORED if self.rollup else self.engine,

@@ -168,6 +168,18 @@ class _ComputedColumn:
 
 
 @dataclass(frozen=True, slots=True)
+class Exclusion:
+    """Keeps the rows that another check rejects, including those for which it is NULL."""
+
+    check: Check
+
+    def mask(self, batch: Batch) -> Mask | None:
+        """True for the rows that are kept; None if the other check can't tell."""
+        found = self.check.mask(batch)
+        return None if found is None else ~found
+
+
+@dataclass(frozen=True, slots=True)
 class _AnyString:
     """Keeps the rows whose list of strings has an element that matches."""
 

@@ -3,6 +3,7 @@
 Each condition is evaluated in the cheapest way that the batch allows:
 
 1. Comparisons with constants, and join keys, are checked directly (:mod:`leaf.scan.checks`).
+   So are conditions on words (:mod:`leaf.scan.word_conditions`).
 2. Any other condition on a dictionary-encoded column is evaluated once for each term.
 3. The rest are evaluated by DuckDB in one call, if that saves reading other columns.
 
@@ -28,10 +29,13 @@ from leaf.scan.conditions import Condition, conditions
 from leaf.scan.list_reads import record_batch
 from leaf.scan.row_values import RowValue, ValueReader
 from leaf.scan.unsupported import Unsupported
+from leaf.scan.word_conditions import WordCondition, of_terms
 from leaf.snapshot.selection import ColumnNeeds
 
 _NARROWED_SHARE_MAX: Final = 0.5
 """If more rows of a batch match, removing the others costs more than it saves."""
+_WORD_ROWS_MIN: Final = 256
+"""Fewer rows are not searched for words first, because the fragment's SQL tests them anyway."""
 _SAVED_BYTES_MIN: Final = 1 << 20
 _SAVED_ROW_BYTES_MIN: Final = 32
 """DuckDB checks a batch only if its other columns have this many bytes, in all and in each row."""
@@ -44,6 +48,7 @@ class RowCondition:
     value: RowValue
     checks: Sequence[Check]
     terms: Sequence[Condition] = ()
+    words: WordCondition | None = None
 
     @classmethod
     def of(
@@ -58,18 +63,25 @@ class RowCondition:
         if not names or not set(names) <= set(bindings):
             raise invalid("a condition of the fragment reads a column that the fragment lacks")
         value = RowValue(tuple(bindings[name] for name in names), message.value.sql, zone)
+        if search := of_terms(message.terms, value.bindings, keyed):
+            if isinstance(search, WordCondition):
+                return cls(value, (), words=search)
+            return cls(value, [search])
         terms = conditions(leaf_pb2.Fragment(columns=value.bindings, terms=message.terms))
         if len(terms) < len(message.terms) or any(map(reads_lists, value.bindings)):
             return cls(value, ())
         return cls(value, term_checks(terms, value.bindings, keyed) or (), terms)
 
-    def cost(self) -> tuple[bool, bool, bool]:
+    def cost(self) -> tuple[bool, ...]:
         """A sort key that puts the cheapest conditions first."""
         is_plain = all(isinstance(one, Comparison) for one in self.checks)
-        return not self.checks, not is_plain, self.value.bindings[0].sql_type == "VARCHAR"
+        is_string = self.value.bindings[0].sql_type == "VARCHAR"
+        return bool(self.words), not self.checks, not is_plain, is_string
 
     def mask(self, batch: Batch, reader: ValueReader) -> Mask | None:
         """True for the rows that match; None if DuckDB would have to evaluate each row."""
+        if self.words and reader.finds_words:
+            return self.words.mask(batch, reader)
         value = self.value
         masks = [mask for check in self.checks if (mask := check.mask(batch)) is not None]
         if masks and len(masks) == len(self.checks):
@@ -115,7 +127,8 @@ class RowFilter:
         ``columns`` are those that will be read for the rows that are left. Rows that fail a key
         filter are always removed.
         """
-        left, undecided = self.checked(batch, [*self.checks, *self.conditions], bool(self.checks))
+        useful = (one for one in self.conditions if not one.words or len(batch) >= _WORD_ROWS_MIN)
+        left, undecided = self.checked(batch, [*self.checks, *useful], bool(self.checks))
         others = [one for one in undecided if isinstance(one, RowCondition)]
         if left is None or not others:
             return left

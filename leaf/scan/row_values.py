@@ -6,7 +6,7 @@ expression, so it means here what it means in a query that DuckDB runs alone.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import copy_context
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Final, TypeVar
 
@@ -92,6 +92,10 @@ class ValueReader:
     cancellation: Cancellation
     builds: bool = False
     threads: ScanThreads | None = None
+    finds_words: bool = True
+    """False if conditions on words must be left to DuckDB."""
+    word_paths: dict[tuple[int, str], None] = field(default_factory=dict)
+    """The access paths that conditions on words have used, each with its segment's scope."""
 
     def map(self, call: Callable[[T], R], items: Sequence[T], rows: int) -> list[R]:
         """Calls a function for each item, on all cores if the items have many ``rows`` in all."""

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 
 @dataclass(slots=True)
@@ -30,6 +30,16 @@ def counting_reads(evicts: bool = True) -> Iterator[ReadCounts]:
     token = _current.set(counts)
     try:
         yield counts
+    finally:
+        _current.reset(token)
+
+
+@contextmanager
+def evicting(evicts: bool) -> Iterator[None]:
+    """Sets whether what this thread caches inside the ``with`` block may evict other entries."""
+    token = _current.set(replace(_current.get() or ReadCounts(), evicts=evicts))
+    try:
+        yield
     finally:
         _current.reset(token)
 

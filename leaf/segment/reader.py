@@ -29,7 +29,7 @@ from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import first_row_ids
 from leaf.rows.tombstones import is_member
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
-from leaf.segment.columns import ColumnPages
+from leaf.segment.columns import ColumnPages, span_rows
 from leaf.segment.documents import DOCUMENTS, DocumentReader
 from leaf.segment.list_pages import ListPages
 from leaf.segment.member_choice import large_fields
@@ -330,6 +330,10 @@ class Segment:
     def whole(self, name: str) -> pa.Array:
         """Like :meth:`compact` for all rows, and cached as one array. Use it for narrow columns."""
         return self._pages.whole(name)
+
+    def span_rows(self, name: str) -> int:
+        """How many rows of a column a scan decodes and caches together."""
+        return span_rows(self._meta.columns[name])
 
     def has_cached(self, name: str) -> bool:
         """True if :meth:`whole` need not decode anything."""

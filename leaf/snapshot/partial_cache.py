@@ -15,6 +15,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.runtime.lru import LruCache
+from alder.sql import alternatives
 from alder.v1 import leaf_pb2
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
@@ -72,17 +73,26 @@ def fingerprint(fragment: leaf_pb2.Fragment, keyed: bool) -> bytes:
 
     Assumed spellings are left out. They don't change the result, and a query over an accelerated
     view may assume more of them than the view does. So are the conditions that only repeat the SQL,
-    because partials on disk may be from a release that did not list them.
+    and the terms of conditions on words, because partials on disk may be from a release that did
+    not list them.
     """
-    described = fragment.conditions or fragment.conditions_complete
+    described = fragment.conditions or fragment.conditions_complete or _on_words(fragment)
     if described or any(binding.HasField("spellings") for binding in fragment.columns):
         fragment = copy.deepcopy(fragment)
         fragment.ClearField("conditions")
         fragment.ClearField("conditions_complete")
+        for condition in _on_words(fragment):
+            condition.ClearField("terms")
         for binding in fragment.columns:
             binding.ClearField("spellings")
     data = fragment.SerializeToString(deterministic=True)
     return hashlib.blake2b(data + bytes([keyed]), digest_size=_DIGEST_BYTES).digest()
+
+
+def _on_words(fragment: leaf_pb2.Fragment) -> list[leaf_pb2.RowCondition]:
+    aggregation = fragment.aggregation
+    every = [*aggregation.conditions, *(one.filter for one in aggregation.aggregates)]
+    return [one for one in every if one.terms and one.terms[0].operator == alternatives.ANY]
 
 
 def rows_key(segment: Segment, selected: SelectedRows) -> tuple[int, bytes]:

@@ -9,14 +9,18 @@ import pytest
 import volume
 from generated_searches import Searches
 from listening_server import ListeningServer, listening
+from text_model import SEPARATORS, VOCABULARY
 from waiting import eventually
 
 import alder
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import CollectionSettings
 from alder.client import Connection
+from alder.contract import physical_plan
 from alder.errors import Reason
 from alder_server.serve.standalone import StandaloneSettings
+from leaf.query import kernel_choice
+from leaf.segment.columns import ColumnPages
 from leaf.settings import LeafSettings
 
 EVENTS = [
@@ -183,6 +187,7 @@ def test_a_reader_searches_only_what_a_view_shows(server, admin) -> None:
         "CREATE VIEW v_masked AS SELECT id, left(msg, 5) || ' hidden' AS msg, request FROM logs "
         "WHERE id < 3 AND current_user = 'reader'"
     )
+    admin.execute("CREATE VIEW v_first AS SELECT id, msg FROM logs WHERE id < 3")
     admin.execute("CREATE QUERY v_open(q) AS SELECT id FROM events WHERE search($q)")
     admin.execute("CREATE QUERY v_listed(q) AS FROM (SELECT id FROM events) WHERE search($q)")
     admin.access.grant("reader", ["query"], on="v_*")
@@ -190,6 +195,8 @@ def test_a_reader_searches_only_what_a_view_shows(server, admin) -> None:
     with server.connect(token=token) as reader:
         assert ids(reader, "order hidden", "v_masked") == [0, 1, 2]
         assert ids(reader, "timeout OR msg:saved OR error OR 37 OR *anar*", "v_masked") == []
+        assert grouped(reader, "v_first", "search('-timeout')") == [1, 2]
+        assert grouped(reader, "v_first", "search('timeout OR o2')") == [0, 2]
         for hidden in ("level", "leve", "_doc", "_doc.level", "logs.level", "_time", "__c1"):
             error = refusal(reader, f"{hidden}:error", "v_masked")
             assert error.reason in {Reason.UNKNOWN_COLUMN, Reason.FORBIDDEN}
@@ -282,3 +289,94 @@ def test_generated_searches_over_values_of_every_shape(admin: Connection, depth:
         text, expected = searches.search(number)
         found = ids(admin, text, tables[number % 4], "POSTGRES " * (number % 3 == 0))
         assert found == expected, (number, text)
+        assert grouped(admin, name, "search($1)", text) == expected, (number, text)
+
+
+def grouped(who: Connection, table: str, where: str, *values: object) -> list[int]:
+    """The matching ids according to an aggregation, for which leaves need not run the SQL."""
+    sql = f"SELECT id, count(*) FROM {table} WHERE {where} GROUP BY 1 ORDER BY 1"
+    return [one for one, _ in who.execute(sql, list(values)).fetchall()]
+
+
+@pytest.mark.parametrize("index", ["auto", "text", "none"])
+def test_generated_searches_in_aggregations_and_top_n(
+    admin: Connection, monkeypatch: pytest.MonkeyPatch, index: str
+) -> None:
+    monkeypatch.setattr(physical_plan, "TOP_N_ROWS_MIN", 0)
+    rng, name = random.Random(index), f"flat_{index}"
+
+    def text(parts: int) -> str | None:
+        return "".join(rng.choices([*VOCABULARY, *SEPARATORS], k=rng.randrange(parts))) or None
+
+    documents = [
+        json.dumps(
+            {"id": n, "long": text(14), "short": text(2), "tags": [text(3) or "a"] * (n % 3)}
+            | ({"late": text(4), "n": n % 9} if n > 650 else {})
+        )
+        for n in range(700)
+    ]
+    load(admin, name, documents[:640], f"long={index}", f"short={index}")
+    append(admin, name, documents[640:])
+    searches, newest = (
+        Searches(documents),
+        f"SELECT id FROM {name} WHERE search($1) ORDER BY id DESC",
+    )
+    for number in range(volume.size(12, 400)):
+        query, expected = searches.search(number)
+        assert grouped(admin, name, "search($1)", query) == expected, query
+        others = sorted({*range(600, 700)} - {*expected})
+        assert grouped(admin, name, "NOT search($1) AND id >= 600", query) == others, query
+        found = admin.execute(f"{newest} LIMIT 70", [query]).fetchall()
+        assert [one for (one,) in found] == expected[::-1][:70], query
+    for where in [
+        "match(long, '-a')",
+        "NOT match(long, 'ab OR (b -ss)')",
+        "NOT (match(long, 'a*') AND match(short, 'b'))",
+        "match(long, 'b') OR short = 'a'",
+        "match(long, 'b') OR short = 'ab'",
+        "NOT coalesce(n = 3, true)",
+        "search('-n:=3 -short:=a')",
+        "search('-tags:=a -long:* -id:>690')",
+    ]:
+        assert grouped(admin, name, where) == grouped(admin, f"(FROM {name} LIMIT 999)", where)
+
+
+@pytest.mark.parametrize("indexes", [[], ["msg=text"]])
+def test_aggregations_do_not_read_the_strings_of_known_words(
+    admin: Connection, monkeypatch: pytest.MonkeyPatch, indexes: list[str]
+) -> None:
+    name, read, compact = f"known{len(indexes)}", [], ColumnPages.compact
+    documents = [{"id": n, "kind": f"k{n % 2}", "msg": f"m{n} w{n % 50}"} for n in range(3000)]
+    load(admin, name, documents, *indexes)
+    monkeypatch.setattr(kernel_choice, "BUILT_ROWS_MAX", 1000)
+    monkeypatch.setattr(kernel_choice, "_SEARCHED_ROWS_FEW", 10)
+    monkeypatch.setattr(ColumnPages, "compact", lambda *a: read.append(a[1]) or compact(*a))
+    for text, count in {"w0": 60, "msg:w0": 60, "-w0": 2940, "w0 OR id:1": 61}.items():
+        sql = f"SELECT count(*) FROM {name} WHERE search($1) AND id >= 0 GROUP BY kind"
+        assert sum(one for (one,) in admin.execute(sql, [text]).fetchall()) == count
+        assert read.count("string:msg") == (0 if indexes else 1), text
+
+
+@pytest.mark.parametrize(
+    ("where", "same"),
+    [
+        ("true", ""),
+        ("search('')", ""),
+        ("1 = 1 AND search('') AND ms > 5", "WHERE ms > 5"),
+        ("(NULL IS NULL OR 'a' = 'b') AND ms > 5 AND 1 + 1 IN (2, 3)", "WHERE ms > 5"),
+        ("1 = NULL", "WHERE false"),
+    ],
+)
+def test_constant_conditions_do_not_change_the_plan(
+    admin: Connection, where: str, same: str
+) -> None:
+    for sql in "SELECT id FROM logs {} ORDER BY id DESC LIMIT 3", "SELECT sum(ms) FROM logs {}":
+        both = sql.format(f"WHERE {where}"), sql.format(same)
+        plan, expected = (admin.execute(f"EXPLAIN {one}").fetchall() for one in both)
+        assert plan == expected
+        assert [line for (line,) in plan if "finish:" in line and "WHERE" not in line]
+
+
+def test_constant_conditions_follow_their_parameters(admin: Connection) -> None:
+    for value, expected in (1, [1, 2, 3, 4]), (2, []), (None, []), (1, [1, 2, 3, 4]):
+        assert grouped(admin, "events", "$1 = 1 AND id > 0", value) == expected

@@ -123,3 +123,15 @@ def test_loading_waits_for_a_pause_but_not_forever(monkeypatch, busy, waits):
     monkeypatch.setattr(library.Library, "load", lambda _: loaded.append(len(slept)))
     library.Library()._try_to_load()
     assert loaded == [waits]
+
+
+@pytest.mark.parametrize("word", ["q", "query", "q" + "x" * 90])
+def test_strings_with_a_word_or_a_marked_character_are_found(way, monkeypatch, word):
+    monkeypatch.setattr(loops, "_CACHED_BYTES", 50)
+    draw, pairs = np.random.default_rng(2), np.zeros((256, 256), bool)
+    pairs[tuple("é".encode())] = True
+    ends = [*draw.choice([word, word.upper(), "é", "東", "", ""], 200), word]
+    texts = [("." * draw.integers(40) + end) if end else None for end in ends]
+    for begin in 0, 7, 199, 201:
+        found = loops.strings_with(pa.array(texts)[begin:], word.encode(), pairs)
+        assert found.tolist() == [at for at, end in enumerate(ends[begin:]) if end not in "東"]
