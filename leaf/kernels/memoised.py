@@ -82,12 +82,15 @@ class MemoisedPartials:
         done = len(keys) - 1 if parts else 0
         for task in tasks[:done]:
             task.cache_hit = True
-        for key, task in zip(keys[done:], tasks[done:], strict=True):
-            part = self._cache.partials.get(key)
-            task.cache_hit = isinstance(part, CodePartial)
+        pairs = zip(keys[done:], tasks[done:], strict=True)
+        entries = [(key, task, self._cache.partials.get(key)) for key, task in pairs]
+        missing = [task for _, task, cached in entries if not isinstance(cached, CodePartial)]
+        built = self._builder.build_each(missing)
+        for key, task, cached in entries:
+            part = cached if isinstance(cached, CodePartial) else next(built)
+            task.cache_hit = part is cached
             task.cache_missed = not task.cache_hit
-            if not isinstance(part, CodePartial):
-                part = self._builder.merged(self._builder.build([task]))
+            if task.cache_missed:
                 segment = task.shard_part.data
                 self._cache.partials.put(key, part, part.size_bytes, replace=False, owner=segment)
             parts.append(part)

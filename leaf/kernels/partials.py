@@ -5,7 +5,7 @@ integers once more. Rows are grouped in batches across segments, so that a query
 needs memory for a few batches and their groups only.
 """
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -70,19 +70,31 @@ class PartialBuilder:
             partials += self._of_wave(left[wave], distinct)
         return partials or [self._grouped([], [], distinct)]
 
-    def _of_wave(
-        self, tasks: Sequence[ScanTask], distinct: DistinctFlags | None
-    ) -> list[CodePartial]:
-        """Filters some parts, looks up the codes of all their keys together, and groups them."""
-        reader, rows = self.reader, sum(task.shard_part.data.rows for task in tasks)
-        found = reader.map(self._matching, tasks, rows if self.plan.conditions else 0)
+    def build_each(self, tasks: Sequence[ScanTask]) -> Iterator[CodePartial]:
+        """One partial for each part, so that they can be cached apart. Raises like build."""
+        for wave in _runs([task.shard_part.data.rows for task in tasks], _WAVE_ROWS):
+            if not self.plan.conditions:
+                whole = [one for one in tasks[wave] if one.selected.rows is None and not one.pruned]
+                self._prepare_counts(whole, list(map(self._matching, whole)))
+            yield from (self.merged(self.build([task])) for task in tasks[wave])
+
+    def _prepare_counts(self, tasks: Sequence[ScanTask], found: Sequence[MatchingRows]) -> None:
+        """Encodes the keys of the parts that are counted whole, on all cores and in one lookup."""
         uncounted = [
             (task.shard_part, matches)
             for task, matches in zip(tasks, found, strict=True)
             if matches.count == task.shard_part.data.rows and self._lacks_counts(task.shard_part)
         ]
         if len(uncounted) > 1:
-            self.codes(0, uncounted)  # One lookup for all is faster than one for each count.
+            self.codes(0, uncounted)
+
+    def _of_wave(
+        self, tasks: Sequence[ScanTask], distinct: DistinctFlags | None
+    ) -> list[CodePartial]:
+        """Filters some parts, looks up the codes of all their keys together, and groups them."""
+        reader, rows = self.reader, sum(task.shard_part.data.rows for task in tasks)
+        found = reader.map(self._matching, tasks, rows if self.plan.conditions else 0)
+        self._prepare_counts(tasks, found)
         partials, chosen = [], list[Chosen]()
         for task, matches in zip(tasks, found, strict=True):
             part, known = task.shard_part, None
