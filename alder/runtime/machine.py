@@ -17,6 +17,7 @@ from typing import Final
 from alder.config import SYSTEM_CA
 from alder.runtime.disk_forecast import Sample, full_in_s, with_sample
 from alder.runtime.resources import memory
+from alder.runtime.supervisor import recent_failures
 from alder.v1 import common_pb2
 
 DISK_SAMPLE_INTERVAL_S: Final = 10.0
@@ -69,6 +70,7 @@ class Host:
         for path in sorted(set(self.certificates) - {"", SYSTEM_CA}):
             machine.certificates.append(_certificate(path))
         machine.time_us = time.time_ns() // 1_000
+        machine.loop_failures.extend(recent_failures(machine.time_us))
         return machine
 
 

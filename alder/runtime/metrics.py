@@ -146,6 +146,9 @@ NODE_LIVE: Final = Metric("alder_node_live", "1 while a node's lease is valid.",
 PROBLEM: Final = Metric(
     "alder_problem", "1 for each current problem.", "collection", "part", "state"
 )
+LOOP_FAILURES: Final = Shared(
+    "alder_loop_failures_total", "Unexpected errors of background loops.", {}
+)
 
 BUILD: Final = Metric("alder_build_info", "Always 1.", "node_id", "version")
 DISK_FREE: Final = Metric("alder_disk_free_bytes", "Free space on a data disk.", "path")

@@ -106,8 +106,22 @@ class Certificate(_message.Message):
     expires_us: int
     def __init__(self, path: _Optional[str] = ..., expires_us: _Optional[int] = ...) -> None: ...
 
+class LoopFailure(_message.Message):
+    __slots__ = ("loop", "query_process", "count", "last_us", "error")
+    LOOP_FIELD_NUMBER: _ClassVar[int]
+    QUERY_PROCESS_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    LAST_US_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    loop: str
+    query_process: int
+    count: int
+    last_us: int
+    error: str
+    def __init__(self, loop: _Optional[str] = ..., query_process: _Optional[int] = ..., count: _Optional[int] = ..., last_us: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
+
 class Machine(_message.Message):
-    __slots__ = ("node", "version", "time_us", "clock_ahead_us", "disks", "memory_bytes", "memory_available_bytes", "open_files", "open_files_max", "certificates")
+    __slots__ = ("node", "version", "time_us", "clock_ahead_us", "disks", "memory_bytes", "memory_available_bytes", "open_files", "open_files_max", "certificates", "loop_failures")
     NODE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
@@ -118,6 +132,7 @@ class Machine(_message.Message):
     OPEN_FILES_FIELD_NUMBER: _ClassVar[int]
     OPEN_FILES_MAX_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    LOOP_FAILURES_FIELD_NUMBER: _ClassVar[int]
     node: str
     version: str
     time_us: int
@@ -128,4 +143,5 @@ class Machine(_message.Message):
     open_files: int
     open_files_max: int
     certificates: _containers.RepeatedCompositeFieldContainer[Certificate]
-    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., time_us: _Optional[int] = ..., clock_ahead_us: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[Disk, _Mapping]]] = ..., memory_bytes: _Optional[int] = ..., memory_available_bytes: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ...) -> None: ...
+    loop_failures: _containers.RepeatedCompositeFieldContainer[LoopFailure]
+    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., time_us: _Optional[int] = ..., clock_ahead_us: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[Disk, _Mapping]]] = ..., memory_bytes: _Optional[int] = ..., memory_available_bytes: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., loop_failures: _Optional[_Iterable[_Union[LoopFailure, _Mapping]]] = ...) -> None: ...

@@ -1,4 +1,4 @@
-"""Checks each node's disks, memory, open files, clock, version and certificates."""
+"""Checks each node's disks, memory, open files, clock, version, certificates and loops."""
 
 import enum
 from collections.abc import Iterator, Sequence
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.contract.lag import US_PER_S
-from alder.v1.common_pb2 import Certificate, Disk, Machine
+from alder.v1.common_pb2 import Certificate, Disk, LoopFailure, Machine
 
 DISK_SHARE_MIN: Final = 0.1
 DISK_BYTES_MIN: Final = 256 << 20
@@ -56,6 +56,7 @@ def of_machines(machines: Sequence[Machine]) -> Iterator[Finding]:
         if one.open_files_max:
             yield _open_files(one)
         yield from (_certificate(one, certificate) for certificate in one.certificates)
+        yield from (_loop_failure(one, failure) for failure in one.loop_failures)
     for one in machines[1:]:
         yield clock(one.node, one.clock_ahead_us, machines[0].node)
     if machines:
@@ -128,6 +129,17 @@ def _certificate(machine: Machine, certificate: Certificate) -> Finding:
     return _finding(
         "certificates", machine.node, fact, remedy, days < CERTIFICATE_DAYS_MIN, days <= 0
     )
+
+
+def _loop_failure(machine: Machine, failure: LoopFailure) -> Finding:
+    process = f" in query process {failure.query_process}" if failure.query_process else ""
+    times = f" {failure.count:,} times, most recently" if failure.count > 1 else ""
+    ago_s = max(machine.time_us - failure.last_us, 0) / US_PER_S
+    message = (
+        f"the background loop '{failure.loop}'{process} failed{times} {ago_s:,.0f} s ago "
+        f"({failure.error}) and was restarted; see the node's log for the cause"
+    )
+    return Finding("background loops", Level.WARNING, machine.node, message)
 
 
 def _versions(machines: Sequence[Machine]) -> Finding:
