@@ -46,6 +46,7 @@ from alder.contract.interfaces import CatalogClient, LogClient, NodeDirectory, Q
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import CALLER, IDENTITY
 from alder.runtime.latency import LATENCIES, Timed
+from alder.runtime.supervisor import Supervisor
 from alder.runtime.watchdog import WATCHDOG, Owner
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 
@@ -124,24 +125,20 @@ class Aggregator:
         # Binding is the node's own work, so it has no user's credentials for the guarded catalog.
         own_catalog = node.catalog if node else catalog
         self._late_binder = LateBinder(replace(self._server, catalog=own_catalog))
-        self._background: list[asyncio.Task[None]] = []
+        self._loops = Supervisor()
 
     async def start(self) -> None:
         """Warms up the engines so that the first query is not slow, and starts background tasks."""
         await self._queries.start()
-        self._background = [
-            asyncio.create_task(self._accelerator.run_forever(), name="aggregator-acceleration"),
-            asyncio.create_task(self._late_binder.run_forever(), name="aggregator-binding"),
-        ]
+        self._loops.supervise("view acceleration", self._accelerator.run_forever)
+        self._loops.supervise("view binding", self._late_binder.run_forever)
         if self._alerts:
-            self._background.append(asyncio.create_task(self._alerts.run_forever()))
+            self._loops.supervise("alert assignment", self._alerts.run_forever)
         await self._late_binder.wait_for_first_pass()
 
     async def close(self) -> None:
         """Waits for running work and releases the engines."""
-        for task in self._background:
-            task.cancel()
-        await asyncio.gather(*self._background, return_exceptions=True)
+        await self._loops.close()
         await self.subscriptions.close()
         await self._slow_log.close()
         await self._queries.close()

@@ -56,6 +56,9 @@ class GroupCommitter:
     exclusive: asyncio.Lock
     group_bytes_max: int
     release: Callable[[int], None]
+    fail_store: Callable[[AlderError], AlderError]
+    _unsettled: dict[int, Submission] = field(default_factory=dict)
+    """The submissions of the current group that have no outcome yet, by their ``id``."""
     _queue: deque[Submission] = field(default_factory=deque)
     _arrived: asyncio.Event = field(default_factory=asyncio.Event)
     _closing: bool = False
@@ -76,7 +79,17 @@ class GroupCommitter:
                 await self._arrived.wait()
                 continue
             async with self.exclusive:
-                await self._commit(self._take_group())
+                group = self._take_group()
+                self._unsettled = {id(entry): entry for entry in group}
+                try:
+                    await self._commit(group)
+                except Exception as error:
+                    # The store may have records that the state in memory lacks. Their offsets must
+                    # not be assigned again, so nothing is written until that state is reloaded.
+                    failure = self.fail_store(AlderError(Reason.INTERNAL, repr(error)))
+                    for entry in list(self._unsettled.values()):
+                        self._fail(entry, failure)
+                    raise
 
     def close(self) -> None:
         """Rejects new records, and makes :meth:`run` return once the queue is empty."""
@@ -125,6 +138,7 @@ class GroupCommitter:
         self._settle(entry)
 
     def _settle(self, entry: Submission) -> None:
+        self._unsettled.pop(id(entry), None)
         size_bytes = entry.payload.size_bytes
         entry.call.budget.give_back(size_bytes)
         self.release(size_bytes)

@@ -53,7 +53,7 @@ class LogDisk:
                 await self._close_store()
             recovered = await self.open()
         except AlderError as error:
-            self._fail(error)
+            self.fail(error)
             return None
         self.failure = None
         logger.info("the log takes records again")
@@ -87,10 +87,10 @@ class LogDisk:
         except Refusal:
             raise
         except AlderError as error:
-            raise self._fail(self._with_advice(error)) from error
+            raise self.fail(self._with_advice(error)) from error
         except Exception as error:
             logger.exception("a write of the log failed")
-            raise self._fail(AlderError(Reason.INTERNAL, repr(error))) from error
+            raise self.fail(AlderError(Reason.INTERNAL, repr(error))) from error
 
     async def check_free_space(self) -> None:
         """Updates :attr:`shortage` from the free disk space.
@@ -131,7 +131,8 @@ class LogDisk:
             raise (self.failure or closed()).with_traceback(None)
         return self._storage
 
-    def _fail(self, error: AlderError) -> AlderError:
+    def fail(self, error: AlderError) -> AlderError:
+        """Rejects writes until the store is reopened. Returns the error that they get."""
         failure = error if error.reason is Reason.CORRUPT else self._unavailable(error.message)
         if self.failure is None or self.failure.reason is not failure.reason:
             logger.error("%s", failure)

@@ -23,6 +23,7 @@ from alder.common_errors import unavailable
 from alder.contract.health import State, state_of
 from alder.contract.interfaces import PushDirectory
 from alder.errors import AlderError, Reason, Unreachable
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import leaf_pb2
 from alder_log import EmbeddedLog
 from alder_log.history import UNKNOWN
@@ -58,6 +59,7 @@ class LogGuard:
         self._directory = directory
         self._waiting: set[str] = set()
         self._tried = asyncio.Event()
+        self._loops = Supervisor()
 
     async def start(self) -> None:
         """Starts comparing the log with the shards in the background.
@@ -65,14 +67,13 @@ class LogGuard:
         Call it before the log serves requests.
         """
         self._waiting = {one.log_topic for one in self._snapshot().collections.values()}
-        self._task = asyncio.create_task(self._compare_all())
+        self._loops.supervise("log comparison", self._compare_all)
         with suppress(TimeoutError):
             await asyncio.wait_for(self._tried.wait(), START_WAIT_S)
 
     async def close(self) -> None:
         """Stops the background comparison of the log with the shards."""
-        self._task.cancel()
-        await asyncio.gather(self._task, return_exceptions=True)
+        await self._loops.close()
 
     async def new_generation(self, collection: Collection) -> None:
         """Starts a new log generation after a rollback, so that a collection accepts appends.

@@ -20,6 +20,7 @@ from alder.rpc.caller import IDENTITY
 from alder.runtime import metrics
 from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.store.sizes import directory_bytes
+from alder.runtime.supervisor import keep_running
 from alder.v1 import common_pb2, log_pb2
 from alder_log.appending import ANY_PARTITION, AppendCall, Payload, Submission, payloads, token_of
 from alder_log.budget import ByteBudget
@@ -103,10 +104,11 @@ class EmbeddedLog:
             self._exclusive,
             self.settings.group_bytes_max,
             self._pending.give_back,
+            self._disk.fail,
         )
         self.topics.is_open = True
-        self._committing = asyncio.create_task(self._committer.run())
-        self._maintaining = asyncio.create_task(self._maintain())
+        self._committing = asyncio.create_task(keep_running("log commits", self._committer.run))
+        self._maintaining = asyncio.create_task(keep_running("log maintenance", self._maintain))
 
     async def close(self) -> None:
         """Rejects new calls, commits the queued records, and closes the store."""

@@ -3,7 +3,6 @@
 This module starts and stops it, and keeps the leases of nodes.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +13,7 @@ from alder.catalog.model import (
 from alder.cluster.source_history import SourceHistory
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_validator import LogValidator
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import catalog_pb2
 from controller.access.service import Access
 from controller.alerts.service import AlertRequests
@@ -96,7 +96,8 @@ class Controller(CollectionRequests, AlertRequests):
         nodes = loaded.snapshot.nodes.values()
         self._liveness.renew(node.node_id for node in nodes if node.address)
         await self._catalog.begin(loaded)
-        self._sweeping = asyncio.create_task(self._liveness.run_forever(self._catalog))
+        self._loops = Supervisor()
+        self._loops.supervise("lease expiry", lambda: self._liveness.run_forever(self._catalog))
 
     def renew_leases(self) -> None:
         """Renews the leases of all live nodes.
@@ -121,8 +122,7 @@ class Controller(CollectionRequests, AlertRequests):
         self._catalog.drain()
         if self._guard is not None:
             await self._guard.close()
-        self._sweeping.cancel()
-        await asyncio.gather(self._sweeping, return_exceptions=True)
+        await self._loops.close()
         await self._catalog.close()
 
     async def heartbeat(

@@ -10,6 +10,7 @@ import asyncio
 import shutil
 from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent.futures import Executor, ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from alder.backup.checkpoints import Checkpoints
@@ -21,6 +22,7 @@ from alder.contract.push import PushFields
 from alder.runtime.lanes import Workers
 from alder.runtime.machine import machine_if
 from alder.runtime.metrics import Sample
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import common_pb2, erasure_pb2, leaf_pb2, quarantine_pb2
 from leaf.calls.activity import Activity
 from leaf.calls.checkpoint import CheckpointCalls
@@ -108,7 +110,7 @@ class Leaf:
         self._create_copier(history, documents, peers)
         self._create_background_work(history)
         self._create_calls()
-        self._tasks: list[asyncio.Task[None]] = []
+        self._loops = Supervisor()
 
     def _create_copier(
         self, history: History, documents: MakeDocumentColumns | None, peers: Peers | None
@@ -210,19 +212,19 @@ class Leaf:
         await self._shards.follow(self._follower.snapshot)
         await asyncio.wrap_future(warm_up_run)
         self._workers.start()
-        self._tasks = [
-            asyncio.create_task(self._follow_forever(), name="leaf-follow"),
-            asyncio.create_task(self._maintenance.run_forever(), name="leaf-maintenance"),
-            asyncio.create_task(self._refills.run_forever(), name="leaf-refills"),
-            asyncio.create_task(self._purger.run_forever(), name="leaf-purge"),
-            asyncio.create_task(release_snapshots_forever(self._shards.all), name="leaf-release"),
-            asyncio.create_task(self._view_partials.run_forever(), name="leaf-view-partials"),
-            asyncio.create_task(self._scrubber.scrub_forever(), name="leaf-scrub"),
-            asyncio.create_task(self._scrubber.scrub_copies_forever(), name="leaf-scrub-copies"),
-            asyncio.create_task(self._scrubber.replace_forever(), name="leaf-replace"),
-        ]
+        self._loops.supervise("shard placement", self._follow_forever)
+        self._loops.supervise("leaf maintenance", self._maintenance.run_forever)
+        self._loops.supervise("refills", self._refills.run_forever)
+        self._loops.supervise("purge", self._purger.run_forever)
+        self._loops.supervise(
+            "snapshot release", partial(release_snapshots_forever, self._shards.all)
+        )
+        self._loops.supervise("view partials", self._view_partials.run_forever)
+        self._loops.supervise("scrubber", self._scrubber.scrub_forever)
+        self._loops.supervise("scrubber of copies", self._scrubber.scrub_copies_forever)
+        self._loops.supervise("replica replacement", self._scrubber.replace_forever)
         if self._uploads:
-            self._tasks.append(asyncio.create_task(self._uploads.run_forever(), name="leaf-upload"))
+            self._loops.supervise("checkpoint uploads", self._uploads.run_forever)
 
     async def _follow_forever(self) -> None:
         """Opens and removes shards as the catalog changes, until cancelled."""
@@ -261,9 +263,7 @@ class Leaf:
     async def close(self) -> None:
         """Rejects new requests, waits for running ones, then syncs and closes every shard."""
         self._readiness.close()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._loops.close()
         await self._fragments.close()
         await self._copier.close()
         if self._store:

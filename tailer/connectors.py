@@ -1,11 +1,11 @@
 """Runs the connectors that are assigned to this tailer, and restarts those that fail."""
 
 import asyncio
-import logging
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from alder.catalog.model import Collection, Snapshot
@@ -15,11 +15,11 @@ from alder.common_errors import unavailable
 from alder.contract.interfaces import LogClient
 from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError
+from alder.runtime.supervisor import Backoff, Supervisor, report_failure
 from alder.v1 import tailer_pb2
 from tailer.sources.connector import Connector, ConnectorLog
-from tailer.sources.driver import Drivers
+from tailer.sources.driver import CRASH_MESSAGE, Drivers
 
-logger = logging.getLogger(__name__)
 _RETRY_S: Final = 0.25
 _RETRY_S_MAX: Final = 10.0
 _REMOVAL_S_MAX: Final = 60.0
@@ -42,6 +42,7 @@ class Connectors:
         self._node_id = node_id
         self._drivers = drivers
         self._log = log
+        self._loops = Supervisor()
         self._running: dict[ConnectorId, _Running] = {}
         self._stopped_until_s: dict[ConnectorId, float] = {}
 
@@ -119,16 +120,16 @@ class Connectors:
 
     async def close(self) -> None:
         """Cancels all connectors and waits for them."""
-        tasks = [one.task for one in self._running.values()]
         self.follow(Snapshot(), ())
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._loops.close()
 
     def _restart(self, collection: Collection, source: Source) -> None:
         key = connector_id(collection, source.name)
         if key in self._running:
             self._running[key].task.cancel()
         connector = self._drivers.of(source).connector(collection, source)
-        task = asyncio.create_task(self._run(collection, source, connector))
+        run = partial(self._run, collection, source, connector)
+        task = self._loops.supervise("connector", run, of=f"{collection.name}/{source.name}")
         self._running[key] = _Running(collection.name, source, connector, task)
 
     def _log_of(self, collection: Collection, source: Source) -> ConnectorLog:
@@ -137,17 +138,16 @@ class Connectors:
 
     async def _run(self, collection: Collection, source: Source, connector: Connector) -> None:
         key, log = connector_id(collection, source.name), self._log_of(collection, source)
-        delay_s = _RETRY_S
+        backoff = Backoff(_RETRY_S, _RETRY_S_MAX)
         while True:
             begun_s = time.monotonic()
             if not source.paused and begun_s >= self._stopped_until_s.get(key, 0.0):
                 await _run_once(f"{collection.name}/{source.name}", connector, log)
             if (connector.current_at_s or 0.0) > begun_s:
-                delay_s = _RETRY_S
+                backoff.reset()
             with suppress(AlderError):
                 await connector.measure()
-            await asyncio.sleep(delay_s)
-            delay_s = min(1.5 * delay_s, _RETRY_S_MAX)
+            await backoff.wait()
 
 
 async def _run_once(name: str, connector: Connector, log: ConnectorLog) -> None:
@@ -156,9 +156,7 @@ async def _run_once(name: str, connector: Connector, log: ConnectorLog) -> None:
         await connector.run(log)
     except AlderError as error:
         connector.problem = error.message
-    except Exception:
-        message = "unexpected failure, retrying; see the tailer's log for the cause"
-        if connector.problem != message:
-            logger.exception("the connector of %s failed; restarting it", name)
-        connector.problem = message
+    except Exception as error:  # noqa: BLE001 - the source's backlog must still be measured
+        report_failure("connector", error, of=name)
+        connector.problem = CRASH_MESSAGE
     connector.activity = ""

@@ -11,12 +11,12 @@ a new owner gets the positions from the leaves.
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Coroutine, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final, Protocol
+from typing import Protocol
 
 import pyarrow as pa
 
@@ -37,6 +37,7 @@ from alder.contract.interfaces import (
 from alder.contract.source_state import problems
 from alder.errors import AlderError, Reason
 from alder.runtime.machine import machine_if
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import catalog_pb2, erasure_pb2, quarantine_pb2, tailer_pb2
 from tailer.connectors import Connectors
 from tailer.discovery.discoveries import Discoveries, DiscoveryId
@@ -61,7 +62,6 @@ from tailer.sources.model import PartitionSource
 
 logger = logging.getLogger(__name__)
 PartitionId = tuple[int, str, int]
-_CRASH_MESSAGE: Final = "unexpected failure, retrying; see the tailer's log for the cause"
 
 
 class Follower(Protocol):
@@ -116,25 +116,19 @@ class Tailer:
         self._partitions: dict[PartitionId, tuple[PartitionLanes, asyncio.Task[None]]] = {}
         self._paused: dict[PartitionId, tuple[PausedPartition, asyncio.Task[None]]] = {}
         self._unopened: dict[PartitionId, tailer_pb2.PartitionProgress] = {}
-        self._discoveries = Discoveries(catalog, self._drivers, self._start)
-        self._background: list[asyncio.Task[None]] = []
+        self._discoveries = Discoveries(catalog, self._drivers)
+        self._loops = Supervisor()
 
     async def start(self) -> None:
         """Begins to follow the catalog; returns at once."""
-        self._background = [
-            asyncio.create_task(self._follow()),
-            asyncio.create_task(self._audit_forever()),
-            asyncio.create_task(self._log_problems_forever()),
-            asyncio.create_task(self._ends.run_forever()),
-        ]
+        self._loops.supervise("partition assignment", self._follow)
+        self._loops.supervise("position audit", self._audit_forever)
+        self._loops.supervise("source problems", self._log_problems_forever)
+        self._loops.supervise("end offsets", self._ends.run_forever)
 
     async def close(self) -> None:
         """Stops all partitions. Nothing needs saving, because the leaves store the positions."""
-        running = [*self._background, *(task for _, task in self._partitions.values())]
-        running += [task for _, task in self._paused.values()]
-        for task in running:
-            task.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        await self._loops.close()
         await self._positions.close()
         await self._audit.close()
         await self._ends.close()
@@ -295,8 +289,8 @@ class Tailer:
             changed = asyncio.ensure_future(self._follower.changed())
             try:
                 self._reconcile(self._follower.snapshot)
-                # The timeout restarts tasks that crashed, and notices a lease that is granted
-                # without a catalog change.
+                # The timeout retries sources that could not be opened, and notices a lease that
+                # is granted without a catalog change.
                 limit_s = self._settings.audit_interval_s
                 if not self._holds_lease():
                     limit_s = self._settings.retry_delay_s
@@ -307,10 +301,20 @@ class Tailer:
     def _reconcile(self, snapshot: Snapshot) -> None:
         """Starts and stops tasks for the collections that have changed in the catalog."""
         self._audit.follow_nodes(snapshot.nodes)
-        tailers = [n.node_id for n in snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)]
         leased = snapshot if self._holds_lease() else Snapshot()
         if not (changed := self._changes.take(leased)):
             return
+        try:
+            self._apply(changed, snapshot, leased)
+        except Exception:
+            for collection_id in changed:
+                self._changes.repeat(collection_id)
+            raise
+
+    def _apply(
+        self, changed: dict[int, Collection | None], snapshot: Snapshot, leased: Snapshot
+    ) -> None:
+        tailers = [n.node_id for n in snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)]
         self._connectors.follow(leased, tailers)
         own: dict[PartitionId, tuple[Collection, Source, SourcePartition]] = {}
         ends: dict[Hashable, FollowedPartition] = {}
@@ -326,7 +330,6 @@ class Tailer:
                     ends[key] = FollowedPartition(source, entry.partition, collection.log_topic)
                     own[key] = collection, source, entry
         before = {key for key in self._followed if key[0] in changed}
-        self._followed -= before
         self._followed.update(own)
         self._ends.follow(ends, before)
         feeds = {key: self._feed(*what, snapshot.assignment) for key, what in own.items()}
@@ -336,11 +339,14 @@ class Tailer:
             key: PausedPartition(own[key][0], feeds[key], were_paused.get(key))
             for key in feeds.keys() - wanted.keys()
         }
-        self._paused |= {key: (one, asyncio.create_task(one.run())) for key, one in paused.items()}
+        for key, one in paused.items():
+            name = f"{one.collection.name}/{key[1]}/{key[2]}"
+            self._paused[key] = one, self._loops.supervise("paused partition", one.run, of=name)
         self._reconcile_partitions(before, wanted, snapshot)
         self._discoveries.follow(changed, listed)
         running = {key: self._partitions[key][0] for key in wanted if key in self._partitions}
         self._audit.follow(changed, [*running.values(), *paused.values()])
+        self._followed -= before - own.keys()
 
     def _end_pause(self, key: PartitionId) -> PausedPartition:
         work, task = self._paused.pop(key)
@@ -370,16 +376,10 @@ class Tailer:
         wanted: dict[PartitionId, Feed],
         snapshot: Snapshot,
     ) -> None:
-        defects: dict[PartitionId, str] = {}
         collections = {one.collection_id: one for one in snapshot.collections.values()}
         for key in before & self._partitions.keys():
             work, task = self._partitions[key]
-            if task.done() and not task.cancelled():
-                defects[key] = _CRASH_MESSAGE
-                if work.error != _CRASH_MESSAGE:
-                    failure = task.exception()
-                    logger.error("partition %s failed; restarting it", work.name, exc_info=failure)
-            if key not in wanted or task.done() or not work.matches_catalog(collections[key[0]]):
+            if key not in wanted or not work.matches_catalog(collections[key[0]]):
                 task.cancel()
                 del self._partitions[key]
         self._unopened = {key: one for key, one in self._unopened.items() if key not in before}
@@ -401,13 +401,7 @@ class Tailer:
                 )
                 self._changes.repeat(key[0])
                 continue
-            work.note_crash(defects.get(key, ""))
-            self._partitions[key] = (work, self._start(key[0], work.run()))
-
-    def _start(self, collection_id: int, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(work)
-        task.add_done_callback(lambda _: self._changes.repeat(collection_id))
-        return task
+            self._partitions[key] = work, self._loops.supervise("partition", work.run, of=work.name)
 
     async def _audit_forever(self) -> None:
         while True:

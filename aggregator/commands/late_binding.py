@@ -23,6 +23,7 @@ from aggregator.execution.model import Run
 from alder.catalog.definitions import Version
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
+from alder.runtime.supervisor import Backoff, report_failure
 from alder.v1 import catalog_pb2
 
 logger = logging.getLogger(__name__)
@@ -64,7 +65,7 @@ class LateBinder:
         At first, each pass tries all unbound versions. Once a pass has ended without a node being
         unavailable, later passes try only the newest version of each view or saved query.
         """
-        follower, delay_s = self._server.follower, RETRY_S
+        follower, backoff = self._server.follower, Backoff(RETRY_S, EVERY_S)
         while follower.snapshot.revision == 0:
             await follower.changed()
         while True:
@@ -76,8 +77,8 @@ class LateBinder:
             ]
             if all(done):
                 self._first_pass.set()
-            await asyncio.sleep(EVERY_S if all(done) else delay_s)
-            delay_s = RETRY_S if all(done) else min(2 * delay_s, EVERY_S)
+                backoff.reset()
+            await asyncio.sleep(EVERY_S if all(done) else backoff.next_delay_s())
 
     async def after_query(self, run: Run) -> None:
         """Binds the unbound views and saved queries that a query read, before the result is sent.
@@ -111,9 +112,8 @@ class LateBinder:
         except AlderError as error:
             logger.debug("the names in %s@%d are not bound yet: %s", name, version.number, error)
             return error.reason not in _TRANSIENT
-        except Exception:
-            # An unexpected error must neither end the background task nor fail a finished query.
-            logger.exception("the names in %s@%d can't be bound", name, version.number)
+        except Exception as error:  # noqa: BLE001 - it must not fail a query or other views
+            report_failure("view binding", error, of=f"{name}@{version.number}")
         return True
 
     async def _store(self, name: str, version: Version, deadline_s: float) -> None:

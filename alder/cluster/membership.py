@@ -31,6 +31,7 @@ from alder.rpc.clients import (
 from alder.rpc.methods import NODE_CHANNEL_OPTIONS
 from alder.runtime.logs.repeats import ALWAYS
 from alder.runtime.signal import Signal
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import catalog_pb2
 
 logger = logging.getLogger(__name__)
@@ -86,21 +87,18 @@ class CatalogFollower:
         self._node = node
         self._lease = lease or Lease()
         self._changed = Signal()
-        self._tasks: list[asyncio.Task[None]] = []
+        self._loops = Supervisor()
 
     async def start(self) -> None:
         """Starts to follow the catalog in the background."""
-        self._tasks.append(asyncio.create_task(self._follow()))
-        if self._node is not None:
-            self._tasks.append(asyncio.create_task(self._keep_lease(self._node)))
-            self._tasks.append(asyncio.create_task(self._observe_lease()))
+        self._loops.supervise("catalog follower", self._follow)
+        if (node := self._node) is not None:
+            self._loops.supervise("lease renewal", lambda: self._keep_lease(node))
+            self._loops.supervise("lease clock", self._observe_lease)
 
     async def stop(self) -> None:
         """Stops following the catalog and gives up the lease."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        self._tasks.clear()
+        await self._loops.close()
         self._lease.end()
         if self._node is not None:
             leaving = catalog_pb2.HeartbeatRequest(node=self._node.to_proto(), leaving=True)

@@ -27,6 +27,7 @@ from typing import Final, Protocol, TypeVar
 
 from alder.errors import AlderError, Reason
 from alder.runtime.logs.repeats import ALWAYS
+from alder.runtime.supervisor import keep_running
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -202,19 +203,22 @@ class Watchdog:
         """Enforces the limits until it is cancelled."""
         self._process = process
         try:
-            while await self._awake.wait():
-                idle = 0
-                while idle < IDLE_CHECKS:
-                    wall_s, cpu_s = time.monotonic(), time.process_time()
-                    await asyncio.sleep(CHECK_EVERY_S)
-                    with suppress(MemoryError):
-                        spent_s = min(time.monotonic() - wall_s, time.process_time() - cpu_s)
-                        self.check(process, spent_s)
-                    idle = 0 if self._jobs else idle + 1
-                self._awake.clear()
-                process.limit_growth(None)
+            await keep_running("watchdog", lambda: self._watch(process))
         finally:
             self._process = None
+            process.limit_growth(None)
+
+    async def _watch(self, process: Process) -> None:
+        while await self._awake.wait():
+            idle = 0
+            while idle < IDLE_CHECKS:
+                wall_s, cpu_s = time.monotonic(), time.process_time()
+                await asyncio.sleep(CHECK_EVERY_S)
+                with suppress(MemoryError):
+                    spent_s = min(time.monotonic() - wall_s, time.process_time() - cpu_s)
+                    self.check(process, spent_s)
+                idle = 0 if self._jobs else idle + 1
+            self._awake.clear()
             process.limit_growth(None)
 
     def check(self, process: Process, spent_s: float) -> None:

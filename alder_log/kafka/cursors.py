@@ -14,6 +14,7 @@ from typing import Final
 from confluent_kafka import OFFSET_BEGINNING, KafkaError, TopicPartition
 
 from alder.kafka.brokers import Brokers
+from alder.runtime.supervisor import keep_running_on_thread
 from alder_log.block import corrupt
 from alder_log.kafka.messages import Fetched, KafkaPartition
 from alder_log.kafka.search import Search, fetched, next_message
@@ -148,7 +149,11 @@ class Cursors:
         self._idle: dict[KafkaPartition, list[Cursor]] = {}
         self._lock = threading.Lock()
         self._closed = threading.Event()
-        self._sweeper = threading.Thread(target=self._sweep, name="log-cursors", daemon=True)
+        self._sweeper = threading.Thread(
+            target=lambda: keep_running_on_thread("Kafka log cursors", self._sweep, self._closed),
+            name="log-cursors",
+            daemon=True,
+        )
         self._sweeper.start()
 
     def close(self) -> None:

@@ -16,6 +16,7 @@ from alder.catalog.model import Collection, LogTrimming, Snapshot, next_name
 from alder.catalog.positions import PositionVector
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import leaf_pb2
 from alder_log import EmbeddedLog
 from alder_log.guard import topic_of
@@ -54,12 +55,12 @@ class LogTrimmer:
 
     async def start(self) -> None:
         """Starts trimming in the background."""
-        self._task = asyncio.create_task(self._trim_forever(), name="log-trimmer")
+        self._loops = Supervisor()
+        self._loops.supervise("log trimming", self._trim_forever)
 
     async def close(self) -> None:
         """Stops trimming."""
-        self._task.cancel()
-        await asyncio.gather(self._task, return_exceptions=True)
+        await self._loops.close()
 
     async def _trim_forever(self) -> None:
         interval_s = self._log.settings.trim_interval_s

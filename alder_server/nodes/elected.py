@@ -4,7 +4,6 @@ The controller always listens on its port, but serves requests only while it is 
 services are created again for each term as leader, so no state survives from an earlier term.
 """
 
-import asyncio
 import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -22,6 +21,7 @@ from alder.contract.health import Keeper
 from alder.rpc.leader import while_leading
 from alder.rpc.server import Server
 from alder.runtime.metrics import Sample
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import common_pb2
 from alder_log.kafka.url import LogUrl
 from alder_server.nodes.kafka_log import check_kind
@@ -97,9 +97,9 @@ class ElectedController:
         }
         address = await serve(stack, config.listen, services, server=self._server)
         candidate = Candidate(store, config.node_id, self._lease_s, time.monotonic)
-        running = asyncio.create_task(candidate.run_forever(self._leading))
-        stack.push_async_callback(asyncio.wait, [running])
-        stack.callback(running.cancel)
+        loops = Supervisor()
+        loops.supervise("leader election", partial(candidate.run_forever, self._leading))
+        stack.push_async_callback(loops.close)
         return address
 
     def problems(self) -> list[common_pb2.Problem]:

@@ -11,6 +11,8 @@ from typing import Any, Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 from wsgiref.types import WSGIApplication
 
+from alder.runtime.supervisor import keep_running_on_thread
+
 CONNECTIONS_MAX: Final = 64
 """Above this limit the oldest connection is closed, so silent clients can't block probes."""
 IDLE_S_MAX: Final = 10.0
@@ -39,13 +41,17 @@ class MetricsServer(ThreadingMixIn, WSGIServer):
         self.set_app(app)
         self._lock = threading.Lock()
         self._open: list[socket.socket] = []
+        self._closed = threading.Event()
         self._accepting = threading.Thread(
-            target=self.serve_forever, name="alder-metrics", daemon=True
+            target=lambda: keep_running_on_thread("metrics port", self.serve_forever, self._closed),
+            name="alder-metrics",
+            daemon=True,
         )
         self._accepting.start()
 
     def close(self) -> None:
         """Stops accepting connections. Blocks for up to half a second."""
+        self._closed.set()
         self.shutdown()
         self.server_close()
         self._accepting.join()

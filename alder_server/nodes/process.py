@@ -19,6 +19,7 @@ from alder.runtime.logs.lines import is_defect
 from alder.runtime.logs.setup import configure_logs, log_lost_exception, summarize_repeats
 from alder.runtime.machine import THIS_HOST, sample_disks_forever
 from alder.runtime.memory_allocator import share_memory
+from alder.runtime.supervisor import keep_running
 from alder.runtime.traces import exporting
 
 logger = logging.getLogger(__name__)
@@ -117,7 +118,10 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
     for number in signals:
         loop.add_signal_handler(number, stop.set)
     loop.set_exception_handler(log_lost_exception)
-    tasks = [asyncio.create_task(one()) for one in (summarize_repeats, sample_disks_forever)]
+    tasks = [
+        asyncio.create_task(keep_running("log line summary", summarize_repeats)),
+        asyncio.create_task(keep_running("disk forecast", sample_disks_forever)),
+    ]
     RUN_UNTIL_EXIT.set(lambda work: tasks.append(asyncio.create_task(work)))
     async with AsyncExitStack() as stack:
         stack.callback(_raise_first, failures)

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,6 +20,7 @@ from alder.errors import Unreachable
 from alder.rpc import clients
 from alder.rpc.security import PLAIN, ChannelSecurity
 from alder.rpc.wrapping import wrapped
+from alder.runtime.supervisor import keep_running
 from alder.v1 import query_pb2
 from alder_server.nodes.aggregator import SPILL
 from alder_server.nodes.budget import process_limit_bytes
@@ -92,8 +94,8 @@ async def query_process(
     follower = await follow(stack, catalog)
     security.follow(follower)
     if security.guard:
-        noting = asyncio.create_task(_note_revisions(follower, siblings.revisions, number - 1))
-        stack.callback(noting.cancel)
+        note = partial(_note_revisions, follower, siblings.revisions, number - 1)
+        stack.callback(asyncio.create_task(keep_running("catalog revisions", note)).cancel)
     spill = server.data / SPILL / name
     leaves = FollowingLeaves(name, siblings.sockets / UPDATES, follower, settings.leaf, spill)
     await start(stack, leaves.start, leaves.close)

@@ -8,6 +8,7 @@ from typing import Final
 
 from alder.errors import AlderError
 from alder.runtime.logs.repeats import ALWAYS
+from alder.runtime.supervisor import report_failure
 from alder.v1.election_pb2 import LeaderRecord
 from controller.election.encoding import damaged
 from controller.election.shared_store import SharedStore
@@ -46,10 +47,8 @@ class Candidate:
             term = await self._elected()
             try:
                 await self._serve(term, lead)
-            except Exception:
-                logger.exception(
-                    "this controller failed as the leader, and lets another one take over"
-                )
+            except Exception as error:  # noqa: BLE001 - the pause lets another controller take over
+                report_failure("leader election", error)
                 await asyncio.sleep(self._lease_s)
             self._record = term.record
 

@@ -21,6 +21,7 @@ from alder.catalog.model import Snapshot
 from alder.catalog.snapshot_messages import SnapshotEncoder
 from alder.common_errors import conflict, unavailable
 from alder.errors import AlderError
+from alder.runtime.supervisor import keep_running
 from alder.v1.election_pb2 import LeaderRecord
 from controller.changes import CatalogState, Change
 from controller.election.encoding import damaged, decode_state, encode, encode_state
@@ -76,7 +77,9 @@ class SharedCatalog:
         await self._term.publish(await _put_parts(self._store, name, data))
         self._state = following
         self._committed.set()
-        self._sweeping = self._sweeping or asyncio.create_task(self._sweep_forever())
+        self._sweeping = self._sweeping or asyncio.create_task(
+            keep_running("catalog cleanup", self._sweep_forever)
+        )
         return following
 
     async def checkpoint(self, target: Path) -> CatalogState:

@@ -5,7 +5,6 @@ that step to the catalog.
 """
 
 import asyncio
-import logging
 import time
 from collections.abc import Sequence
 from dataclasses import replace
@@ -25,7 +24,6 @@ from controller.jobs.stored_digests import difference
 from controller.jobs.survey import Survey
 from controller.placement.reports import Reports
 
-logger = logging.getLogger(__name__)
 PAUSE_S_MIN: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
 """The longest pause between two polls of the leaves.
@@ -65,8 +63,6 @@ class StepDriver:
                 await self._decide(await self._observe(running))
             except AlderError as error:
                 self.waits_for = error.message
-            except Exception:
-                logger.exception("a step of job %d failed, and is tried again", self._job_id)
             await asyncio.sleep(began_s + pause_s - time.monotonic())
             pause_s = min(pause_s * 1.5, PAUSE_S_MAX)
 

@@ -20,6 +20,7 @@ from alder.contract import log_records
 from alder.contract.erasures import ERASURE, ERASURES_PARTITION, Offsets, RecordSet
 from alder.contract.interfaces import LogClient
 from alder.errors import AlderError
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from controller.alerts import edits as alerts
 from controller.catalog import Catalog
@@ -47,19 +48,18 @@ class ErasureJobs:
     survey: Survey
     log: LogClient
     erase_log: EraseLog | None
+    _loops: Supervisor = field(default_factory=Supervisor)
     _erased: set[tuple[str, int]] = field(default_factory=set)
     """The topic and number of the running erasures whose records are gone from the log."""
 
     async def start(self) -> None:
         """Starts two tasks, so that a long rewrite does not delay the hiding of other rows."""
-        steps = (self._announce, False), (self._remove, True)
-        self._tasks = [asyncio.create_task(self._repeat(*one)) for one in steps]
+        self._loops.supervise("erasure announcement", lambda: self._repeat(self._announce, False))
+        self._loops.supervise("erasure removal", lambda: self._repeat(self._remove, True))
 
     async def close(self) -> None:
         """Stops the tasks. Erasures stay in their current state."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._loops.close()
 
     async def _repeat(self, step: _Step, is_announced: bool) -> None:
         while True:

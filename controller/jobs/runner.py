@@ -11,6 +11,7 @@ from typing import Final
 from alder.cluster.jobs import Job, Step
 from alder.errors import AlderError
 from alder.runtime.logs.repeats import ALWAYS
+from alder.runtime.supervisor import keep_running
 from controller.catalog import Catalog
 from controller.jobs.driver import StepDriver
 from controller.jobs.scheduling import scheduled
@@ -28,8 +29,6 @@ async def after_each_change(catalog: Catalog, work: Callable[[], Awaitable[None]
             await work()
         except AlderError as error:
             logger.warning("replica maintenance is not possible for now: %s", error)
-        except Exception:
-            logger.exception("replica maintenance failed, and is retried")
         if catalog.state is before:
             with suppress(TimeoutError):
                 async with asyncio.timeout(TICK_S):
@@ -48,6 +47,7 @@ class JobRunner:
 
     async def run_forever(self) -> None:
         """Schedules and drives operations until cancelled."""
+        self._drivers.clear()  # A failure of this loop has ended their tasks.
         async with asyncio.TaskGroup() as tasks:
             await after_each_change(self._catalog, lambda: self._follow(tasks))
 
@@ -77,7 +77,8 @@ class JobRunner:
             self._drivers.pop(key)[1].cancel()
         for key in running - self._drivers.keys():
             driver = StepDriver(self._catalog, self._survey, self._grace_s, *key[:2])
-            self._drivers[key] = driver, tasks.create_task(driver.run())
+            step = keep_running("job step", driver.run, of=f"job {key[0]}")
+            self._drivers[key] = driver, tasks.create_task(step)
         for job in jobs.values():
             if self._logged.get(job.job_id) is not job.state:
                 _log(job)

@@ -11,6 +11,7 @@ from alder.cluster.jobs import Job, JobKind
 from alder.common_errors import invalid
 from alder.runtime.machine import THIS_HOST, machine_if
 from alder.runtime.metrics import Sample
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import cluster_pb2, common_pb2
 from controller import nodes
 from controller.catalog import Catalog, Decision
@@ -48,6 +49,7 @@ class Cluster:
         self._runner = JobRunner(catalog, survey, settings.grace_s)
         self._audit = Audit(catalog, survey, settings.audit_interval_s)
         self._node_problems = node_problems
+        self._loops = Supervisor()
 
     def problems(self) -> list[common_pb2.Problem]:
         """The current problems of nodes and shards."""
@@ -55,14 +57,14 @@ class Cluster:
 
     async def start(self) -> None:
         """Starts the background tasks, which resume the jobs in the catalog."""
-        parts = self._runner, self._audit, Reconciler(self._catalog, self.survey, self._settings)
-        self._tasks = [asyncio.create_task(part.run_forever()) for part in parts]
+        reconciler = Reconciler(self._catalog, self.survey, self._settings)
+        self._loops.supervise("job scheduling", self._runner.run_forever)
+        self._loops.supervise("replica comparison", self._audit.run_forever)
+        self._loops.supervise("replica reconciler", reconciler.run_forever)
 
     async def close(self) -> None:
         """Stops the background tasks. Jobs stay in their current state."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._loops.close()
 
     async def samples(self) -> list[Sample]:
         """Prometheus samples that describe the catalog."""

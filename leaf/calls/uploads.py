@@ -77,6 +77,7 @@ class Uploads:
 
     async def run_forever(self) -> None:
         """Uploads and prunes checkpoints as they become due, until cancelled."""
+        self._pruner.stopping.clear()  # A failure of this loop has set it.
         try:
             while True:
                 await asyncio.sleep(min(TICK_S, self._settings.checkpoint_interval_s))

@@ -16,6 +16,7 @@ from typing import Final
 
 from alder.catalog.model import Snapshot
 from alder.runtime.signal import Signal
+from alder.runtime.supervisor import Supervisor
 from leaf.following import wire
 from leaf.following.chosen_replicas import chosen
 from leaf.following.updates import SnapshotVersion, UpdateRequest, update_for
@@ -38,19 +39,21 @@ class Publisher:
     catalog: Callable[[], Snapshot]
     _snapshot: SnapshotVersion = field(default_factory=SnapshotVersion)
     _published: Signal = field(default_factory=Signal)
+    _loops: Supervisor = field(default_factory=Supervisor)
 
     async def start(self) -> None:
         """Listens on the Unix socket, replacing any stale socket file."""
         self.publish()
         self.address.unlink(missing_ok=True)
-        listener = socket.create_server(str(self.address), family=socket.AF_UNIX)
-        listener.setblocking(False)
-        self._serving = asyncio.create_task(self._serve(listener))
+        self._listener = socket.create_server(str(self.address), family=socket.AF_UNIX)
+        self._listener.setblocking(False)
+        self._loops.supervise("update publisher", self._serve)
+        self._loops.supervise("update heartbeat", self._beat)
 
     async def close(self) -> None:
         """Stops listening and closes all connections."""
-        self._serving.cancel()
-        await asyncio.wait([self._serving])
+        await self._loops.close()
+        self._listener.close()
         self._snapshot = SnapshotVersion()
 
     def publish(self) -> int:
@@ -73,17 +76,15 @@ class Publisher:
             self._published.notify()
         return self._snapshot.version
 
-    async def _serve(self, listener: socket.socket) -> None:
-        with listener:
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._beat())
-                while True:
-                    try:
-                        connection, _ = await asyncio.get_running_loop().sock_accept(listener)
-                    except OSError:  # Out of file descriptors, which is temporary.
-                        await asyncio.sleep(HEARTBEAT_S)
-                    else:
-                        tasks.create_task(self._feed(connection))
+    async def _serve(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                try:
+                    connection, _ = await asyncio.get_running_loop().sock_accept(self._listener)
+                except OSError:  # Out of file descriptors, which is temporary.
+                    await asyncio.sleep(HEARTBEAT_S)
+                else:
+                    tasks.create_task(self._feed(connection))
 
     async def _beat(self) -> None:
         while True:

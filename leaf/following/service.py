@@ -16,6 +16,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.lanes import Workers
 from alder.runtime.metrics import Sample
 from alder.runtime.store.options import StoreMemory
+from alder.runtime.supervisor import Supervisor
 from alder.v1 import leaf_pb2
 from leaf.calls.activity import Activity
 from leaf.calls.fragment import FragmentCalls, fragment_tools
@@ -68,17 +69,18 @@ class FollowingLeaves:
 
     async def start(self) -> None:
         """Starts following the writer process, and returns after the first update."""
-        self._following = asyncio.create_task(self.subscriber.run_forever())
-        self._releasing = asyncio.create_task(release_snapshots_forever(self.shards.all))
+        self._loops = Supervisor()
+        self._loops.supervise("update subscriber", self.subscriber.run_forever)
+        self._loops.supervise(
+            "snapshot release", lambda: release_snapshots_forever(self.shards.all)
+        )
         await asyncio.wrap_future(self._workers.threads.submit(warm_up, self._tools))
         await self.subscriber.reach(0)
 
     async def close(self) -> None:
         """Waits for running work to finish, and closes the DuckDB connections."""
         self._readiness.close()
-        self._following.cancel()
-        self._releasing.cancel()
-        await asyncio.wait([self._following, self._releasing])
+        await self._loops.close()
         await self.calls.close()
         await asyncio.to_thread(self._workers.threads.shutdown)
         self._tools.close()

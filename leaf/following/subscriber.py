@@ -66,7 +66,9 @@ class Subscriber:
 
     async def run_forever(self) -> None:
         """Receives and applies updates until cancelled."""
-        await asyncio.gather(self._count_silence(), self._keep_following())
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._count_silence())
+            tasks.create_task(self._keep_following())
 
     async def _count_silence(self) -> None:
         """Measures how long the writer process has sent nothing.
@@ -88,10 +90,9 @@ class Subscriber:
                     logger.warning(
                         "the writer process is down; no new rows are visible until it is back"
                     )
-            except Exception:
-                logger.exception("an update from the writer process failed; reloading all shards")
-            self._connected = False
-            self._updated.notify()
+            finally:
+                self._connected = False
+                self._updated.notify()
             await asyncio.sleep(RECONNECT_S)
 
     async def _follow(self) -> None:

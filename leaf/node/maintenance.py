@@ -18,6 +18,7 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.runtime.latency import LATENCIES, Timed
 from alder.runtime.memory_allocator import give_back_memory
+from alder.runtime.supervisor import report_failure
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.worker_processes import WorkerProcesses
 from leaf.settings import LeafSettings
@@ -245,7 +246,7 @@ class Maintenance:
         self._sealed = True
         self._changed()
         # Pushes may be waiting for space. After a failure, the next round retries.
-        if _result(f"sealing shard {key}", task) and (shard := self._shards.get(key)):
+        if _result("seal", task, of=f"shard {key}") and (shard := self._shards.get(key)):
             self._seal_if_due(key, shard)
 
     def _merge_if_due(self, key: ShardKey, shard: Shard) -> None:
@@ -257,7 +258,7 @@ class Maintenance:
 
     def _merge_ended(self, task: asyncio.Task[None]) -> None:
         self._merge = None
-        _result("merging segments", task)
+        _result("segment merge", task)
         self._changed()
 
     async def _merge_segments(self, key: ShardKey) -> None:
@@ -300,6 +301,8 @@ class Maintenance:
             logger.error("shard %s can't be synced: %s", key, error)
             if error.reason is Reason.CORRUPT:
                 self._suspect(key)
+        except Exception as error:  # noqa: BLE001 - the other shards must still be synced
+            report_failure("leaf maintenance", error, of=f"shard {key}")
         finally:
             await asyncio.wait({tending})
 
@@ -346,11 +349,11 @@ class Maintenance:
         return False
 
 
-def _result(what: str, task: asyncio.Task[T]) -> T | None:
-    """The result of a finished task; None if it was cancelled or failed, which is logged."""
+def _result(what: str, task: asyncio.Task[T], of: str = "") -> T | None:
+    """The result of a finished task; None if it was cancelled or failed, which is reported."""
     if task.cancelled():
         return None
     if (error := task.exception()) is not None:
-        logger.error("%s failed", what, exc_info=error)
+        report_failure(what, error, of)
         return None
     return task.result()

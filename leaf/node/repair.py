@@ -20,6 +20,8 @@ from alder.cluster.source_history import History
 from alder.common_errors import corrupt
 from alder.contract.health import State, problem_of
 from alder.errors import AlderError, Reason
+from alder.runtime.logs.lines import is_defect
+from alder.runtime.supervisor import report_failure
 from alder.v1 import common_pb2
 from leaf.node.copying.copier import Copier
 from leaf.node.open_shards import ShardKey, Shards
@@ -114,7 +116,10 @@ class Repair:
         del self._tasks[key]
         self._again_from_s[key] = self.clock() + self.retry_s
         if not task.cancelled() and (error := task.exception()) is not None:
-            logger.error("shard %s could not be repaired: %s", key, error)
+            if is_defect(error):
+                report_failure("repair", error, of=f"shard {key}")
+            else:
+                logger.error("shard %s could not be repaired: %s", key, error)
             # The check was inconclusive, so let a query that hits the damage restart it soon.
             self._again_from_s[key] = self.clock() + min(self.retry_s, FAILED_RETRY_S)
         self.changed()

@@ -33,6 +33,7 @@ from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
 from tailer.rows.row_builder import Builder
 from tailer.settings import RANGES_MAX, TailerSettings
+from tailer.sources.driver import CRASH_MESSAGE
 from tailer.sources.model import PartitionSource, Range
 
 _EXPENSIVE_RETRY_S: Final = 300.0
@@ -153,12 +154,9 @@ class Lane:
         """The error that blocks reading or pushing; empty if there is none."""
         return self.state.error or self._reader.error
 
-    def note_crash(self, defect: str) -> None:
-        """Sets the error that this reader reports until its next successful read.
-
-        ``defect`` is the error message. It says that the previous task for this partition crashed.
-        """
-        self._reader.error = defect
+    def note_crash(self) -> None:
+        """Reports an unexpected failure of the partition until the next successful read."""
+        self._reader.error = CRASH_MESSAGE
 
     def unanswered_s(self, now_s: float) -> dict[str, float]:
         """Returns how many seconds this reader has waited for each leaf that has a pending call.

@@ -36,12 +36,11 @@ class PartitionLanes:
         self.fence = feed.fence
         self._feed = feed
         self._map = grouping.map_of(collection)
-        self._lanes: list[Lane] = []
         self._applied_us = 0
         self._lanes_changed = asyncio.Event()
         self._is_regrouping = False
-        self._add(self._map.replicas - self._map.joining)
-        self._add_apart(self._map.joining)
+        self._has_failed = False
+        self._lanes = self._new_lanes()
 
     @property
     def name(self) -> str:
@@ -58,12 +57,26 @@ class PartitionLanes:
         """True if every replica has applied all known records."""
         return all(lane.state.idle for lane in self._lanes)
 
-    def note_crash(self, defect: str) -> None:
-        """Reports the crash of the previous task as the partition's error."""
-        self._lanes[0].note_crash(defect)
-
     async def run(self) -> None:
-        """Feeds the replicas until cancelled. An exception from this method means a bug."""
+        """Feeds the replicas until cancelled.
+
+        An exception means a bug. The next call then starts again from the replicas' positions.
+        """
+        if self._has_failed:
+            self._lanes = self._new_lanes()
+            self._lanes[0].note_crash()
+        try:
+            await self._run_lanes()
+        finally:
+            self._has_failed = True
+            self._lanes[0].note_crash()
+
+    def _new_lanes(self) -> list[Lane]:
+        joining = self._map.joining
+        groups = self._map.replicas - joining, *grouping.apart(joining, joining)
+        return [Lane(self._feed, self, replace(self._map, replicas=one), None) for one in groups]
+
+    async def _run_lanes(self) -> None:
         running: dict[Lane, list[asyncio.Task[None]]] = {}
         async with asyncio.TaskGroup() as tasks:
             while True:

@@ -35,11 +35,7 @@ class CatalogChanges:
         self._repeated: set[int] = set()
 
     def repeat(self, collection_id: int) -> None:
-        """Marks a collection as changed, so that its tasks are restarted.
-
-        The next call of :meth:`take` returns the collection. This is needed when one of the
-        collection's tasks has ended or failed to start.
-        """
+        """Makes the next :meth:`take` return a collection, whose tasks failed to start or stop."""
         self._repeated.add(collection_id)
 
     def take(self, snapshot: Snapshot) -> dict[int, Collection | None]:
@@ -55,7 +51,7 @@ class CatalogChanges:
         reassigned = _assignment(before) != _assignment(snapshot)
         return {
             number: new.get(number)
-            for number in old | new
+            for number in old | new | dict.fromkeys(repeated)
             if reassigned or number in repeated or old.get(number) is not new.get(number)
         }
 

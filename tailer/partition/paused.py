@@ -43,6 +43,7 @@ class PausedPartition:
 
     async def run(self) -> None:
         """Lets lagging replicas catch up, with one reader for each. Runs until cancelled."""
+        self._lanes.clear()  # A failure of this loop has ended their tasks.
         async with asyncio.TaskGroup() as tasks:
             while True:
                 await self._observed.wait()

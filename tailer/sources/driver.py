@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from importlib import import_module
-from typing import Protocol
+from typing import Final, Protocol
 
 from alder.catalog.model import Collection
 from alder.catalog.sources import Source, SourcePartition
@@ -20,6 +20,8 @@ from tailer.settings import TailerSettings
 from tailer.sources.connector import Connector
 from tailer.sources.model import PartitionSource, ReadLimits
 from tailer.sources.skipped import WithoutSkipped
+
+CRASH_MESSAGE: Final = "unexpected failure, retrying; see the tailer's log for the cause"
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 from alder.errors import AlderError, Reason
+from alder.runtime.supervisor import keep_running
 from alder_server.gateways.backend import common_name
 from alder_server.gateways.held_bodies import HeldBodies
 from alder_server.gateways.http.errors import raw_response
@@ -74,7 +75,9 @@ class Connections:
         self._streams: set[asyncio.Task[None]] = set()
         self.bodies = HeldBodies()
         listener.setblocking(False)
-        self._accepting = asyncio.create_task(self._accept(listener), name="http-accept")
+        self._accepting = asyncio.create_task(
+            keep_running("HTTP port", lambda: self._accept(listener))
+        )
 
     async def close(self) -> None:
         """Waits briefly for running requests to finish, then closes all connections."""

@@ -20,6 +20,7 @@ from alder.common_errors import unavailable
 from alder.contract.physical_plan import FragmentMode
 from alder.errors import AlderError
 from alder.runtime.logs.repeats import ALWAYS
+from alder.runtime.supervisor import Backoff, report_failure
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.copying.build import Build, BuildTools
@@ -122,15 +123,17 @@ class Copier:
         del self._tasks[key]
         self.progress.pop(key, None)
         if not task.cancelled() and (error := task.exception()) is not None:
-            trace = None if isinstance(error, Impossible | AlderError) else error
-            logger.error("shard %s can't be built: %s", key, error, exc_info=trace)
+            if isinstance(error, Impossible | AlderError):
+                logger.error("shard %s can't be built: %s", key, error)
+            else:
+                report_failure("replica build", error, of=f"shard {key}")
             if self._shards.is_unbuilt(key):
                 self.failures[key] = str(error) or repr(error)
         self._on_end()
 
     async def _join(self, key: ShardKey) -> bool:
         settings, tell = self._tools.settings, partial(self.progress.__setitem__, key)
-        delay_s, patient_until_s = FIRST_RETRY_S, math.inf
+        backoff, patient_until_s = Backoff(FIRST_RETRY_S, settings.retry_s), math.inf
         damaged: set[tuple[str, int]] = set()
         while self._shards.is_unbuilt(key):
             try:
@@ -144,8 +147,7 @@ class Copier:
             except AlderError as error:
                 tell(f"waits for a source ({error.message})")
                 patient_until_s = min(patient_until_s, time.monotonic() + settings.copy_timeout_s)
-                await asyncio.sleep(delay_s)
-                delay_s = min(1.5 * delay_s, settings.retry_s)
+                await backoff.wait()
         return True
 
     async def _joining(self, build: Build, patient: bool) -> Path | None:

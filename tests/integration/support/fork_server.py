@@ -9,6 +9,7 @@ import ctypes
 import fcntl
 import gc
 import json
+import mmap
 import os
 import runpy
 import select
@@ -177,6 +178,8 @@ def _unshare_metrics() -> None:
     for metric in metrics.DECLARED:
         if isinstance(metric, metrics.Shared):
             metric._cells = latency.shared_cells(len(metric._cells))
+    supervisor = import_module("alder.runtime.supervisor")
+    supervisor._FAILURES = mmap.mmap(-1, len(supervisor._FAILURES))
 
 
 def _run(arguments: list[str], server: str) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.store.rocksdb import Batch, Store
 from alder.v1 import log_pb2
 from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
+from alder_log.group import Group
 from alder_log.place import PlacedBlock
 from alder_log.storage import LogDirectory, LogStorage
 
@@ -237,6 +239,25 @@ def test_a_defect_in_a_write_is_an_error_not_a_hang(tmp_path: Path) -> None:
         assert caught.value.reason is Reason.UNAVAILABLE
 
     use(tmp_path, scenario)
+
+
+def test_a_defect_after_a_write_fails_the_append_and_reuses_no_offset(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(log: EmbeddedLog, storage: GatedStorage) -> None:
+        async def appended() -> bool:
+            with suppress(AlderError):
+                return bool(await log.append(stream("b")))
+            return False
+
+        monkeypatch.setattr(Group, "publish", lambda _: {}["a defect"])
+        with pytest.raises(AlderError, match="KeyError"):
+            await asyncio.wait_for(log.append(stream("a")), WAIT_S_MAX)
+        monkeypatch.undo()
+        await until(appended)
+        assert await values(log) == ["a", "b"]
+
+    use(tmp_path, scenario, retry_s=0.01)
 
 
 def test_records_written_by_an_aborted_call_stay(tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ from alder.catalog.slots import shard_indexes, slots_of_keys, slots_of_offsets, 
 from alder.catalog.sources import SkippedRange
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, quarantine_pb2, tailer_pb2
+from tailer.connectors import Connectors
 from tailer.partition.reader import PartitionReader
 from tailer.rows.row_builder import RowBuilder, Rows
 from tailer.service import Tailer
@@ -300,6 +301,25 @@ def test_a_bug_stops_only_one_partition_and_is_reported(
             monkeypatch.setattr(RowBuilder, "build", whole)
             await until(lambda: world.reached("log", 0, 1))
             await until(lambda: equals(error(), ""))
+
+    run(main)
+
+
+def test_a_catalog_change_is_applied_again_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    follow, errors = Connectors.follow, [KeyError("a defect")]
+
+    def failing_once(self, snapshot, tailers) -> None:
+        if errors and snapshot.collections:
+            raise errors.pop()
+        follow(self, snapshot, tailers)
+
+    async def main() -> None:
+        world = World()
+        monkeypatch.setattr(Connectors, "follow", failing_once)
+        async with world.running():
+            world.log.add(*documents(0, 10))
+            await until(lambda: world.reached("log", 0, 10))
+        assert not errors
 
     run(main)
 
