@@ -7,6 +7,7 @@ from alder.catalog.paths import RECORD_FIELDS
 from alder.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
 from tailer.rows.erased_records import WithoutErased, erased_records
+from tailer.rows.failing_records import QuarantiningBuilder
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
 from tailer.rows.row_deletions import DeletingBuilder
 from tailer.rows.rules import rules_of
@@ -42,29 +43,32 @@ def builder_of(
         any(one.name == source and one.is_sole(partition) for one in collection.sources),
         collection.name,
     )
-    known = sorted(set(paths).difference(RECORD_FIELDS))
     rules = rules_of(collection.rules)
-    decoder = JsonDecoder(settings.decode, known, distinct_paths=rules.distinct_paths)
-    rows = RowBuilder(spec, settings, decoder)
-    if not kept.transform_sql:
-        return _of_source(collection, source, partition, rows)
-    transformation = Transformation(
-        kept.transform_sql,
-        kept.ordinal_bits,
-        verdicts,
-        settings.worker_threads,
-        settings.transform_replay_factor,
-    )
-    numbered = kept.ordinal_bits > 0
-    checker = JsonDecoder(settings.decode, distinct_paths=rules.distinct_paths)
-    return _of_source(
-        collection,
-        source,
-        partition,
-        TransformingBuilder(
+    transformation = None
+    if kept.transform_sql:
+        transformation = Transformation(
+            kept.transform_sql,
+            kept.ordinal_bits,
+            verdicts,
+            settings.worker_threads,
+            settings.transform_replay_factor,
+        )
+
+    def make_builder(known_paths: Iterable[str]) -> Builder:
+        known = sorted(set(known_paths).difference(RECORD_FIELDS))
+        decoder = JsonDecoder(settings.decode, known, distinct_paths=rules.distinct_paths)
+        rows = RowBuilder(spec, settings, decoder)
+        if transformation is None:
+            return rows
+        numbered = kept.ordinal_bits > 0
+        checker = JsonDecoder(settings.decode, distinct_paths=rules.distinct_paths)
+        return TransformingBuilder(
             source, partition, transformation, settings, checker, rows, numbered, rules.repairs_json
-        ),
-    )
+        )
+
+    name = f"{collection.name}/{source}/{partition}"
+    builder = QuarantiningBuilder(make_builder, paths, name, settings)
+    return _of_source(collection, source, partition, builder)
 
 
 def _of_source(collection: Collection, source: str, partition: int, builder: Builder) -> Builder:

@@ -6,6 +6,7 @@ it had been sent whole. During a shard split, the leaf also uses that class to c
 value of each row.
 """
 
+import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
@@ -19,10 +20,13 @@ from alder.catalog.paths import RECORD_FIELDS
 from alder.contract import patch_modes
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
+from tailer.decode.failures import is_temporary
 from tailer.decode.json.sent_types import with_sent_types
 from tailer.rows.event_time import event_times
 from tailer.rows.path_values import json_texts, key_texts
 from tailer.rows.rules import rules_of
+
+logger = logging.getLogger(__name__)
 
 
 class MergedDocuments:
@@ -53,10 +57,31 @@ class MergedDocuments:
     ) -> tuple[pa.Table, bool]:
         """Decodes documents into a table with ``_time`` and the field columns.
 
-        The table has one row per document. A document that the decoder rejects is null in all field
-        columns. Also returns a flag, which is true if a document was rejected or if the limit on
-        fields left a value without a column.
+        The table has one row per document. A document that the decoder rejects, or fails on, is
+        null in all field columns. Also returns a flag, which is true if there was such a document
+        or if the limit on fields left a value without a column.
         """
+        try:
+            return self._columns(documents, log_times_us, types)
+        except Exception as error:
+            if is_temporary(error) or not len(documents):
+                raise
+            self._engine.reset()
+            if len(documents) == 1:
+                # Its patches are applied already, so it can't go to quarantine.
+                logger.exception("a patched document can't be decoded, and gets no columns")
+                return self._columns(pa.array(["{}"]), log_times_us, None)[0], True
+        middle = len(documents) // 2
+        (first, lacks), (second, lacks_too) = (
+            self.columns(documents[at], log_times_us[at], None if types is None else types[at])
+            for at in (slice(middle), slice(middle, None))
+        )
+        table = pa.concat_tables([first, second], promote_options="default").combine_chunks()
+        return table.select(["_time", *sorted(table.column_names[1:])]), lacks or lacks_too
+
+    def _columns(
+        self, documents: pa.Array, log_times_us: NDArray[np.int64], types: pa.Array | None
+    ) -> tuple[pa.Table, bool]:
         decoded = self._decoder.decode(documents)
         if types is not None:
             kept = documents.take(pa.array(decoded.kept))

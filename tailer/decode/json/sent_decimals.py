@@ -115,5 +115,6 @@ def _fitting(numbers: pa.Array, kind: pa.Decimal128Type) -> pa.Array:
     """Casts numbers to a decimal type. A number that would overflow or lose digits becomes null."""
     cut = numbers.cast(pa.decimal256(_WIDE.precision, kind.scale), safe=False)
     limit = pa.scalar(Decimal(10) ** (kind.precision - kind.scale), cut.type)
-    fits = pc.and_(pc.equal(cut.cast(_WIDE), numbers), pc.less(pc.abs(cut), limit))
+    # Arrow parses integers of more digits than the wide type allows, and a safe cast rejects them.
+    fits = pc.and_(pc.equal(cut.cast(_WIDE, safe=False), numbers), pc.less(pc.abs(cut), limit))
     return pc.if_else(fits, cut, pa.scalar(None, cut.type)).cast(kind)

@@ -55,6 +55,9 @@ def with_sent_types(
     :mod:`alder.contract.sent_types`. ``documents`` has the texts of the records that were decoded.
     """
     columns = _typed_columns(decoded.batch, documents, types.take(pa.array(decoded.kept)), engine)
+    for column in columns.columns:
+        if pa.types.is_temporal(column.type) or pa.types.is_decimal(column.type):
+            column.validate(full=True)  # A leaf would refuse the whole batch for one invalid value.
     first_seen = tuple(_whole_paths(decoded.first_seen, types))
     return replace(decoded, batch=columns, first_seen=first_seen)
 

@@ -38,7 +38,7 @@ from tailer.sources.kafka.records import (
     times_of,
     values_of,
 )
-from tailer.sources.kafka.values import JsonValues
+from tailer.sources.kafka.values import JsonValues, decode_values
 from tailer.sources.model import (
     PartitionSource,
     Quarantined,
@@ -187,7 +187,7 @@ class KafkaSource(PartitionSource):
         if not records:
             return batch
         values, keys = values_of(records), keys_of(records)
-        texts = self._format.texts(values)
+        texts = decode_values(self._format, values)
         reasons = texts.reasons
         if keys is not None and self._key_format is not None:
             keys, of_keys = self._key_format.texts(keys)

@@ -5,6 +5,7 @@ record that can't be decoded is quarantined with the reason. The whole partition
 registry does not respond.
 """
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -13,6 +14,7 @@ import orjson
 import pyarrow as pa
 
 from alder.catalog.kafka_url import TopicUrl
+from tailer.decode.failures import UNDECODABLE, is_temporary
 from tailer.sources.kafka.avro import avro_connect_schema, avro_decoder
 from tailer.sources.kafka.protobuf import protobuf_decoder
 from tailer.sources.kafka.registry import (
@@ -22,6 +24,7 @@ from tailer.sources.kafka.registry import (
     SchemaUnknown,
 )
 
+logger = logging.getLogger(__name__)
 _MAGIC: Final = 0
 NO_SCHEMA_NUMBER: Final = "the record does not begin with the number of a schema"
 
@@ -50,6 +53,36 @@ class ValueFormat(Protocol):
         Raises AlderError(UNAVAILABLE) if a schema registry does not respond.
         """
         ...
+
+
+def decode_values(value_format: ValueFormat, values: Sequence[bytes]) -> Texts:
+    """Converts values to JSON texts. A value on which the format fails by itself is rejected."""
+    try:
+        return value_format.texts(values)
+    except Exception as error:
+        if is_temporary(error) or not any(values):
+            raise
+        if len(values) == 1:
+            value_format.texts([b""])  # If this fails too, the value is not the cause.
+            logger.exception("a Kafka record can't be decoded, and goes to quarantine")
+            return Texts([b""], {0: UNDECODABLE})
+    middle = len(values) // 2
+    first, second = (decode_values(value_format, one) for one in (values[:middle], values[middle:]))
+
+    def join_strings(one: pa.Array | None, other: pa.Array | None) -> pa.Array | None:
+        if one is None and other is None:
+            return None
+        parts = (one, middle), (other, len(values) - middle)
+        return pa.concat_arrays(
+            [pa.nulls(count, pa.string()) if part is None else part for part, count in parts]
+        )
+
+    return Texts(
+        [*first.texts, *second.texts],
+        first.reasons | {middle + index: reason for index, reason in second.reasons.items()},
+        join_strings(first.schemas, second.schemas),
+        join_strings(first.types, second.types),
+    )
 
 
 class JsonValues:
@@ -114,7 +147,7 @@ class SchemaKeys:
         The keys are binary, and null for a record without a key. Raises AlderError(UNAVAILABLE) if
         the registry does not respond.
         """
-        found = self._values.texts([key or b"" for key in keys.to_pylist()])
+        found = decode_values(self._values, [key or b"" for key in keys.to_pylist()])
         reasons = {place: f"the record's key: {why}" for place, why in found.reasons.items()}
         return pa.array([_bare(text) or None for text in found.texts], pa.binary()), reasons
 

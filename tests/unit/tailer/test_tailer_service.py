@@ -275,14 +275,14 @@ def test_expired_offsets_are_quarantined_if_the_setting_allows_it() -> None:
     run(main)
 
 
-def test_a_bug_stops_only_one_partition_and_is_reported(
+def test_a_lack_of_memory_stops_only_one_partition_and_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     whole = RowBuilder.build
 
     def broken(self: RowBuilder, raw: RawBatch) -> list[Rows]:
         if b"poison" in raw.records.to_pylist():
-            raise ZeroDivisionError
+            raise MemoryError
         return whole(self, raw)
 
     async def main() -> None:
