@@ -1,21 +1,19 @@
 """Runs SQL in an embedded DuckDB that has no access to files, settings or the network.
 
-Each running query has its own database, because DuckDB limits memory and disk per database. So no
-query can use up the memory of another query or see that query's tables. Cached copies of rows stay
-in a database from one query to the next, but a user's statement can't refer to them. Data that does
-not fit into memory spills to the node's directory, up to a limit. DuckDB's errors are shortened to
-one sentence that uses the user's column names.
+Each running query has its own database (:mod:`alder.runtime.duckdb_pool`). Cached copies of rows
+stay in a database from one query to the next, but a user's statement can't refer to them. DuckDB's
+errors are shortened to one sentence that uses the user's column names.
 """
 
-import itertools
 import re
 import shutil
-import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from copy import copy
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
+from weakref import WeakKeyDictionary
 
 import duckdb
 import pyarrow as pa
@@ -25,16 +23,15 @@ from aggregator.engine.copies import Copies
 from aggregator.engine.results import collected
 from aggregator.engine.tables import with_tables
 from alder.catalog.field_types import quote
-from alder.common_errors import over_limit, over_memory, unsupported
+from alder.common_errors import unsupported
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.contract.fragment_answer import FixedRows
 from alder.errors import AlderError, Reason
-from alder.runtime import duckdb_engine
+from alder.runtime.duckdb_pool import Database, Pool
 from alder.runtime.prepared_connection import PreparedConnection
-from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, engine_error
 from alder.sql import integer_ranges
-from alder.sql.size_bounds import TOO_LARGE, TOO_MANY_BUCKETS
+from alder.sql.engine_errors import plain_sentence, query_error
 
 BATCH_ROWS: Final = 1 << 16
 """The number of rows that are fetched from DuckDB at once."""
@@ -45,6 +42,7 @@ The copies are dropped if the query needs that memory.
 """
 _ROWS: Final = "rows"
 """The name of the table that fragments read."""
+_OURS: Final = re.compile(r'"?__t_*\d+"?\.')
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,13 +138,6 @@ class Session:
             raise StreamError(error.reason, error.message) from error
 
 
-@dataclass(slots=True)
-class _Database:
-    connection: duckdb.DuckDBPyConnection
-    copies: Copies
-    prepared: PreparedConnection | None = None
-
-
 class Engine:
     """A pool of in-memory databases. Thread-safe. Its methods block, so call them in a thread."""
 
@@ -154,33 +145,27 @@ class Engine:
         """``directory`` holds spilled data. If it is None, queries that need to spill fail."""
         self.settings = settings
         self.directory = directory
-        self._lock = threading.Lock()
-        self._idle: list[_Database] = []
-        self._numbers = itertools.count()
+        self._pool = Pool(
+            settings.memory_bytes_max, settings.threads, directory, settings.spill_bytes_max
+        )
         self._copies_bytes = settings.memory_bytes_max // _COPIES_SHARE
-        self._limited: dict[int, Engine] = {}
+        self._copies: WeakKeyDictionary[Database, Copies] = WeakKeyDictionary()
 
     def limited_to(self, memory_bytes: int) -> "Engine":
-        """The pool for queries under a memory quota; 0 is no quota. Does not block.
+        """The engine for queries under a memory quota; 0 is no quota. Does not block.
 
-        Each quota needs its own databases, because their settings are locked. They cache no rows,
-        so that idle ones take little memory.
+        Its databases cache no rows, so that idle ones take little memory.
         """
-        own = self.settings
-        if not 0 < memory_bytes < own.memory_bytes_max:
+        if (pool := self._pool.limited_to(memory_bytes)) is self._pool:
             return self
-        if memory_bytes not in self._limited:
-            settings = replace(
-                own,
-                memory_bytes_max=memory_bytes,
-                result_memory_bytes_max=min(own.result_memory_bytes_max, memory_bytes),
-                threads=engine_threads(own.threads, memory_bytes),
-            )
-            engine = Engine(settings, self.directory)
-            # The numbers name spill directories, so they must be unique among all pools.
-            engine._numbers, engine._copies_bytes = self._numbers, 0
-            self._limited.setdefault(memory_bytes, engine)
-        return self._limited[memory_bytes]
+        engine, own = copy(self), self.settings
+        engine._pool, engine._copies_bytes = pool, 0
+        engine.settings = replace(
+            own,
+            memory_bytes_max=memory_bytes,
+            result_memory_bytes_max=min(own.result_memory_bytes_max, memory_bytes),
+        )
+        return engine
 
     def start(self) -> None:
         """Empties the spill directory, where a killed process may have left files."""
@@ -194,47 +179,15 @@ class Engine:
 
         Another thread may interrupt the session.
         """
-        with self._lock:
-            database = self._idle.pop() if self._idle else self._connect()
-        prepared = database.prepared or PreparedConnection(database.connection.cursor())
-        database.prepared, healthy = None, False
-        try:
-            prepared.set_zone(zone)
-            yield Session(prepared, database.copies)
-            database.prepared, healthy = prepared, True
-        except AlderError as error:
-            # An internal error of DuckDB may have invalidated the database.
-            healthy = error.reason is not Reason.INTERNAL
-            raise
-        finally:
-            prepared.detach_all()
-            if database.prepared is None:
-                prepared.duckdb.close()  # A failed query may have left its result open.
-            if healthy:
-                with self._lock:
-                    self._idle.append(database)
-            else:
-                database.connection.close()
+        with self._pool.borrow() as database:
+            if database not in self._copies:
+                self._copies[database] = Copies(self._copies_bytes)
+            database.prepared.set_zone(zone)
+            yield Session(database.prepared, self._copies[database])
 
     def close(self) -> None:
         """Closes the databases that are not in use."""
-        for engine in list(self._limited.values()):
-            engine.close()
-        with self._lock:
-            for database in self._idle:
-                database.connection.close()
-            self._idle.clear()
-
-    def _connect(self) -> _Database:
-        settings = self.settings
-        spill = self.directory and self.directory / str(next(self._numbers))
-        connection = duckdb_engine.connect(
-            settings.threads,
-            settings.memory_bytes_max,
-            duckdb_engine.spilling(spill, settings.spill_bytes_max),
-            zones=True,
-        )
-        return _Database(connection, Copies(self._copies_bytes))
+        self._pool.close()
 
 
 def run(
@@ -253,11 +206,10 @@ def run(
     while True:
         try:
             return _result(engine, session, sql, inputs, only_columns)
-        except duckdb.OutOfMemoryException as error:
-            if not session.copies.clear(session.cursor):
-                raise _exhausted(error, engine.settings) from error
         except duckdb.Error as error:
-            raise translated(error, user_names) from error
+            lacks_memory = isinstance(error, duckdb.OutOfMemoryException)
+            if not (lacks_memory and session.copies.clear(session.cursor)):
+                raise translated(error, user_names, engine.settings) from error
         finally:
             session.close_sources()
 
@@ -335,11 +287,11 @@ def _source(session: Session, pending: Pending, name: str, ranges: bool) -> str:
     rows, copied = pending.rows, list[str]()
     rest = [rows.slice(sum(fixed.rows for fixed in pending.fixed))]
     for fixed in pending.fixed:
-        copy = session.copies.source(fixed, rows.column_names)
-        if copy is None:
+        cached = session.copies.source(fixed, rows.column_names)
+        if cached is None:
             rest.append(rows.slice(fixed.begin, fixed.rows))
         else:
-            copied.append(copy)
+            copied.append(cached)
     others = pa.concat_tables(rest) if copied else rows
     if not copied or others.num_rows:
         copied.append(session.attach(name, others, ranges))
@@ -349,60 +301,18 @@ def _source(session: Session, pending: Pending, name: str, ranges: bool) -> str:
     return f"({' UNION ALL '.join(f'SELECT {columns} FROM {one}' for one in copied)})"
 
 
-_REASONS: Final[Sequence[tuple[type[duckdb.Error], Reason]]] = (
-    (duckdb.InterruptException, Reason.DEADLINE),
-    (duckdb.ConversionException, Reason.WRONG_TYPE),
-    (duckdb.OutOfRangeException, Reason.OUT_OF_RANGE),
-    (duckdb.BinderException, Reason.WRONG_TYPE),
-    (duckdb.CatalogException, Reason.UNSUPPORTED),
-    (duckdb.NotImplementedException, Reason.UNSUPPORTED),
-    (duckdb.ParserException, Reason.SYNTAX),
-    (duckdb.InvalidInputException, Reason.INVALID_ARGUMENT),
-    (duckdb.PermissionException, Reason.FORBIDDEN),
-    (duckdb.InternalException, Reason.INTERNAL),
-)
-_KIND = re.compile(r"^[A-Z][A-Za-z ]* Error: ")
-_NO_COLUMN = re.compile(r"Referenced (column|table) |does not have a column named")
-_SETTING = re.compile(r",? or SET [^.]*\.| ?Use \"SET [^\"]*\"[^.]*\.?")
-_RAISED = re.compile(r"Could not convert string 'Alder: (.*)' to BOOL.*")
-"""Finds a message that a plan raises through a cast (:mod:`aggregator.values.calls`)."""
-_OURS = re.compile(r'"?__t_*\d+"?\.')
-
-
-def _exhausted(error: duckdb.OutOfMemoryException, settings: EngineSettings) -> AlderError:
-    rest = "than the server allows; filter more, group by fewer values or read fewer columns"
-    if "max_temp_directory_size" in str(error):
-        return over_limit(f"the query needs more disk space {rest}")
-    return over_memory(f"the query needs more memory {rest}", settings.memory_bytes_max)
-
-
-def translated(error: duckdb.Error, user_names: Mapping[str, str]) -> AlderError:
+def translated(
+    error: duckdb.Error, user_names: Mapping[str, str], settings: EngineSettings
+) -> AlderError:
     """Converts a DuckDB error to an AlderError of one sentence, with the user's column names."""
-    reason = next(
-        (why for kind, why in _REASONS if isinstance(error, kind)), Reason.INVALID_ARGUMENT
-    )
-    for limit in (TOO_LARGE, TOO_MANY_BUCKETS):
-        if limit in str(error):
-            return over_limit(limit)
-    if reason is Reason.DEADLINE:
-        return AlderError(reason, "the query was stopped at its deadline; use a longer timeout")
-    if reason is Reason.INTERNAL:
-        return AlderError(
-            reason, "the query hit an internal error in DuckDB; try to write it differently"
-        )
-    lines = str(error).splitlines() or ["the query failed"]
-    sentence = lines[0]
-    if "destination type INT128" in sentence and "Type UINT128" in sentence:
-        sentence += "; to return a UHUGEINT this large, cast it to VARCHAR"
-    if reason is Reason.WRONG_TYPE and _NO_COLUMN.search(sentence):
-        reason = Reason.UNKNOWN_COLUMN
-    return AlderError(reason, in_user_names(sentence, user_names))
+    general = query_error(error, settings.memory_bytes_max, "the server")
+    message = in_user_names(general.message, user_names)
+    return AlderError(general.reason, message, None, **general.metadata)
 
 
 def in_user_names(sentence: str, user_names: Mapping[str, str]) -> str:
     """Replaces the plan's internal column names in a DuckDB message by the user's field paths."""
-    sentence = _RAISED.sub(r"\1", sentence)
-    text = _OURS.sub("", _SETTING.sub("", _KIND.sub("", sentence)).strip())
+    text = _OURS.sub("", plain_sentence(sentence))
     for name in sorted(user_names, key=len, reverse=True):
         text = re.sub(rf'"?{re.escape(name)}\b"?', user_names[name].replace("\\", "\\\\"), text)
     return text

@@ -1,1 +1,1 @@
-"""The leaf's use of DuckDB: a connection pool, and the tables that a fragment reads."""
+"""The leaf's use of DuckDB: running a fragment, and the tables that it reads."""

@@ -1,16 +1,12 @@
-"""A pool of DuckDB connections, which run fragments over Arrow tables.
+"""Runs fragments over Arrow tables in DuckDB, on databases from :mod:`alder.runtime.duckdb_pool`.
 
-Each connection has its own in-memory database and runs one query at a time, so concurrent queries
-never see each other's input table, which is named ``rows``. A connection has no access to files,
-extensions or settings. Opening a connection costs more than a small query, so connections are
-reused. A connection is closed after an error that may have broken it.
+A fragment's input table is named ``rows``. It has no access to files, extensions or settings.
 """
 
-import shutil
 import threading
-import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from copy import copy
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -19,19 +15,18 @@ import duckdb
 import pyarrow as pa
 
 from alder.catalog.field_types import quote
-from alder.common_errors import forbidden, invalid, over_limit, over_memory
+from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
-from alder.runtime import duckdb_engine
+from alder.runtime.duckdb_pool import Pool
 from alder.runtime.prepared_connection import PreparedConnection
 from alder.runtime.resources import engine_threads
 from alder.runtime.row_streams import RowStream, StreamSource, bounded_table, engine_error
+from alder.sql.engine_errors import query_error
 from alder.sql.integer_ranges import with_ranges
-from alder.sql.size_bounds import TOO_LARGE
 from leaf.engine.projection import TABLE
 
 ROWS: Final = "rows"
 """The table that fragments read."""
-_SPILL_PREFIX: Final = "spill-"
 _BATCH_ROWS: Final = 1 << 16
 
 
@@ -101,7 +96,7 @@ class EngineInput:
 
 
 class Engine:
-    """A pool of DuckDB connections. Thread-safe; calls block."""
+    """Runs SQL in pooled DuckDB databases. Thread-safe; calls block."""
 
     def __init__(
         self,
@@ -114,24 +109,16 @@ class Engine:
 
         It uses ``threads`` threads, or fewer if ``memory_bytes`` is too small for them.
         """
-        self._memory_bytes = memory_bytes
-        self._threads = engine_threads(threads, memory_bytes)
-        self._directory = directory
-        self._spill_bytes_max = spill_bytes_max
-        self._lock = threading.Lock()
-        self._idle: dict[bool, list[PreparedConnection]] = {False: [], True: []}
-        """The connections for tables (False) and for streams (True)."""
-        self._limited: dict[int, Engine] = {}
+        threads = engine_threads(threads, memory_bytes)
+        self._for_tables = Pool(memory_bytes)
+        self._for_streams = Pool(memory_bytes, threads, directory, spill_bytes_max)
 
     def limited_to(self, memory_bytes: int) -> "Engine":
-        """The pool for fragments under a memory quota. Does not block.
-
-        Each quota needs its own connections, because their settings are locked.
-        """
-        if memory_bytes >= self._memory_bytes:
-            return self
-        engine = Engine(memory_bytes, self._threads, self._directory, self._spill_bytes_max)
-        return self._limited.setdefault(memory_bytes, engine)
+        """The engine for fragments under a memory quota. Does not block."""
+        engine = copy(self)
+        engine._for_tables = self._for_tables.limited_to(memory_bytes)
+        engine._for_streams = self._for_streams.limited_to(memory_bytes)
+        return engine
 
     def run(
         self,
@@ -149,9 +136,7 @@ class Engine:
         columns to the fragment's main input, the table ``rows``. ``inputs`` are any other tables
         that the fragment reads. ``zone`` is the time zone; "" is UTC.
 
-        Raises AlderError: WRONG_TYPE if a value can't be converted, LIMIT if the query needs too
-        much memory, DEADLINE if it is cancelled, INVALID_ARGUMENT if the statement can't be run,
-        and the errors of streams.
+        Raises the AlderError of :func:`query_error`, and the errors of streams.
         """
         streams = not isinstance(physical, pa.Table)
         tables = {entry.registered_as: entry.physical for entry in inputs} | {TABLE: physical}
@@ -175,53 +160,25 @@ class Engine:
 
     @contextmanager
     def _borrowed(self, streams: bool) -> Iterator[PreparedConnection]:
-        with self._lock:
-            connection = self._idle[streams].pop() if self._idle[streams] else None
-        connection = connection or self._connect(streams)
-        healthy = False
-        try:
-            yield connection
-            healthy = True
-        except duckdb.Error as error:
-            raise query_error(error, self._memory_bytes) from error
-        except pa.ArrowException as error:
-            raise over_limit(
-                f"the query result is too large ({error}); read fewer rows or columns"
-            ) from error
-        finally:
-            connection.detach_all()
-            if healthy:
-                with self._lock:
-                    self._idle[streams].append(connection)
-            else:
-                connection.duckdb.close()
+        pool = self._for_streams if streams else self._for_tables
+        with pool.borrow() as database:
+            try:
+                yield database.prepared
+            except duckdb.Error as error:
+                raise query_error(error, pool.memory_bytes, "a leaf") from error
+            except pa.ArrowException as error:
+                raise over_limit(
+                    f"the query result is too large ({error}); read fewer rows or columns"
+                ) from error
 
     def remove_leftovers(self) -> None:
         """Removes what a killed process has spilled. No query may be running."""
-        for path in self._directory.glob(f"{_SPILL_PREFIX}*") if self._directory else ():
-            shutil.rmtree(path, ignore_errors=True)
+        self._for_streams.remove_leftovers()
 
     def close(self) -> None:
-        """Closes the idle connections."""
-        for engine in list(self._limited.values()):
-            engine.close()
-        with self._lock:
-            for idle in self._idle.values():
-                while idle:
-                    idle.pop().duckdb.close()
-
-    def _connect(self, streams: bool) -> PreparedConnection:
-        if streams:
-            spill = self._directory and self._directory / f"{_SPILL_PREFIX}{uuid.uuid4().hex}"
-            connection = duckdb_engine.connect(
-                threads=self._threads,
-                memory_bytes=self._memory_bytes,
-                settings=duckdb_engine.spilling(spill, self._spill_bytes_max),
-                zones=True,
-            )
-        else:
-            connection = duckdb_engine.connect(memory_bytes=self._memory_bytes, zones=True)
-        return PreparedConnection(connection)
+        """Closes the idle databases."""
+        self._for_tables.close()
+        self._for_streams.close()
 
 
 def _result(
@@ -259,25 +216,3 @@ def _result(
         for name in reversed(tables):
             connection.duckdb.execute(f"DROP VIEW {quote(name)}")
     return result
-
-
-def query_error(error: duckdb.Error, memory_bytes: int) -> AlderError:
-    """Converts a DuckDB error to an AlderError with a matching reason and a one-line message."""
-    kind, separator, rest = str(error).partition(": ")
-    sentence = " ".join((rest if separator else kind).split("\n\nLINE")[0].split())
-    if TOO_LARGE in sentence:
-        return over_limit(TOO_LARGE)
-    if isinstance(error, duckdb.InterruptException):
-        return AlderError(Reason.DEADLINE, "the query was cancelled or its deadline passed")
-    if isinstance(error, duckdb.OutOfMemoryException):
-        advice = f"than a leaf allows; read fewer rows ({sentence})"
-        if "max_temp_directory_size" in str(error):
-            return over_limit(f"the query needs more disk space {advice}")
-        return over_memory(f"the query needs more memory {advice}", memory_bytes)
-    if isinstance(error, duckdb.PermissionException):
-        return forbidden(sentence)
-    if isinstance(error, (duckdb.DataError, duckdb.TypeMismatchException, duckdb.BinderException)):
-        return AlderError(Reason.WRONG_TYPE, sentence)
-    if isinstance(error, (duckdb.InternalException, duckdb.FatalException)):
-        return AlderError(Reason.INTERNAL, f"the query engine failed: {sentence}")
-    return invalid(sentence)

@@ -38,6 +38,7 @@ _TYPES: Final = ("VARCHAR", "INTEGER", "BIGINT")
 _CHOSEN: Final = ("s", "p", "o")
 _NOT_EVALUABLE: Final = frozenset(
     {Reason.SCHEMA_CHANGED, Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT, Reason.LIMIT}
+    | {Reason.OUT_OF_RANGE, Reason.UNSUPPORTED, Reason.UNKNOWN_COLUMN, Reason.SYNTAX}
 )
 """Errors that mean a condition can't be evaluated, e.g. for changed types or too many rows."""
 

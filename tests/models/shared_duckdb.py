@@ -18,7 +18,7 @@ from alder.runtime import duckdb_engine
 _USERS = (
     "aggregator.planning.finishing_sql",
     "aggregator.statement.syntax",
-    "leaf.engine.duckdb_pool",
+    "alder.runtime.duckdb_pool",
     "tailer.decode.engine",
 )
 _DATABASES: dict[str, duckdb.DuckDBPyConnection] = {}
@@ -26,7 +26,7 @@ _LOCK = threading.Lock()
 
 
 def _connect(**options: object) -> duckdb.DuckDBPyConnection:
-    if "settings" in options:  # Each of these has its own directory to spill to.
+    if options.get("settings"):  # Each of these has its own directory to spill to.
         return duckdb_engine.connect(**options)
     key = repr(options)
     with _LOCK:

@@ -151,7 +151,10 @@ def selection(reader: TokenReader, table: str, items: Sequence[str] = ()) -> str
 
 def parse(sql: str, first: Sequence[Token]) -> Delete | None:
     """Parses DELETE; returns None for other statements."""
-    if [token.word for token in first[:1]] != ["DELETE"]:
+    verb = first[0].word if first else ""
+    if verb == "TRUNCATE":
+        raise unsupported("TRUNCATE is not supported; to delete all rows, write DELETE FROM NAME")
+    if verb != "DELETE":
         return None
     reader = reader_after(sql, "DELETE FROM", "DELETE FROM NAME [ALIAS] [WHERE ...]")
     name, table = table_of(reader)

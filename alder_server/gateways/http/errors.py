@@ -16,7 +16,10 @@ OUTCOMES: Final[Mapping[Reason, tuple[int, str]]] = {
     Reason.SYNTAX: (400, "Correct the statement."),
     Reason.UNSUPPORTED: (400, "Write the request in a way that Alder supports."),
     Reason.UNAUTHENTICATED: (401, "Send a valid token in the header Authorization: Bearer TOKEN."),
-    Reason.FORBIDDEN: (403, "Ask the server's administrator for access."),
+    Reason.FORBIDDEN: (
+        403,
+        "Ask for the privilege if the message names one; otherwise change the request.",
+    ),
     Reason.UNKNOWN_COLLECTION: (404, "SHOW TABLES lists the collections."),
     Reason.UNKNOWN_COLUMN: (400, "DESCRIBE NAME lists the columns of a collection."),
     Reason.WRONG_TYPE: (400, "Convert the value with CAST or TRY_CAST."),

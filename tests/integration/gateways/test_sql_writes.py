@@ -203,6 +203,7 @@ def test_a_refused_statement_changes_nothing(ask):
         "INSERT INTO t VALUES (1, 2); SELECT 1": "2 statements",
         "INSERT INTO t FROM read_csv('x')": "not allowed",
         "INSERT INTO v VALUES (1, 2)": "no collection",
+        "TRUNCATE t": "TRUNCATE is not supported; to delete all rows, write DELETE",
         "CREATE TABLE t AS SELECT 1 AS id": "exists",
         "CREATE TABLE u AS SELECT 'inf'::DOUBLE AS f": "infinity",
         "CREATE TABLE u (a int DEFAULT 1)": "DEFAULT",

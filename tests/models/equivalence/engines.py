@@ -149,7 +149,7 @@ class Alder:
             try:
                 inputs = [_gathered(session.cursor, read, store) for read in plan.reads]
             except duckdb.Error as error:
-                raise translated(error, plan.user_names) from error
+                raise translated(error, plan.user_names, self._engine.settings) from error
             return run(self._engine, session, plan.sql, inputs, plan.user_names)
 
 

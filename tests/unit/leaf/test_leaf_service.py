@@ -151,7 +151,7 @@ def test_errors_of_a_query_are_one_sentence(tmp_path: Path) -> None:
             ("SELECT sum(c0) FROM rows", Reason.WRONG_TYPE),
             ("SELECT * FROM read_csv('/etc/passwd')", Reason.FORBIDDEN),
             ("SET threads = 8", Reason.INVALID_ARGUMENT),
-            ("SELEC", Reason.INVALID_ARGUMENT),
+            ("SELEC", Reason.SYNTAX),
         ]:
             with pytest.raises(AlderError) as raised:
                 await ask(leaf, sql, [text])
