@@ -77,7 +77,10 @@ class Connector(ABC):
         """Appends from ``log.state`` on, until cancelled. After an error it is called again."""
 
     async def measure(self) -> None:  # noqa: B027
-        """Updates ``backlog_bytes`` while the connector is paused or failing. Raises AlderError."""
+        """Watches the source while the connector is paused or failing. Raises AlderError.
+
+        It updates ``backlog_bytes``, and removes whatever of Alder's has begun to harm the source.
+        """
 
     async def release(self) -> None:  # noqa: B027
         """Frees what the source holds for this stopped connector. Raises AlderError."""

@@ -11,6 +11,7 @@ from alder.catalog.postgres_url import TableUrl
 from alder.common_errors import unavailable
 
 Connection = psycopg.AsyncConnection[tuple[Any, ...]]
+APPLICATION: Final = "alder"
 _SETTINGS: Final = {
     "DateStyle": "ISO",
     "TimeZone": "UTC",
@@ -23,7 +24,7 @@ _SETTINGS: Final = {
     "row_security": "off",
 }
 _PARAMETERS: Final = {
-    "application_name": "alder",
+    "application_name": APPLICATION,
     "client_encoding": "UTF8",
     "connect_timeout": "10",
     "keepalives_idle": "20",

@@ -4,6 +4,9 @@ The server may discard its log only up to an LSN that is stored in Alder's log. 
 that is ahead of the stored LSN shows that changes are missing, for example after a restore.
 Whenever changes can't continue from the stored state, the connector appends a truncation and a new
 snapshot.
+
+If ``synchronous_standby_names`` matches Alder, confirming changes would make commits wait for Alder
+in place of a real standby. The connector then ends the stream now and then to advance the slot.
 """
 
 import asyncio
@@ -26,7 +29,7 @@ from tailer.sources.connector import BATCH_BYTES, Connector, ConnectorLog
 from tailer.sources.model import ReadLimits
 from tailer.sources.postgres.commits import Commits
 from tailer.sources.postgres.connections import connected
-from tailer.sources.postgres.database import Database, Slot
+from tailer.sources.postgres.database import BlocksWrites, Database, Slot
 from tailer.sources.postgres.pgoutput import ChangeReader, Changes, described_width
 from tailer.sources.postgres.records import added_bytes, columns_of_csv, columns_of_rows, records
 from tailer.sources.postgres.replication import Replication
@@ -35,6 +38,12 @@ from tailer.sources.postgres.state import NeedsSnapshot, State, Table
 logger = logging.getLogger(__name__)
 _CHECK_S: Final = 1.0
 """How often the table's definition and the lag are read, and an idle slot is advanced."""
+_ADVANCE_S: Final = 30.0
+_ADVANCE_FACTOR: Final = 20
+"""A stream that can't advance the slot ends after this time, or this multiple of the last advance.
+
+Both the advance and the next stream decode the retained log again, which can take long.
+"""
 _VISIBLE_S_MAX: Final = 5.0
 """A commit is sent before other sessions see it. A column missing for longer was dropped."""
 _FETCH_BYTES: Final = 4_096
@@ -61,6 +70,7 @@ class TableConnector(Connector):
         self._commits = Commits()
         self._checked_lsn = 0
         """No ALTER TABLE up to this LSN has changed rows without events."""
+        self._may_be_synchronous = False
         self._awaited: list[int] = []
         self._wake = asyncio.Event()
         self._asked = Signal()
@@ -78,7 +88,15 @@ class TableConnector(Connector):
 
     async def measure(self) -> None:
         async with connected(self._url) as connection:
-            await self._read_slot(Database(connection, self._url, self._slot))
+            database = Database(connection, self._url, self._slot)
+            await self._read_slot(database)
+            try:
+                await database.table()
+            except BlocksWrites:
+                # A migration can cause this at any time, also while the source is paused.
+                if not self._url.publication:
+                    await database.drop_publication()
+                    await database.drop_slot()
 
     async def release(self) -> None:
         async with connected(self._url) as connection:
@@ -121,7 +139,11 @@ class TableConnector(Connector):
                 raise NeedsSnapshot("the log lacks changes that the replication slot has passed")
             if not self._state.partial:
                 self._commits.add([(self._state.lsn, end)], self._state.exact_from)
-            await self._follow(database, replication, log, await self._checked(database, table))
+            table, begun_s = await self._checked(database, table), time.monotonic()
+            if slot.may_be_synchronous and slot.confirmed < self._state.lsn:
+                await database.advance_slot(self._state.lsn)
+            stream_s = max(_ADVANCE_S, _ADVANCE_FACTOR * (time.monotonic() - begun_s))
+            await self._follow(database, replication, log, table, time.monotonic() + stream_s)
 
     async def _copy(
         self, database: Database, replication: Replication, log: ConnectorLog, server: str
@@ -150,14 +172,22 @@ class TableConnector(Connector):
             if time.monotonic() >= check_s:
                 check_s = time.monotonic() + _CHECK_S
                 await self._read_slot(database)
+                if await database.is_awaited(table):
+                    raise NeedsSnapshot("the snapshot held up a statement that locks the table")
         await replication.end_snapshot()
         await self._append(log, None, replace(self._state, table=table, server=server, lsn=lsn))
         self.activity = ""
         return table
 
     async def _follow(
-        self, database: Database, replication: Replication, log: ConnectorLog, table: Table
+        self,
+        database: Database,
+        replication: Replication,
+        log: ConnectorLog,
+        table: Table,
+        advance_at_s: float,
     ) -> None:
+        """Appends the changes. Returns only if the slot has to be advanced outside the stream."""
         await replication.stream(self._state.lsn, database.publication)
         reader = ChangeReader(self._state, self._url.only_inserts)
         messages: deque[bytes] = deque()
@@ -171,7 +201,9 @@ class TableConnector(Connector):
                 if width := described_width(messages, table.oid):
                     table = await self._checked(database, table, width)
             begun_s = time.monotonic()
-            changes, exact_from = await self._changes(database, table, reader, messages)
+            changes, exact_from = await self._changes(
+                database, replication, table, reader, messages
+            )
             events = None
             if changes.rows:
                 texts = await asyncio.to_thread(columns_of_rows, changes.rows)
@@ -184,7 +216,7 @@ class TableConnector(Connector):
                 state = replace(self._state, table=table, lsn=reader.lsn, partial=reader.partial)
                 if state != self._state or self._awaited or not end:
                     end = await self._append(log, events, replace(state, exact_from=exact_from))
-                replication.confirm(reader.lsn)
+                replication.confirm(reader.lsn, not self._may_be_synchronous)
             begin = end - len(changes.rows)
             points = [(lsn, begin + count) for lsn, count in changes.commits]
             # Others may append too, so the offset of the newest LSN can grow without a commit.
@@ -192,7 +224,12 @@ class TableConnector(Connector):
             self._progressed.notify()
             if is_due:
                 check_s = begun_s + _CHECK_S
-                await self._read_slot(database)
+                slot = await self._read_slot(database)
+                if slot.may_be_synchronous:
+                    replication.confirm(reader.lsn, advances_slot=False)
+                    is_behind = (slot.confirmed or 0) < reader.lsn and not reader.partial
+                    if is_behind and begun_s >= advance_at_s:
+                        return
             self._note_progress(reader.lsn, has_appended=bool(events))
             if replication.is_drained and not messages:
                 await self._pause(time.monotonic() - begun_s)
@@ -206,13 +243,22 @@ class TableConnector(Connector):
                     await self._asked.wait()
 
     async def _changes(
-        self, database: Database, table: Table, reader: ChangeReader, messages: deque[bytes]
+        self,
+        database: Database,
+        replication: Replication,
+        table: Table,
+        reader: ChangeReader,
+        messages: deque[bytes],
     ) -> tuple[Changes, int]:
         """Takes up to a batch of changes. Also returns the LSN from which all rows are exact."""
         changes, exact_from, fetched_bytes = Changes(), self._state.exact_from, 0
         while messages and fetched_bytes < BATCH_BYTES:
             if xid := await asyncio.to_thread(reader.read, messages, table, changes):
                 row = changes.rows[-1]
+                if not fetched_bytes:
+                    # This waits for the commit, which must not wait for Alder in turn if
+                    # synchronous_standby_names has changed since the last check.
+                    replication.confirm(self._state.lsn, advances_slot=False)
                 exact_from = max(exact_from, await database.fill_in(table, row, xid))
                 fetched_bytes += _FETCH_BYTES + sum(map(len, filter(None, row)))
         return changes, exact_from
@@ -243,7 +289,7 @@ class TableConnector(Connector):
         asked_s = time.monotonic()
         slot = await database.slot()
         self._ends.saw(slot.end, asked_s)
-        self.backlog_bytes = slot.retained_bytes
+        self.backlog_bytes, self._may_be_synchronous = slot.retained_bytes, slot.may_be_synchronous
         return slot
 
     def _note_progress(self, lsn: int, has_appended: bool) -> None:

@@ -1,15 +1,17 @@
 """The ordinary SQL of a connector: the table's definition, its publication and its slot."""
 
 import asyncio
+import re
 from dataclasses import dataclass, replace
 from typing import Final
 
 import psycopg
 from psycopg import sql
 
-from alder.catalog.postgres_url import TableUrl, parse_lsn
+from alder.catalog.postgres_url import TableUrl, lsn_text, parse_lsn
 from alder.common_errors import conflict, invalid, unsupported
-from tailer.sources.postgres.connections import Connection, first_row, identifier
+from alder.errors import AlderError, Reason
+from tailer.sources.postgres.connections import APPLICATION, Connection, first_row, identifier
 from tailer.sources.postgres.pgoutput import UNSENT, Row
 from tailer.sources.postgres.state import Column, Table
 
@@ -46,14 +48,18 @@ SELECT c.relkind, c.oid, quote_ident(n.nspname) || '.' || quote_ident(c.relname)
       FROM inside JOIN pg_type t ON t.oid = id ORDER BY depth DESC LIMIT 1
     ) v
     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
-  ), i.indnkeyatts
+  ), i.indnkeyatts,
+  c.relreplident = 'f' AND current_setting('server_version_num')::int >= 180000 AND EXISTS (
+    SELECT FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped AND attgenerated <> ''
+  )
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indimmediate AND i.indisvalid
   AND CASE c.relreplident WHEN 'i' THEN i.indisreplident WHEN 'n' THEN false ELSE i.indisprimary END
 WHERE c.oid = to_regclass(%s)
 """
 _SLOT: Final = """
-SELECT pg_current_wal_flush_lsn()::text, s.confirmed_flush_lsn::text, s.restart_lsn::text
+SELECT pg_current_wal_flush_lsn()::text, s.confirmed_flush_lsn::text, s.restart_lsn::text,
+  current_setting('synchronous_standby_names')
 FROM (SELECT) one LEFT JOIN pg_replication_slots s ON s.slot_name = %s AND s.wal_status <> 'lost'
 """
 _IS_VISIBLE: Final = """
@@ -61,16 +67,32 @@ SELECT pg_visible_in_snapshot((n + (%s::int8 - n)::bit(32)::int4)::text::xid8, s
 FROM pg_current_snapshot() s, LATERAL (SELECT pg_snapshot_xmax(s)::text::int8 AS n) newest
 """
 """The stream has the lower 32 bits of a transaction id; the rest follows from the newest id."""
+_IS_AWAITED: Final = """
+SELECT true FROM pg_locks JOIN pg_database d ON d.oid = database AND datname = current_database()
+WHERE relation = %s AND mode = 'AccessExclusiveLock' AND NOT granted
+"""
+_MATCHES_ALDER: Final = re.compile(rf'\*|(?<![^\s,("]){APPLICATION}(?![^\s,)"])', re.IGNORECASE)
 _SLOT_ATTEMPTS: Final = 50
+
+
+class BlocksWrites(AlderError):
+    """PostgreSQL may refuse the table's updates and deletions for as long as it is published."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(Reason.INVALID_ARGUMENT, message)
 
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """The end of the write-ahead log, and the slot's position; None if the slot is unusable."""
+    """The end of the write-ahead log, and the slot's position; None if the slot is unusable.
+
+    ``may_be_synchronous`` is true if ``synchronous_standby_names`` matches Alder's connection.
+    """
 
     end: int
     confirmed: int | None
     retained_bytes: int | None
+    may_be_synchronous: bool
 
 
 class Database:
@@ -101,7 +123,7 @@ class Database:
                 f"the database {url.connection['dbname']} has no table {url.table}; write its "
                 "name as in SQL, with its schema"
             )
-        kind, oid, name, file, published, listed, key_width = found
+        kind, oid, name, file, published, listed, key_width, has_generated_identity = found
         if kind != "r" or not listed:
             raise unsupported(
                 f"{name} is not an ordinary table with columns; of a partitioned table, follow "
@@ -111,11 +133,16 @@ class Database:
         if url.only_inserts:
             columns = tuple(replace(one, is_key=False) for one in columns)
         elif sum(one.is_key for one in columns) != key_width:
-            # Publishing such a table would make PostgreSQL refuse its updates and deletions.
-            raise invalid(
+            raise BlocksWrites(
                 f"{name} has no key that replication can use; give it a primary key that is not "
                 "deferrable or generated and the default replica identity, or add "
                 "&changes=inserts to the URL"
+            )
+        elif has_generated_identity:
+            raise BlocksWrites(
+                f"{name} has REPLICA IDENTITY FULL and a generated column, so PostgreSQL would "
+                f"refuse its updates and deletions if it were published; run ALTER TABLE {name} "
+                "REPLICA IDENTITY DEFAULT, which is enough for Alder"
             )
         return Table(oid, name, file, published, columns)
 
@@ -144,20 +171,30 @@ class Database:
 
     async def slot(self) -> Slot:
         """Reads the state of the replication slot."""
-        end, confirmed, restart = await first_row(self._connection, _SLOT, self._slot)
+        end, confirmed, restart, standbys = await first_row(self._connection, _SLOT, self._slot)
+        matches = bool(_MATCHES_ALDER.search(standbys))
         if not (confirmed and restart):
-            return Slot(parse_lsn(end), None, None)
+            return Slot(parse_lsn(end), None, None, matches)
         retained_bytes = max(parse_lsn(end) - parse_lsn(restart), 0)
-        return Slot(parse_lsn(end), parse_lsn(confirmed), retained_bytes)
+        return Slot(parse_lsn(end), parse_lsn(confirmed), retained_bytes, matches)
+
+    async def is_awaited(self, table: Table) -> bool:
+        """True if a session waits to lock the table, and all of its writers therefore wait too."""
+        return bool(await first_row(self._connection, _IS_AWAITED, table.oid))
+
+    async def advance_slot(self, lsn: int) -> None:
+        """Advances the slot while nothing streams from it. Raises AlderError(CONFLICT)."""
+        await self._with_slot(f"pg_replication_slot_advance(slot_name, '{lsn_text(lsn)}')")
 
     async def drop_slot(self) -> None:
         """Drops the slot if it exists. Raises AlderError(CONFLICT) if it stays in use."""
+        await self._with_slot("pg_drop_replication_slot(slot_name)")
+
+    async def _with_slot(self, call: str) -> None:
         for _ in range(_SLOT_ATTEMPTS):
             try:
                 await self._connection.execute(
-                    "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots "
-                    "WHERE slot_name = %s",
-                    [self._slot],
+                    f"SELECT {call} FROM pg_replication_slots WHERE slot_name = %s", [self._slot]
                 )
                 return
             except psycopg.errors.ObjectInUse:

@@ -73,10 +73,15 @@ class Replication:
             pass
         return messages
 
-    def confirm(self, lsn: int) -> None:
-        """Lets the server discard its log up to ``lsn``."""
+    def confirm(self, lsn: int, advances_slot: bool) -> None:
+        """Reports that Alder has the changes up to ``lsn``.
+
+        Only a flush position advances the slot. Without one, PostgreSQL never chooses this
+        connection as a synchronous standby (see SyncRepGetCandidateStandbys in its source).
+        """
+        flushed = lsn if advances_slot else 0
         now_us = int((time.time() - _YEAR_2000_S) * 1e6)
-        self._libpq.put_copy_data(_STATUS.pack(b"r", lsn, lsn, lsn, now_us, False))
+        self._libpq.put_copy_data(_STATUS.pack(b"r", lsn, flushed, flushed, now_us, False))
         self._libpq.flush()
 
     def _received(self, added_bytes: int) -> list[bytes]:

@@ -1,12 +1,14 @@
 """Collections that follow the tables of a real PostgreSQL server."""
 
+import asyncio
 import itertools
 import json
 import math
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from datetime import date, datetime, time
 from decimal import Decimal
+from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -15,6 +17,9 @@ from source_database import source_database
 from waiting import eventually
 
 import alder
+from alder.catalog.postgres_url import TableUrl
+from tailer.sources.model import ReadLimits
+from tailer.sources.postgres import connector
 
 LARGE = "(SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 400))"
 NUMBERS = itertools.count()
@@ -368,3 +373,118 @@ def test_what_is_refused_at_once(t, pg, server):
         t.db.change_sources(t.name, add_urls=[pg.url("a")])
     with pytest.raises(alder.ProgrammingError, match="is not an LSN"):
         t.read("SELECT 1", "12")
+
+
+def is_accepted(t, statement):
+    eventually(lambda: t.write(statement) == [], "the write", psycopg.Error)
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_dropping_the_key_does_not_stop_updates(small, is_paused):
+    with small.paused() if is_paused else nullcontext():
+        small.write("ALTER TABLE @ DROP CONSTRAINT @_pkey")
+        is_accepted(small, "UPDATE @ SET v = 'new'")
+        eventually(lambda: not small.write("SELECT 1 FROM pg_replication_slots"), "no slot")
+    assert "has no key" in small.error()
+    small.write("ALTER TABLE @ ADD PRIMARY KEY (id)")
+    small.check()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["STORED", "VIRTUAL"])
+def test_generated_columns_in_the_replica_identity_do_not_stop_updates(server, kind):
+    with source_database("18") as pg, server.connect() as db:
+        t = Pair(pg, db)
+        t.write(
+            f"CREATE TABLE @ (id int PRIMARY KEY, n int, g int GENERATED ALWAYS AS (n) {kind});"
+            "ALTER TABLE @ REPLICA IDENTITY FULL; INSERT INTO @ VALUES (1, 1)"
+        )
+        t.follow()
+        assert "REPLICA IDENTITY DEFAULT" in t.error()
+        t.write("UPDATE @ SET n = 2; ALTER TABLE @ REPLICA IDENTITY DEFAULT")
+        t.check("id, n")
+        t.write("ALTER TABLE @ REPLICA IDENTITY FULL")
+        is_accepted(t, "UPDATE @ SET n = 3")
+        db.drop_collection(t.name)
+
+
+@contextmanager
+def standby_names(t, names):
+    def change(value):
+        t.write(f"ALTER SYSTEM SET synchronous_standby_names = '{value}'")
+        t.write("SELECT pg_reload_conf()")
+
+    change(names)
+    try:
+        yield
+    finally:
+        change("absent")
+
+
+def run_connector(t, on_append, is_done):
+    """Runs a connector in this process, with a log that stores nothing."""
+    url = TableUrl.parse(t.pg.url(t.name))
+    own = connector.TableConnector(url, "alder_own", ReadLimits(1 << 20, 1000, 1 << 20, 10))
+
+    async def append(records, state):
+        on_append(len(records or ()))
+        return 1
+
+    async def run():
+        task = asyncio.create_task(own.run(SimpleNamespace(state=b"", append=append)))
+        try:
+            await asyncio.to_thread(eventually, is_done, "the connector's work")
+        finally:
+            task.cancel()
+            await asyncio.wait([task])
+            await own.release()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("names", ["*", 'FIRST 1 (absent, "Alder")'])
+def test_alder_is_never_a_synchronous_standby(small, names):
+    ignored = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'async' AND flush_lsn IS NULL"
+    with standby_names(small, names):
+        eventually(lambda: small.write(ignored), "an asynchronous connection")
+        small.write("INSERT INTO @ VALUES (3, 'c')")
+        small.check()
+        assert small.write(ignored)
+        with small.paused():
+            small.write("DELETE FROM @ WHERE id = 1")
+        small.check()
+        assert small.records() == 5
+
+
+def test_the_slot_advances_without_confirmations(t, monkeypatch):
+    monkeypatch.setattr(connector, "_ADVANCE_S", 0)
+    t.write("CREATE TABLE @ (id int PRIMARY KEY); INSERT INTO @ VALUES (1)")
+    counts, lsns = [], []
+
+    def has_advanced():
+        if sum(counts) and not lsns:
+            t.write("INSERT INTO @ VALUES (2)")
+            lsns.append(t.pg.lsn())
+        query = "SELECT 1 FROM pg_replication_slots WHERE active AND confirmed_flush_lsn >= '{}'"
+        return lsns and t.write(query.format(*lsns))
+
+    with standby_names(t, "*"):
+        run_connector(t, counts.append, has_advanced)
+    assert sum(counts) == 3
+
+
+def test_a_snapshot_gives_way_to_a_migration(t, monkeypatch):
+    monkeypatch.setattr(connector, "_CHECK_S", 0.001)
+    t.write("CREATE TABLE @ (id int PRIMARY KEY); INSERT INTO @ SELECT generate_series(1, 300000)")
+    counts, migrations = [], []
+
+    def on_append(count):
+        if count and not migrations:
+            migrations.append(threads.submit(t.write, "ALTER TABLE @ ADD n int"))
+            eventually(lambda: t.write("SELECT 1 FROM pg_locks WHERE NOT granted"), "a wait")
+        elif migrations and not migrations[0].done():
+            counts.append(count)
+
+    with ThreadPoolExecutor() as threads:
+        run_connector(t, on_append, lambda: migrations and migrations[0].done())
+    assert sum(counts) < 300_000

@@ -3,6 +3,7 @@
 import os
 import pwd
 import secrets
+import shutil
 import subprocess
 import tempfile
 from contextlib import contextmanager, suppress
@@ -11,6 +12,7 @@ from pathlib import Path
 import psutil
 import psycopg
 import pytest
+from conda_forge import installed
 from deployment import free_port, has_ended
 from waiting import eventually
 
@@ -29,6 +31,8 @@ class SourceDatabase:
         (folder / "pgpass").chmod(0o600)
         options = "-N -U app -E UTF8 --locale=C --auth-local=trust --auth-host=scram-sha-256"
         assert self._spawn("initdb", *options.split()).wait() == 0
+        with (folder / "data/postgresql.conf").open("a") as settings:
+            settings.write("synchronous_standby_names = absent\n")
         self.start()
         self.sql(f"ALTER USER app PASSWORD '{self.password}'")
 
@@ -38,7 +42,7 @@ class SourceDatabase:
         settings = (
             "wal_level=logical fsync=off max_wal_senders=30 max_replication_slots=30 "
             "timezone=Asia/Kolkata datestyle=ISO,DMY extra_float_digits=0 bytea_output=escape "
-            "synchronous_standby_names=absent synchronous_commit=local"
+            "synchronous_commit=local"
         )
         where = "-h", "127.0.0.1", "-p", str(self.port), "-k", self.folder
         self._server = self._spawn("postgres", *where, *(f"--{one}" for one in settings.split()))
@@ -92,11 +96,17 @@ class SourceDatabase:
 
 
 @contextmanager
-def source_database():
+def source_database(version: str = ""):
+    """The system's PostgreSQL, or the given version from conda-forge."""
     if not (found := sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))):
         pytest.skip("POSTGRESQL TESTS SKIPPED: run apt-get install postgresql")
     with tempfile.TemporaryDirectory() as name:
-        database = SourceDatabase(Path(name), found[-1].parent)
+        programs = found[-1].parent
+        if version:
+            # The server's user may not be able to read the cache.
+            home = installed("postgresql", version).parent
+            programs = shutil.copytree(home, Path(name, "programs"), symlinks=True) / "bin"
+        database = SourceDatabase(Path(name), programs)
         try:
             yield database
         finally:
