@@ -1,10 +1,11 @@
 """Builds the responses that describe a collection's fields and the state of the cluster."""
 
 import asyncio
+import re
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from aggregator.execution.queries import Queries
 from aggregator.execution.staleness import lag_of
@@ -14,7 +15,7 @@ from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.common_errors import unavailable
 from alder.contract.cluster import ClusterClient
-from alder.contract.health import LOG_PART, problem_of
+from alder.contract.health import LOG_PART, State, problem_of
 from alder.contract.interfaces import LogClient, NodeDirectory
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import IDENTITY
@@ -27,6 +28,12 @@ Described = (
     | cluster_pb2.DescribeClusterResponse
 )
 T = TypeVar("T", bound=Described)
+_REMOVED_RECORDS: Final = re.compile(r"[^;]* were removed [^;]* before they were read")
+"""The start of a tailer's error about records that a log or topic no longer has."""
+_COPY_ADVICE: Final = (
+    "skip no records, because another replica has their rows and the leaf copies that replica by "
+    "itself; if `alder shards` shows no progress, see the leaf's log"
+)
 
 
 async def described(
@@ -154,6 +161,13 @@ async def status(
         for one, end in zip(collections, ends, strict=True)
         if end.HasField("problem")
     }
+    warnings = {(one.log_topic, end.warning) for one, end in zip(collections, ends, strict=True)}
+    for tailer in working:
+        warnings |= {
+            (w.collection, f"{w.collection}/{w.part}: {w.message}") for w in tailer.warnings
+        }
+        tailer.ClearField("warnings")  # They name files, which only operators may see.
+    _advise_copies(snapshot, by_leaf, working)
     return query_pb2.StatusResponse(
         catalog=snapshot.to_proto(),
         leaves=described,
@@ -167,14 +181,32 @@ async def status(
             *controller.problems,
         ],
         warnings=sorted(
-            {
-                end.warning
-                for one, end in zip(collections, ends, strict=True)
-                if end.warning and IDENTITY.get().may(Right.OPERATE, one.log_topic)
-            }
+            {text for name, text in warnings if text and IDENTITY.get().may(Right.OPERATE, name)}
         ),
         machines=_machines(own, [controller, *described, *working]),
     )
+
+
+def _advise_copies(
+    snapshot: Snapshot,
+    leaves: dict[str, leaf_pb2.DescribeLeafResponse],
+    tailers: list[tailer_pb2.DescribeTailerResponse],
+) -> None:
+    """Replaces the advice to give up records wherever another replica still has their rows."""
+    for report in (one for tailer in tailers for one in tailer.partitions):
+        # Unless the source is paused, this field means that every shard has a healthy replica.
+        if not report.paused and (lost := _REMOVED_RECORDS.match(report.replica_error)):
+            report.replica_error = f"{lost[0]}; {_COPY_ADVICE}"
+    problems = {
+        (one.collection, one.part): one for leaf in leaves.values() for one in leaf.problems
+    }
+    for name in {name for name, _ in problems} & snapshot.collections.keys():
+        for shard in snapshot.collections[name].shards:
+            replicas = [leaf for leaf in shard.leaves if leaf in leaves]
+            found = [problems.get((name, f"shard {shard.shard} on {leaf}")) for leaf in replicas]
+            for problem in found if None in found else ():
+                if problem and problem.state == State.CANNOT_REFILL:
+                    problem.message = f"the sources lack records that it needs; {_COPY_ADVICE}"
 
 
 def _replica_problems(tailers: list[tailer_pb2.DescribeTailerResponse]) -> list[common_pb2.Problem]:

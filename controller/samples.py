@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from alder.contract.work_states import ALERT_STATES, alert_state
 from alder.runtime import metrics
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState
@@ -17,6 +18,12 @@ def catalog_samples(state: CatalogState) -> Iterator[metrics.Sample]:
     yield metrics.REVISION.of(snapshot.revision)
     for name, collection in snapshot.collections.items():
         yield metrics.SHARDS.of(len(collection.shards), name)
+        if not collection.topic:
+            yield metrics.ERASURES.of(sum(not one.finished_us for one in collection.erasures), name)
+            yield metrics.BACKUP_TIME.of(collection.backed_up_us / 1e6, name)
+    yield from (metrics.ALERTS.of(0, label) for label in ALERT_STATES)
+    yield from (metrics.ALERTS.of(1, alert_state(one)) for one in state.alerts.values())
+    yield metrics.NOTIFICATIONS.of(sum(len(one.pending) for one in state.alerts.values()))
     for job in state.jobs.values():
         yield metrics.JOBS.of(1, job.state.name.lower())
     owners = {leaf for one in snapshot.collections.values() for leaf in one.shards_by_leaf()}

@@ -14,7 +14,7 @@ from alder.cluster.source_history import SourceHistory
 from alder.contract.interfaces import LogClient, NodeDirectory, SourceReach
 from alder.contract.log_validator import LogValidator
 from alder.runtime.supervisor import Supervisor
-from alder.v1 import catalog_pb2
+from alder.v1 import catalog_pb2, common_pb2
 from controller.access.service import Access
 from controller.alerts.service import AlertRequests
 from controller.catalog import Catalog, Store
@@ -75,7 +75,10 @@ class Controller(CollectionRequests, AlertRequests):
         """
         history = SourceHistory(self._log, reach)
         survey = Survey(directory, history, self._revisions_in_use, self._monotonic_s)
-        return Cluster(self._catalog, survey, self._settings.placement, self._duplicates.problems)
+        return Cluster(self._catalog, survey, self._settings.placement, self._problems)
+
+    def _problems(self) -> list[common_pb2.Problem]:
+        return [*self._duplicates.problems(), *self.alert_problems(), *self.erasure_problems()]
 
     def erasure_jobs(self, cluster: Cluster, erase_log: EraseLog | None) -> ErasureJobs:
         """Creates the runner of erasures. Start and close it like ``cluster``."""

@@ -16,7 +16,7 @@ from alder.contract.interfaces import LogClient
 from alder.contract.source_state import WHOLE_SOURCE
 from alder.errors import AlderError
 from alder.runtime.supervisor import Backoff, Supervisor, report_failure
-from alder.v1 import tailer_pb2
+from alder.v1 import common_pb2, tailer_pb2
 from tailer.sources.connector import Connector, ConnectorLog
 from tailer.sources.driver import CRASH_MESSAGE, Drivers
 
@@ -81,6 +81,14 @@ class Connectors:
                 backlog_bytes=one.connector.backlog_bytes,
                 connector_lag_us=None if at_s is None else round((now_s - at_s) * 1e6),
             )
+
+    def warnings(self) -> list[common_pb2.Problem]:
+        """The current warnings about sources."""
+        return [
+            common_pb2.Problem(collection=one.collection, part=one.source.name, message=warning)
+            for one in self._running.values()
+            if (warning := one.connector.warning)
+        ]
 
     async def find_commit(
         self, request: tailer_pb2.FindCommitRequest, wait_s: float

@@ -162,6 +162,7 @@ class Tailer:
         return tailer_pb2.DescribeTailerResponse(
             node_id=self._node_id,
             partitions=partitions,
+            warnings=[*self._discoveries.warnings(), *self._connectors.warnings()],
             machine=await machine_if(request.with_machine),
         )
 

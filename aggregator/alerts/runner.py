@@ -9,6 +9,7 @@ from typing import Final
 
 from aggregator.alerts.worker import Services, Worker
 from alder.errors import AlderError
+from alder.runtime.supervisor import keep_running
 from alder.v1.alert_pb2 import ClaimAlertsRequest
 
 logger = logging.getLogger(__name__)
@@ -64,4 +65,5 @@ class AlertRunner:
             await asyncio.wait(ended, timeout=_RETRY_S)
         for name in generations.keys() - self._workers.keys():
             worker = Worker(self._services, name, generations[name])
-            self._workers[name] = worker, asyncio.create_task(worker.run_forever())
+            running = keep_running("alert", worker.run_forever, of=name)
+            self._workers[name] = worker, asyncio.create_task(running)

@@ -90,7 +90,7 @@ class Worker:
         """Runs until it is cancelled. It needs a task of its own, whose identity it sets."""
         CALLER.set(f"alert {self._name}")
         while True:
-            self._alert, pause_s = Alert(), RETRY_S
+            self._alert = Alert()
             try:
                 await self._update(UpdateAlertRequest())
                 IDENTITY.set(self._identity())
@@ -102,10 +102,7 @@ class Worker:
                     raise _Superseded
             except* _Superseded:
                 pass
-            except* Exception:
-                logger.exception("the alert %s failed unexpectedly", self._name)
-                pause_s = RETRY_S_MAX
-            await asyncio.sleep(pause_s)
+            await asyncio.sleep(RETRY_S)
 
     def _identity(self) -> Identity:
         definition, by = self._alert.definition, self._alert.definition.publisher
@@ -157,7 +154,7 @@ class Worker:
         request = SubscribeRequest(
             sql=definition.sql, time_zone=definition.time_zone, position=alert.state.position
         )
-        async with aclosing(services.subscriptions.batches(request)) as batches:
+        async with aclosing(services.subscriptions.batches(request, for_alert=True)) as batches:
             while True:
                 await self._wait_for_space()
                 async with asyncio.timeout(STALLED_S):

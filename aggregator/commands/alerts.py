@@ -16,6 +16,7 @@ from aggregator.statement import views
 from aggregator.statement.reader_values import with_explicit_user
 from alder.catalog.positions import vectors_text
 from alder.common_errors import forbidden
+from alder.contract.work_states import alert_state
 from alder.errors import AlderError, Reason
 from alder.sql.token_reader import TokenReader
 from alder.sql.tokens import Token
@@ -92,10 +93,9 @@ class ShowAlerts:
         if not alert.HasField("definition"):
             return [alert.name, *[None] * (len(self.result) - 1)]
         state, definition = alert.state, alert.definition
-        label = "firing" if state.firing else "ok" if alert.HasField("state") else "starting"
         changed_us = max((one.time_us for one in (*alert.history, *alert.pending)), default=None)
         return (
-            alert.name, "failed" if state.error else label, state.firing, changed_us,
+            alert.name, alert_state(alert), state.firing, changed_us,
             alert.evaluated_us or None, len(alert.pending), state.error or None,
             alert.delivery_error or None, definition.publisher.user or None,
             definition.webhook or None, _key_of(definition), definition.sql,

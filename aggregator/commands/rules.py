@@ -24,7 +24,7 @@ from aggregator.statement.table_name import TableName
 from alder.auth.model import ALL, Identity, Right
 from alder.catalog.model import Snapshot
 from alder.common_errors import forbidden
-from alder.rpc.caller import note_names
+from alder.rpc.caller import note_action, note_names
 
 
 def check_privileges(command: Command, caller: Identity, snapshot: Snapshot) -> None:
@@ -32,6 +32,12 @@ def check_privileges(command: Command, caller: Identity, snapshot: Snapshot) -> 
 
     A command is also refused if this module has no rule for it.
     """
+    match command:
+        case Insert(name=name) | Update(name=name) | Delete(name=name) | Erase(name=name):
+            target = privileges.resolved(TableName.decode(name).name, snapshot)
+            note_action(f"Query.{type(command).__name__}", target, type(command) is not Insert)
+        case Export() | Cancel() | Release():
+            note_action(f"Query.{type(command).__name__}", "")
     for right, written in _needs(command):
         name = TableName.decode(written).name
         note_names([privileges.resolved(name, snapshot)])

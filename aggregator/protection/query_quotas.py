@@ -17,6 +17,8 @@ from alder.rpc.caller import IDENTITY
 
 _RETRY_S: Final = 0.5
 _UNLIMITED: Final = nullcontext()
+_RUNNING: Final[Counter[str]] = Counter()
+"""The queries and file uploads of each user in this process."""
 
 
 def time_limit_s(timeout_s: float) -> float:
@@ -29,11 +31,29 @@ def memory_quota_bytes() -> int:
     return IDENTITY.get().quotas.query_memory_bytes
 
 
-class QueryQuotas:
-    """Counts the queries of each user in this process. Use it on one event loop only."""
+@contextmanager
+def counted_as_query(caller: Identity) -> Iterator[None]:
+    """Counts work against the quota ``concurrent_queries``. Raises AlderError(OVERLOADED)."""
+    user, count_max = caller.user, caller.quotas.concurrent_queries
+    if 0 < count_max <= _RUNNING[user]:
+        raise AlderError(
+            Reason.OVERLOADED,
+            f"{user} has reached the quota concurrent_queries ({count_max:,}); retry when one of "
+            "the running queries or uploads has ended, or stop one with SHOW QUERIES and CANCEL",
+            _RETRY_S,
+            **{QUOTA_KEY: "concurrent_queries"},
+        )
+    _RUNNING[user] += 1
+    try:
+        yield
+    finally:
+        _RUNNING[user] -= 1
+        if not _RUNNING[user]:
+            del _RUNNING[user]
 
-    def __init__(self) -> None:
-        self._running: Counter[str] = Counter()
+
+class QueryQuotas:
+    """Applies the caller's quotas to statements. Use it on one event loop only."""
 
     def enforced(self, limit_s: float, exempt: bool = False) -> AbstractContextManager[None]:
         """Wraps the execution of one statement, whose timeout is ``limit_s``.
@@ -45,26 +65,13 @@ class QueryQuotas:
 
     @contextmanager
     def _counted(self, caller: Identity, limit_s: float) -> Iterator[None]:
-        user, count_max = caller.user, caller.quotas.concurrent_queries
-        if 0 < count_max <= self._running[user]:
-            raise AlderError(
-                Reason.OVERLOADED,
-                f"{user} has reached the quota concurrent_queries ({count_max:,}); retry when one "
-                "of the running queries has ended, or stop one with SHOW QUERIES and CANCEL",
-                _RETRY_S,
-                **{QUOTA_KEY: "concurrent_queries"},
-            )
-        self._running[user] += 1
-        try:
-            yield
-        except AlderError as error:
-            if (named := _quota_error(error, caller, limit_s)) is None:
-                raise
-            raise named from error
-        finally:
-            self._running[user] -= 1
-            if not self._running[user]:
-                del self._running[user]
+        with counted_as_query(caller):
+            try:
+                yield
+            except AlderError as error:
+                if (named := _quota_error(error, caller, limit_s)) is None:
+                    raise
+                raise named from error
 
 
 def _quota_error(error: AlderError, caller: Identity, limit_s: float) -> AlderError | None:

@@ -5,7 +5,6 @@ batches and keeps the last few, and each subscriber fetches what it lacks when i
 """
 
 import asyncio
-import logging
 import math
 import time
 from collections import deque
@@ -26,9 +25,9 @@ from alder.catalog.positions import PositionVector
 from alder.contract.arrow_ipc import SMALL_BYTES, exceeds, to_bytes
 from alder.errors import AlderError, Reason
 from alder.runtime.signal import Signal
+from alder.runtime.supervisor import report_failure
 from alder.v1 import leaf_pb2, query_pb2
 
-logger = logging.getLogger(__name__)
 HEARTBEAT_S: Final = 5.0
 IDLE_S: Final = 1.0
 """How often a query is evaluated without new records: for now(), and to notice a redrive."""
@@ -122,8 +121,8 @@ class Feed:
             await self._follow()
         except AlderError as error:
             self.end(error)
-        except Exception:
-            logger.exception("a subscription failed")
+        except Exception as error:  # noqa: BLE001 - subscribers must fail rather than wait
+            report_failure("subscription", error)
             message = "the subscription failed inside the server; the server log says why"
             self.end(AlderError(Reason.INTERNAL, message))
 

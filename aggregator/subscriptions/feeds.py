@@ -20,10 +20,12 @@ _STOPPING: Final = "the server is stopping; resume the subscription from its las
 
 
 class Feeds:
-    """The feeds of one process. Use it on one event loop only."""
+    """The feeds of one process's subscribers, or of its alerts. Use it on one event loop only."""
 
-    def __init__(self, resources: Resources) -> None:
+    def __init__(self, resources: Resources, of_alerts: bool = False) -> None:
+        """The number of alerts needs no limit here, because the controller has one."""
         self._resources = resources
+        self._of_alerts = of_alerts
         self._feeds: dict[Hashable, tuple[Feed, asyncio.Task[None]]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._subscribers = 0
@@ -61,7 +63,7 @@ class Feeds:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _started(self, run: Run, allowed: Authorized) -> tuple[Feed, asyncio.Task[None]]:
-        if len(self._tasks) >= FEEDS_MAX:
+        if len(self._tasks) >= FEEDS_MAX and not self._of_alerts:
             raise _too_many(f"{FEEDS_MAX} different subscribed queries")
         feed = Feed(self._resources, Evaluator(self._resources, run, allowed), self._check_memory)
         # The feed may outlive this call, and needs only the caller's quotas.
@@ -77,8 +79,9 @@ class Feeds:
         sizes = [one.size_bytes for one, _ in self._feeds.values()]
         bytes_max = self._resources.settings.engine.memory_bytes_max
         if sum(sizes) > bytes_max and feed.size_bytes >= max(sizes):
+            what = "alerts" if self._of_alerts else "subscriptions"
             raise over_limit(
-                f"the results of all subscriptions exceed {bytes_max >> 20} MiB, and this is the "
+                f"the results of all {what} exceed {bytes_max >> 20} MiB, and this is the "
                 "largest one; add a condition or a LIMIT"
             )
 

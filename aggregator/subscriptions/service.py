@@ -9,6 +9,7 @@ from typing import Final
 
 from aggregator.execution.authorize import Authorized
 from aggregator.execution.model import Run
+from aggregator.protection.admission import Gate
 from aggregator.statement.privileges import needs_own_privileges
 from aggregator.statement.syntax import check_size
 from aggregator.subscriptions import changes
@@ -34,12 +35,19 @@ class Subscriptions:
     def __init__(self, resources: Resources) -> None:
         self.resources = resources
         self._feeds = Feeds(resources)
+        # Alerts share no limit or queue with users, who could otherwise keep them from running.
+        gate = Gate(resources.settings.admission, time.monotonic)
+        self._alert_feeds = Feeds(
+            replace(resources, gate=gate, _turn=asyncio.Lock()), of_alerts=True
+        )
 
     async def close(self) -> None:
         """Ends all subscriptions, and refuses new ones."""
-        await self._feeds.close()
+        await asyncio.gather(self._feeds.close(), self._alert_feeds.close())
 
-    async def batches(self, request: query_pb2.SubscribeRequest) -> AsyncGenerator[Batch, None]:
+    async def batches(
+        self, request: query_pb2.SubscribeRequest, for_alert: bool = False
+    ) -> AsyncGenerator[Batch, None]:
         """Yields the batches of a subscription, with the caller's privileges. Raises AlderError."""
         check_size(request.sql)
         check_size(request.position)
@@ -47,8 +55,9 @@ class Subscriptions:
         revision = follower.snapshot.revision
         run, allowed = await self._authorized(request)
         position = self._position(request.position, run)
+        feeds = self._alert_feeds if for_alert else self._feeds
         while True:
-            with self._feeds.joined(run, allowed) as feed:
+            with feeds.joined(run, allowed) as feed:
                 key, cipher = feed_key(run, allowed), self._cipher() if run.lent_by else None
                 reader = _Reader(feed, position, not request.without_snapshot)
                 while True:

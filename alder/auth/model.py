@@ -2,12 +2,12 @@
 
 import enum
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
-from typing import Final
+from typing import Final, Literal
 
-from alder.auth.quotas import NO_QUOTAS, Quotas
+from alder.auth.quotas import NO_QUOTAS, Quotas, quota_reached
 from alder.common_errors import forbidden
 from alder.errors import AlderError, Reason
 
@@ -75,6 +75,17 @@ class Identity:
             raise forbidden(
                 f"{self.user} lacks the privilege {right} on {name!r}; ask an operator to grant it"
             )
+
+    def check_count(self, quota: Literal["collections", "alerts"], names: Iterable[str]) -> None:
+        """Raises AlderError(LIMIT) if the caller may not add to the objects with these names.
+
+        Objects count by privilege and not by creator, so more users don't give a tenant more.
+        """
+        if count_max := getattr(self.quotas, quota):
+            count = sum(self.may(Right.DEFINE, name) for name in names)
+            if count >= count_max:
+                usage = f"has the privilege define on {count:,} {quota}"
+                raise quota_reached(self.user, self.quotas, quota, usage, "drop one")
 
 
 UNRESTRICTED: Final = Identity("", node=True)

@@ -5,6 +5,7 @@ from dataclasses import asdict, astuple, dataclass, fields
 from typing import Final
 
 from alder.common_errors import invalid
+from alder.errors import AlderError, Reason
 from alder.v1 import access_pb2
 
 QUOTA_KEY: Final = "quota"
@@ -15,6 +16,9 @@ _RANGES: Final = {
     # With less memory DuckDB fails even on small joins.
     "query_memory_bytes": (32 << 20, 1 << 50),
     "append_bytes_per_s": (1_000, 1 << 50),
+    "collections": (1, 1_000_000),
+    "alerts": (1, 1_000_000),
+    "stored_bytes": (1_000_000, 1 << 60),
 }
 
 
@@ -26,6 +30,9 @@ class Quotas:
     query_time_s: float = 0.0
     query_memory_bytes: int = 0
     append_bytes_per_s: int = 0
+    collections: int = 0
+    alerts: int = 0
+    stored_bytes: int = 0
 
     @classmethod
     def from_proto(cls, message: access_pb2.Quotas) -> "Quotas":
@@ -45,6 +52,15 @@ def combined(of_roles: Iterable[Quotas]) -> Quotas:
     would remove the user's limits.
     """
     return Quotas(*map(max, zip(*map(astuple, of_roles), strict=True)))
+
+
+def quota_reached(user: str, quotas: Quotas, name: str, usage: str, advice: str) -> AlderError:
+    """The error for a quota that a retry does not help with. ``usage`` follows the user's name."""
+    message = (
+        f"{user} {usage}, and so has reached the quota {name} ({getattr(quotas, name):,}); "
+        f"{advice}, or ask an admin to raise the quota"
+    )
+    return AlderError(Reason.LIMIT, message, None, **{QUOTA_KEY: name})
 
 
 def check_quota(name: str, value: float) -> None:

@@ -15,7 +15,7 @@ from alder.common_errors import invalid
 
 OPTIONS: Final = (
     "format", "encoding", "delimiter", "header", "skip", "decimal", "thousands", "dates", "types",
-    "sheet", "pattern", "follow",
+    "sheet", "pattern", "follow", "links",
 )  # fmt: skip
 _PATTERN_OPTION: Final = re.compile("(?:^|[?&])pattern=")
 
@@ -42,6 +42,11 @@ class FileUrl:
         rest, expression = _split_expression(self.query)
         options = dict(parse_qsl(rest, keep_blank_values=True))
         return options | {"pattern": expression} if expression else options
+
+    @property
+    def link_targets(self) -> list[str]:
+        """The folders, besides the source's own, to which symbolic links may lead."""
+        return [one for one in self.options.get("links", "").split(",") if one]
 
     def __str__(self) -> str:
         return f"{self.pattern}?{self.query}" if self.query else self.pattern

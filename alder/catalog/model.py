@@ -157,6 +157,7 @@ class Collection:
     - ``has_deletions``: the log may have :mod:`alder.contract.row_deletions`.
     - ``erasures``: the running and the most recent erasures, oldest first.
     - ``backup_stores``: where backups of the collection were written.
+    - ``backed_up_us``: when its last backup was complete; 0 if that is unknown.
     """
 
     name: str
@@ -180,6 +181,7 @@ class Collection:
     has_deletions: bool = False
     erasures: tuple[Erasure, ...] = ()
     backup_stores: tuple[str, ...] = ()
+    backed_up_us: int = 0
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":

@@ -42,7 +42,8 @@ class ReadOptions:
     separators in numbers (``thousands`` is empty for no separator). ``dates`` is ``day-first``,
     ``month-first`` or a strptime format. ``types`` maps columns to one of :data:`KINDS`. ``sheet``
     is the name of a sheet, or its number counted from 1. ``pattern`` is a regular expression for
-    the lines of a log. ``follow`` makes a source follow files that grow.
+    the lines of a log. ``follow`` makes a source follow files that grow. ``links`` lists the
+    folders to which a source's symbolic links may lead.
     """
 
     format: str | None = None
@@ -57,6 +58,7 @@ class ReadOptions:
     sheet: str | None = None
     pattern: str | None = None
     follow: bool = False
+    links: str = ""
 
     @classmethod
     def parse(cls, texts: Mapping[str, str]) -> "ReadOptions":
@@ -82,6 +84,7 @@ class ReadOptions:
             sheet=texts.get("sheet") or None,
             pattern=texts.get("pattern") or None,
             follow=bool(_one_of("follow", texts, _YES_NO)),
+            links=texts.get("links", ""),
         )
         if options.pattern:
             line_pattern(options.pattern)

@@ -71,16 +71,22 @@ def _check_files(url: str) -> None:
     if not _FILE.match(url):
         _refuse(url)
     check_options(url)
+    for folder in FileUrl.parse(url).link_targets:
+        if not folder.startswith("/") or "\0" in folder:
+            raise invalid(
+                f"the option links has the invalid folder {folder!r}; write absolute paths, with "
+                "commas between them"
+            )
 
 
 def _check_followed(url: str) -> None:
     _check_files(url)
     options = FileUrl.parse(url).options
     is_lines = ReadOptions.parse(options).format in {None, "json", "jsonl", *LOG_FORMATS}
-    if not is_lines or options.keys() - {"follow", "format", "pattern", "types"}:
+    if not is_lines or options.keys() - {"follow", "format", "pattern", "types", "links"}:
         raise invalid(
-            "only text logs and JSON lines can be followed, with no options but format, pattern "
-            "and types"
+            "only text logs and JSON lines can be followed, with no options but format, pattern, "
+            "types and links"
         )
     if not url.startswith("file://"):
         raise invalid("objects in S3 don't grow, and new ones are read anyway; leave follow out")

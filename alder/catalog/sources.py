@@ -69,6 +69,7 @@ class Source:
       ``added_us``, this flag determines where ``start=latest`` begins.
     - ``first_partitions``: how many partitions a log or topic had when the collection began to read
       it; 0 if that is unknown.
+    - ``confined``: True if symbolic links may not lead out of the source's folder.
 
     A source whose URL is a topic pattern has no partitions. Instead, each matching topic becomes a
     separate source. Its ``found_by`` field is the name of the source with the pattern.
@@ -83,6 +84,7 @@ class Source:
     listed: bool = False
     found_by: str = ""
     first_partitions: int = 0
+    confined: bool = False
 
     @property
     def kind(self) -> SourceKind:

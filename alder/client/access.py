@@ -105,6 +105,9 @@ class Access:
         query_time_s: float | None = None,
         query_memory_bytes: int | None = None,
         append_bytes_per_s: int | None = None,
+        collections: int | None = None,
+        alerts: int | None = None,
+        stored_bytes: int | None = None,
     ) -> None:
         """Sets quotas for each user of a role, and creates the role if it is new.
 
@@ -116,13 +119,17 @@ class Access:
                 query_time_s=query_time_s,
                 query_memory_bytes=query_memory_bytes,
                 append_bytes_per_s=append_bytes_per_s,
+                collections=collections,
+                alerts=alerts,
+                stored_bytes=stored_bytes,
             )
         except (TypeError, ValueError) as error:
             message = f"invalid quota ({error}); counts and bytes must be 64-bit integers"
             raise invalid_argument(message) from error
         # An older server would ignore the quotas and report success.
-        if not self._call("who_am_i", access_pb2.WhoAmIRequest()).HasField("quotas"):
-            message = "this server is too old to support quotas; upgrade it"
+        known = self._call("who_am_i", access_pb2.WhoAmIRequest()).quotas
+        if not all(known.HasField(one.name) for one, _ in quotas.ListFields()):
+            message = "this server is too old to support these quotas; upgrade it"
             raise NotSupportedError(Reason.UNSUPPORTED, message)
         self._call("change_role", access_pb2.ChangeRoleRequest(role=role, quotas=quotas))
 

@@ -142,6 +142,10 @@ class CatalogClient(AlertCatalog, Protocol):
         self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None
     ) -> catalog_pb2.SetLogTrimmingResponse: ...
 
+    async def record_backup(
+        self, request: catalog_pb2.RecordBackupRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.RecordBackupResponse: ...
+
     async def new_generation(
         self, request: catalog_pb2.NewGenerationRequest, timeout_s: float | None = None
     ) -> catalog_pb2.NewGenerationResponse: ...

@@ -28,6 +28,10 @@ class GuardedCall(Protocol):
         """Encodes the calling user, for forwarding the call to another node."""
         ...
 
+    def note_action(self, action: str, target: str, is_change: bool) -> None:
+        """See :func:`note_action`."""
+        ...
+
 
 GUARDED_CALL: Final[ContextVar[GuardedCall | None]] = ContextVar("guarded_call", default=None)
 
@@ -58,6 +62,15 @@ def note_names(names: Iterable[str]) -> None:
     """
     if (call := GUARDED_CALL.get()) is not None:
         call.names.update(names)
+
+
+def note_action(action: str, target: str, is_change: bool = True) -> None:
+    """Tells the audit log what the current call does, if the name of its RPC does not show that.
+
+    If ``is_change`` is true, the call gets an entry of its own even if it repeats another.
+    """
+    if (call := GUARDED_CALL.get()) is not None:
+        call.note_action(action, target, is_change)
 
 
 def note_recheck(recheck: Recheck) -> None:

@@ -142,6 +142,14 @@ CACHE_EVICTIONS: Final = Shared(
 REVISION: Final = Metric("alder_catalog_revision", "Grows with each change of the catalog.")
 SHARDS: Final = Metric("alder_catalog_shards", "Shards of a collection.", "collection")
 JOBS: Final = Metric("alder_catalog_jobs", "Jobs that the catalog lists.", "state")
+ALERTS: Final = Metric("alder_alerts", "Alerts, by their state in SHOW ALERTS.", "state")
+NOTIFICATIONS: Final = Metric(
+    "alder_alert_pending_notifications", "Notifications that have not been delivered."
+)
+ERASURES: Final = Metric("alder_erasures_running", "Erasures that have not finished.", "collection")
+BACKUP_TIME: Final = Metric(
+    "alder_backup_timestamp_seconds", "When the last backup was complete, or 0.", "collection"
+)
 NODE_LIVE: Final = Metric("alder_node_live", "1 while a node's lease is valid.", "node_id", "role")
 PROBLEM: Final = Metric(
     "alder_problem", "1 for each current problem.", "collection", "part", "state"

@@ -15,16 +15,22 @@ class Grant(_message.Message):
     def __init__(self, right: _Optional[str] = ..., pattern: _Optional[str] = ...) -> None: ...
 
 class Quotas(_message.Message):
-    __slots__ = ("concurrent_queries", "query_time_s", "query_memory_bytes", "append_bytes_per_s")
+    __slots__ = ("concurrent_queries", "query_time_s", "query_memory_bytes", "append_bytes_per_s", "collections", "alerts", "stored_bytes")
     CONCURRENT_QUERIES_FIELD_NUMBER: _ClassVar[int]
     QUERY_TIME_S_FIELD_NUMBER: _ClassVar[int]
     QUERY_MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     APPEND_BYTES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
+    ALERTS_FIELD_NUMBER: _ClassVar[int]
+    STORED_BYTES_FIELD_NUMBER: _ClassVar[int]
     concurrent_queries: int
     query_time_s: float
     query_memory_bytes: int
     append_bytes_per_s: int
-    def __init__(self, concurrent_queries: _Optional[int] = ..., query_time_s: _Optional[float] = ..., query_memory_bytes: _Optional[int] = ..., append_bytes_per_s: _Optional[int] = ...) -> None: ...
+    collections: int
+    alerts: int
+    stored_bytes: int
+    def __init__(self, concurrent_queries: _Optional[int] = ..., query_time_s: _Optional[float] = ..., query_memory_bytes: _Optional[int] = ..., append_bytes_per_s: _Optional[int] = ..., collections: _Optional[int] = ..., alerts: _Optional[int] = ..., stored_bytes: _Optional[int] = ...) -> None: ...
 
 class Role(_message.Message):
     __slots__ = ("grants", "quotas", "later_grants")

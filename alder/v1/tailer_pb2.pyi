@@ -127,11 +127,13 @@ class PartitionProgress(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., records: _Optional[int] = ..., quarantined: _Optional[int] = ..., error: _Optional[str] = ..., ends: _Optional[_Iterable[_Union[EndSeen, _Mapping]]] = ..., applied_log_time_us: _Optional[int] = ..., waiting_log_time_us: _Optional[int] = ..., paused: _Optional[bool] = ..., held_bytes: _Optional[int] = ..., at_open_transaction: _Optional[bool] = ..., begin_offset: _Optional[int] = ..., replica_error: _Optional[str] = ..., backlog_bytes: _Optional[int] = ..., connector_lag_us: _Optional[int] = ..., activity: _Optional[str] = ...) -> None: ...
 
 class DescribeTailerResponse(_message.Message):
-    __slots__ = ("node_id", "partitions", "machine")
+    __slots__ = ("node_id", "partitions", "warnings", "machine")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     MACHINE_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionProgress]
+    warnings: _containers.RepeatedCompositeFieldContainer[_common_pb2.Problem]
     machine: _common_pb2.Machine
-    def __init__(self, node_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., machine: _Optional[_Union[_common_pb2.Machine, _Mapping]] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionProgress, _Mapping]]] = ..., warnings: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., machine: _Optional[_Union[_common_pb2.Machine, _Mapping]] = ...) -> None: ...

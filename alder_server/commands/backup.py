@@ -28,6 +28,7 @@ from alder.cli.options import (
 )
 from alder.client.credentials import credentials_for
 from alder.common_errors import unavailable
+from alder.errors import AlderError
 from alder.rpc.clients import catalog_client, checkpoint_client
 from alder.v1 import catalog_pb2
 from alder.v1.backup_pb2 import BackupManifest
@@ -222,7 +223,15 @@ async def _create(address: str, store: BackupStore, progress: _Progress) -> Back
                 return Snapshot.from_proto(one)
             raise unavailable("the server is shutting down; retry the backup later")
 
-        return await Backup(snapshot, checkpoint_client(channel), store, progress.tell).create()
+        ids = [one.collection_id for one in (await snapshot()).collections.values()]
+        made = await Backup(snapshot, checkpoint_client(channel), store, progress.tell).create()
+        try:
+            request = catalog_pb2.RecordBackupRequest(collection_ids=ids)
+            await catalog_client(channel).record_backup(request, ASK_S_MAX)
+        except AlderError as error:
+            message = f"the backup is complete, but the server's metrics will not show it: {error}"
+            click.echo(f"warning: {message}", err=True)
+        return made
 
 
 def _print_restored(plan: Plan, data: Path, elapsed_s: float) -> None:

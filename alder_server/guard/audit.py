@@ -20,6 +20,7 @@ from alder.common_errors import invalid
 from alder.errors import Reason, without_secrets
 from alder.runtime.logs.repeats import ALWAYS
 from alder.runtime.metrics import AUTH_REFUSALS
+from alder.runtime.supervisor import keep_running
 
 logger = logging.getLogger("alder.audit")
 WINDOW_S: Final = 60.0
@@ -116,8 +117,8 @@ class AuditLog:
             _log(event, calls)
             return
         self._waiting.append((time.time(), event, calls))
-        if self._writing is None or self._writing.done():
-            self._writing = asyncio.create_task(self._write_waiting())
+        if self._writing is None:
+            self._writing = asyncio.create_task(keep_running("audit log", self._write_waiting))
 
     async def _write_waiting(self) -> None:
         while self._waiting:
@@ -132,6 +133,7 @@ class AuditLog:
                 )
                 for _, event, calls in taken:
                     _log(event, calls)
+        self._writing = None
 
     def _append(self, data: bytes) -> None:
         """Appends ``data`` to the audit file.

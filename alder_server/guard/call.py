@@ -46,6 +46,7 @@ class Call:
     """The state of one authenticated call. Implements :class:`alder.rpc.caller.GuardedCall`.
 
     ``is_audited`` is true if the call is already in the audit log or needs no entry.
+    ``is_passed_on`` is true if another node has forwarded the call, and so has logged it.
     """
 
     rpc: Rpc
@@ -54,11 +55,15 @@ class Call:
     client: str
     snapshot: Callable[[], Snapshot]
     is_audited: bool
+    is_passed_on: bool = False
+    is_change: bool = False
     names: set[str] = field(default_factory=set)
     _rechecks: list[Recheck] = field(
         default_factory=lambda: [] if (given := RECHECKS.get()) is None else given
     )
     _detail: str = ""
+    _action: str = ""
+    _target: str = ""
     _ended: AlderError | None = None
     _waiting: asyncio.Task[Any] | None = None
 
@@ -70,6 +75,12 @@ class Call:
     def on_behalf_of(self) -> bytes:
         """Returns the header that identifies the caller when this call is forwarded to a node."""
         return header_of(self.principal, self._claimed_roles(), self.client)
+
+    def note_action(self, action: str, target: str, is_change: bool) -> None:
+        """See :func:`alder.rpc.caller.note_action`."""
+        if action != self._action and self.rpc.action != "Query.DescribeStatement":
+            self._action, self._target, self.is_change = action, target, is_change
+            self.is_audited = self.is_passed_on or (self.identity.node and not is_change)
 
     def admit(self, request: Any) -> None:
         """Raises AlderError(FORBIDDEN) unless the caller may send this request."""
@@ -155,9 +166,10 @@ class Call:
 
     def event(self, refusal: str) -> Event:
         """Builds the audit log entry for this call."""
-        about = (self._detail or ",".join(sorted(self.names)))[:TEXT_CHARACTERS_MAX]
-        who = self.principal
-        return Event(who.user, who.proof, self.client, self.rpc.action, about, refusal)
+        names = sorted(self.names, key=lambda name: (name != self._target, name))
+        about = (self._detail or ",".join(names))[:TEXT_CHARACTERS_MAX]
+        who, action = self.principal, self._action or self.rpc.action
+        return Event(who.user, who.proof, self.client, action, about, refusal)
 
     def refusal_in(self, error: AlderError) -> str:
         """Decides whether the audit log should record a failed call as refused access.

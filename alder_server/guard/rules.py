@@ -12,6 +12,7 @@ from alder.catalog.definitions import unpinned
 from alder.common_errors import forbidden
 from alder.contract.erasures import ERASURE
 from alder.contract.row_deletions import MARKER
+from alder.rpc.caller import note_action
 from alder.v1 import alert_pb2, catalog_pb2, cluster_pb2, log_pb2
 from alder_server.guard import visible
 
@@ -53,6 +54,7 @@ def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None
         _node()
     # The log accepts only uncompressed records, so a deletion record can't hide its marker.
     if MARKER in request.records:
+        note_action("Log.Delete", name, is_change=False)
         caller.require(Right.DELETE, name)
     if ERASURE in request.records:
         raise forbidden("only the server may append erasure records; use ERASE")
@@ -173,6 +175,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.AllowDeletions": Rule(_needs(Right.DELETE), "collection", is_change=True),
     "Catalog.Erase": Rule(_needs(Right.DELETE, OPERATE), "collection", is_change=True),
     "Catalog.SetLogTrimming": Rule(_needs(OPERATE), "collection", is_change=True),
+    "Catalog.RecordBackup": Rule(_RECORDS, is_change=True),
     "Catalog.ChangeSources": Rule(
         _change_sources, "collection", is_change=True, trim=visible.collection
     ),

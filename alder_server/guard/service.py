@@ -8,6 +8,7 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing
+from contextvars import Context
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, Final, TypeVar, cast
@@ -18,15 +19,18 @@ from alder.auth.model import Identity, Principal, ScramVerifier
 from alder.auth.settings import AuthSettings
 from alder.catalog.model import Snapshot
 from alder.cluster.membership import CatalogFollower
+from alder.contract.cluster import ClusterClient
 from alder.errors import AlderError
 from alder.rpc.caller import CALLER, CREDENTIALS
 from alder.rpc.methods import methods
-from alder.v1 import access_pb2, log_pb2
+from alder.runtime.supervisor import Supervisor
+from alder.v1 import access_pb2, cluster_pb2, log_pb2
 from alder_server.guard.append_quotas import AppendQuotas
 from alder_server.guard.audit import TEXT_CHARACTERS_MAX, AuditLog, Event
 from alder_server.guard.authenticator import A_NODE, Authenticator, from_header
 from alder_server.guard.call import Call, Rpc
 from alder_server.guard.rules import NODES_ONLY, RULES
+from alder_server.guard.storage_quotas import StorageQuotas
 
 T = TypeVar("T")
 Serve = Callable[..., Any]
@@ -54,10 +58,12 @@ class Guard:
         self._authenticator = Authenticator(settings, secrets)
         self._audit = AuditLog(settings.audit_file)
         self._append_quotas = AppendQuotas()
+        self._storage_quotas = StorageQuotas()
         self._follower: CatalogFollower | None = None
         self._others_have: OthersHave | None = None
         self._streams: set[Call] = set()
-        self._next_review: asyncio.TimerHandle | None = None
+        self._loops = Supervisor()
+        self._reviewing: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
         """Checks that the audit log is writable. Raises AlderError if not."""
@@ -65,8 +71,7 @@ class Guard:
 
     async def close(self) -> None:
         """Stops the periodic privilege checks of streaming calls, and flushes the audit log."""
-        if self._next_review is not None:
-            self._next_review.cancel()
+        await self._loops.close()
         await self._audit.close()
 
     def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
@@ -85,8 +90,11 @@ class Guard:
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
         """Wraps a service so that every call is checked against the access rule of its RPC.
 
-        The wrapper exposes only the service's RPC methods.
+        The wrapper exposes only the service's RPC methods. The Cluster service is also where the
+        guard learns how much the collections store.
         """
+        if service is cluster_pb2.DESCRIPTOR.services_by_name["Cluster"]:
+            self._storage_quotas.cluster = cast(ClusterClient, implementation)
         calls = {}
         for method in methods(service):
             action = _action_of(method.path)
@@ -146,8 +154,10 @@ class Guard:
             async for request in requests:
                 call.admit(request)
                 self._allowed(call)
-                has_quota = call.identity.quotas.append_bytes_per_s
-                if has_quota and isinstance(request, log_pb2.AppendRequest):
+                quotas, is_append = call.identity.quotas, isinstance(request, log_pb2.AppendRequest)
+                if quotas.stored_bytes and is_append:
+                    await self._storage_quotas.check(call.identity, self._snapshot())
+                if quotas.append_bytes_per_s and is_append:
                     await self._append_quotas.take(call, len(request.records), deadline_s)
                 yield request
 
@@ -187,7 +197,8 @@ class Guard:
         on_behalf_of = CREDENTIALS.get().on_behalf_of
         principal, identity, client, is_passed_on = await self._caller(rpc.action, on_behalf_of)
         is_routine = identity.node and not rpc.rule.is_change
-        return Call(rpc, principal, identity, client, self._snapshot, is_passed_on or is_routine)
+        is_audited = is_passed_on or is_routine
+        return Call(rpc, principal, identity, client, self._snapshot, is_audited, is_passed_on)
 
     async def _caller(
         self, action: str, on_behalf_of: bytes
@@ -213,7 +224,7 @@ class Guard:
     def _allowed(self, call: Call) -> None:
         if not call.is_audited:
             call.is_audited = True
-            self._audit.record(call.event(""), call.rpc.rule.is_change)
+            self._audit.record(call.event(""), call.is_change or call.rpc.rule.is_change)
 
     def _failed(self, call: Call, error: AlderError) -> None:
         if refusal := call.refusal_in(error):
@@ -223,14 +234,17 @@ class Guard:
     def _watch(self, call: Call) -> None:
         if not call.identity.node:
             self._streams.add(call)
-            if self._next_review is None:
-                self._next_review = asyncio.get_running_loop().call_later(REVIEW_S, self._review)
+            if self._reviewing is None:
+                self._reviewing = self._loops.supervise(
+                    "privilege review", self._review, context=Context()
+                )
 
-    def _review(self) -> None:
-        self._next_review = None
-        for call in list(self._streams):
-            call.review()
-            self._watch(call)
+    async def _review(self) -> None:
+        while self._streams:
+            await asyncio.sleep(REVIEW_S)
+            for call in list(self._streams):
+                call.review()
+        self._reviewing = None
 
     async def _wait_for_revision(self, revision: int) -> None:
         """Waits, for a limited time, until all processes have seen a change of privileges.

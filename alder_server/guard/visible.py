@@ -6,10 +6,11 @@ Each function edits the given message in place.
 from collections.abc import Callable
 from typing import Any
 
-from alder.auth.model import Identity, Right
+from alder.auth.model import ALL, Identity, Right
 from alder.catalog.definitions import unpinned
 from alder.catalog.sources import Source
-from alder.v1 import catalog_pb2, cluster_pb2, query_pb2
+from alder.contract.work_states import ALERT_PART, ERASURE_PART
+from alder.v1 import catalog_pb2, cluster_pb2, common_pb2, query_pb2
 
 
 def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
@@ -42,7 +43,7 @@ def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
     """
     snapshot(message.catalog, caller)
     _of_collections(message.lags, caller)
-    _of_collections(message.problems, caller)
+    _keep(message.problems, lambda one: _sees_problem(one, caller))
     for leaf in message.leaves:
         _of_collections(leaf.shards, caller)
         _of_collections(leaf.problems, caller)
@@ -56,7 +57,7 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
     The details of leaves and machines are shown only to callers with the OPERATE privilege.
     """
     snapshot(message.catalog, caller)
-    _of_collections(message.problems, caller)
+    _keep(message.problems, lambda one: _sees_problem(one, caller))
     if not caller.may(Right.OPERATE):
         message.ClearField("leaves")
         message.ClearField("machine")
@@ -76,6 +77,7 @@ def _hide_internals(message: catalog_pb2.Collection, caller: Identity) -> None:
     if not caller.may(Right.OPERATE, message.name):
         message.ClearField("erasures")
         message.ClearField("backup_stores")
+        message.ClearField("backed_up_us")
     if message.verdicts and not all(
         caller.may(right, message.name) for right in (Right.QUERY, Right.OPERATE)
     ):
@@ -91,6 +93,14 @@ def _hide_logins(message: catalog_pb2.Collection, caller: Identity) -> None:
     if not caller.is_admin:
         for source in message.sources:
             source.url = Source(source.name, source.url).shown_url
+
+
+def _sees_problem(problem: common_pb2.Problem, caller: Identity) -> bool:
+    if problem.part.startswith(ALERT_PART):
+        return caller.sees(problem.part.removeprefix(ALERT_PART))
+    if problem.part.startswith(ERASURE_PART) or not problem.collection:
+        return caller.may(Right.OPERATE, problem.collection or ALL)
+    return caller.sees(problem.collection)
 
 
 def _of_collections(entries: Any, caller: Identity) -> None:

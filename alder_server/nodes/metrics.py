@@ -43,6 +43,7 @@ from alder.runtime import metrics
 from alder.runtime.latency import BOUNDS_S, LATENCIES, PROCESSES_MAX, Timed, shared_cells
 from alder.runtime.machine import THIS_HOST
 from alder.runtime.metrics import Sample, Shared
+from alder.runtime.supervisor import keep_running
 from alder.v1 import common_pb2, tailer_pb2
 from alder_server.nodes.metrics_server import MetricsServer
 
@@ -105,8 +106,9 @@ def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[S
     The writer process, which serves the metrics port, reads them from there.
     """
 
+    counted: dict[tuple[str, ...], float] = {}
+
     async def share_forever() -> None:
-        counted: dict[tuple[str, ...], float] = {}
         while True:
             for metric, labels, value in samples():
                 assert isinstance(metric, Shared)
@@ -120,7 +122,7 @@ def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[S
     if port:
         _PIDS[LATENCIES.process] = os.getpid()
         metrics.ACTIVE_QUERIES.set(0)  # A killed process may have left a stale count.
-        stack.callback(asyncio.create_task(share_forever()).cancel)
+        stack.callback(asyncio.create_task(keep_running("metrics sharing", share_forever)).cancel)
 
 
 def _read_token(path: str) -> bytes:

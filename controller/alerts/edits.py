@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from copy import deepcopy
 from typing import Final
 
-from alder.auth.model import Identity, Right
+from alder.auth.model import UNRESTRICTED, Identity, Right
 from alder.catalog.definitions import unpinned
 from alder.catalog.model import Snapshot, check_collection_name
 from alder.common_errors import conflict, over_limit
@@ -23,6 +23,7 @@ def created(
     request: alert_pb2.CreateAlertRequest,
     secret: bytes,
     settings: ControllerSettings,
+    caller: Identity = UNRESTRICTED,
 ) -> Sequence[Change]:
     """Creates or replaces an alert. Raises AlderError(INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS)."""
     check_collection_name(request.name, "alert")
@@ -37,6 +38,8 @@ def created(
             f"there are {len(state.alerts)} alerts, which is the limit (alerts_max); drop some, "
             "or combine similar ones with GROUP BY"
         )
+    if known is None:
+        caller.check_count("alerts", state.alerts)
     if known is not None and not request.or_replace:
         raise AlderError(
             Reason.ALREADY_EXISTS,

@@ -15,8 +15,8 @@ from typing import Final
 from alder.cluster.rendezvous import owner
 from alder.errors import AlderError
 from alder.rpc.caller import IDENTITY
-from alder.v1 import alert_pb2
-from controller.alerts import edits
+from alder.v1 import alert_pb2, common_pb2
+from controller.alerts import edits, health
 from controller.catalog import Catalog
 from controller.changes import CatalogState, Change, PutAlertProgress
 from controller.settings import ControllerSettings
@@ -43,17 +43,32 @@ class AlertRequests:
         self._monotonic_s = monotonic_s
         self._worker_leases: dict[str, float] = {}
         self._evaluated_us: dict[str, int] = {}
+        self._started_s = monotonic_s()
+        self._active_s: dict[str, float] = {}
+        """When each alert was last created or evaluated, by this controller's clock."""
         self._updates: list[_Update] = []
+
+    def alert_problems(self) -> list[common_pb2.Problem]:
+        """The problems of the alerts that can't notify anybody."""
+        now_s = self._monotonic_s()
+        return [
+            problem
+            for name, alert in sorted(self._catalog.state.alerts.items())
+            for problem in health.problems_of(
+                alert, now_s - self._active_s.get(name, self._started_s)
+            )
+        ]
 
     async def create_alert(
         self, request: alert_pb2.CreateAlertRequest, timeout_s: float | None = None
     ) -> alert_pb2.CreateAlertResponse:
         """Creates or replaces an alert. No other response for users has its secret."""
         self._catalog.check_open()
-        secret = secrets.token_bytes(_SECRET_BYTES)
+        secret, caller = secrets.token_bytes(_SECRET_BYTES), IDENTITY.get()
         state = await self._catalog.change(
-            lambda now: edits.created(now, request, secret, self._settings)
+            lambda now: edits.created(now, request, secret, self._settings, caller)
         )
+        self._active_s[request.name] = self._monotonic_s()
         return alert_pb2.CreateAlertResponse(secret=state.alerts[request.name].secret)
 
     async def drop_alert(
@@ -86,8 +101,14 @@ class AlertRequests:
         alerts, now_s = self._catalog.state.alerts, self._monotonic_s()
         leases = {**self._worker_leases, request.worker: now_s + self._settings.lease_s}
         self._worker_leases = {worker: end_s for worker, end_s in leases.items() if end_s > now_s}
+        self._active_s = {
+            name: now_s
+            if request.evaluated_us.get(name, 0) not in (0, self._evaluated_us.get(name))
+            else self._active_s.get(name, self._started_s)
+            for name in alerts
+        }
         self._evaluated_us = {
-            name: max(self._evaluated_us.get(name, 0), request.evaluated_us.get(name, 0))
+            name: request.evaluated_us.get(name) or self._evaluated_us.get(name, 0)
             for name in alerts
         }
         return alert_pb2.ClaimAlertsResponse(

@@ -9,13 +9,16 @@ from alder.catalog.erasures import Erasure
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.common_errors import conflict, invalid, over_limit
 from alder.contract.erasures import RECORDS_MAX, RecordSet
-from alder.v1 import erasure_pb2, log_pb2
+from alder.contract.work_states import ERASURE_PART, WorkState
+from alder.v1 import common_pb2, erasure_pb2, log_pb2
 from controller.changes import Change, PutCollection
 from controller.collections import deletions
 
 KEPT_MAX: Final = 1_000
 KEPT_BYTES_MAX: Final = 8 << 20
 """Beyond these limits, a collection forgets its oldest receipts. Every snapshot has all of them."""
+USUAL_US_MAX: Final = 60_000_000
+"""An erasure that takes longer is reported as a problem."""
 _NAMED_MAX: Final = 100
 _STORES_MAX: Final = 16
 _STORE_CHARACTERS_MAX: Final = 1_024
@@ -98,6 +101,25 @@ def with_backup_store(snapshot: Snapshot, store: str) -> Sequence[Change]:
         for one in snapshot.collections.values()
         if store and store not in one.backup_stores
     ]
+
+
+def problems(snapshot: Snapshot, now_us: int) -> Iterator[common_pb2.Problem]:
+    """Reports each collection's oldest running erasure, if it is slow or a leaf is down."""
+    down = {name for name, node in snapshot.nodes.items() if not node.live}
+    for collection in snapshot.collections.values():
+        erasure = next((one for one in collection.erasures if not one.finished_us), None)
+        if erasure is None or collection.topic:
+            continue
+        replicas = *collection.fed_replicas(), *collection.in_transit
+        is_blocked = erasure.waits_for and any(one.leaf in down for one in replicas)
+        if is_blocked or now_us - erasure.started_us > USUAL_US_MAX:
+            cause = erasure.waits_for or "the log is being rewritten, or waits for a backup"
+            yield common_pb2.Problem(
+                collection=collection.name,
+                part=f"{ERASURE_PART}{erasure.number}",
+                state=WorkState.WAITING,
+                message=f"the erased data may still be on disk, because {cause}",
+            )
 
 
 def readers_of(snapshot: Snapshot, collection: Collection) -> list[Collection]:

@@ -231,7 +231,8 @@ def new_source(url: str, others: Sequence[Source], removed: Sequence[str] = ()) 
     taken = {*removed, *(one.name for one in others)}
     names = (f"{kind.prefix}{number}" for number in itertools.count(1))
     added_us = time.time_ns() // 1_000 if kind.is_stream else 0
-    return Source(next(name for name in names if name not in taken), url, added_us=added_us)
+    name = next(name for name in names if name not in taken)
+    return Source(name, url, added_us=added_us, confined=url.startswith("file://"))
 
 
 def already_exists(name: str) -> AlderError:

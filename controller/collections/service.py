@@ -21,7 +21,7 @@ from alder.common_errors import invalid, unsupported
 from alder.contract.interfaces import LogClient, SourceReach
 from alder.contract.log_validator import LogValidator
 from alder.rpc.caller import IDENTITY
-from alder.v1 import catalog_pb2, erasure_pb2, log_pb2
+from alder.v1 import catalog_pb2, common_pb2, erasure_pb2, log_pb2
 from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import (
@@ -61,6 +61,25 @@ class CollectionRequests:
     async def note_backup(self, store: str) -> None:
         """Remembers where a backup goes, for the receipts of erasures. Raises AlderError."""
         await self._catalog.change(lambda now: erasures.with_backup_store(now.snapshot, store))
+
+    async def record_backup(
+        self, request: catalog_pb2.RecordBackupRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.RecordBackupResponse:
+        """Stores the time of a complete backup, for monitoring."""
+        self._catalog.check_open()
+        ids, now_us = set(request.collection_ids), time.time_ns() // 1_000
+        await self._catalog.change(
+            lambda now: [
+                PutCollection(replace(one, backed_up_us=now_us))
+                for one in now.snapshot.collections.values()
+                if one.collection_id in ids
+            ]
+        )
+        return catalog_pb2.RecordBackupResponse()
+
+    def erasure_problems(self) -> list[common_pb2.Problem]:
+        """The problems of the erasures that don't finish."""
+        return list(erasures.problems(self.snapshot, time.time_ns() // 1_000))
 
     @property
     def snapshot(self) -> Snapshot:
@@ -314,6 +333,8 @@ class CollectionRequests:
             if request.name in self.snapshot.collections:
                 raise requests.already_exists(request.name)
             definitions.check_unused(self.snapshot, request.name)
+            names = {one.log_topic for one in self.snapshot.collections.values()}
+            IDENTITY.get().check_count("collections", names)
             topic = await self._log.create_topic(
                 log_pb2.CreateTopicRequest(
                     topic=request.name,

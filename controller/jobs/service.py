@@ -52,7 +52,7 @@ class Cluster:
         self._loops = Supervisor()
 
     def problems(self) -> list[common_pb2.Problem]:
-        """The current problems of nodes and shards."""
+        """The current problems of nodes, alerts, erasures and shards."""
         return [*self._node_problems(), *self._audit.problems()]
 
     async def start(self) -> None:

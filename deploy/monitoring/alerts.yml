@@ -102,12 +102,28 @@ groups:
           description: "Run `alder status`, and read the logs of the aggregators."
 
       - alert: AlderDataProblem
-        expr: count by (job, collection, state) (alder_problem)
+        expr: count by (job, collection, state) (alder_problem{part!~"alert .*"})
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "A part of {{ $labels.collection }} is in the state {{ $labels.state }}"
           description: "Run `alder status`, which shows the cause and the remedy."
+
+      - alert: AlderAlertBroken
+        expr: count by (job, part, state) (alder_problem{part=~"alert .*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.part }} is in the state {{ $labels.state }}, so it notifies nobody"
+          description: "Run SHOW ALERTS, which shows the error."
+
+      - alert: AlderBackupOld
+        expr: count by (job) (time() - (alder_backup_timestamp_seconds > 0) > 2 * 86400)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "No backup has been completed for two days"
+          description: "Check the job that runs `alder backup create`."
 
       - alert: AlderDiskNearlyFull
         expr: alder_disk_free_bytes < 0.1 * alder_disk_size_bytes or alder_disk_free_bytes < 512 * 2^20

@@ -7,7 +7,7 @@ from alder.catalog.model import Collection
 from alder.catalog.sources import Source
 from alder.contract.interfaces import CatalogClient
 from alder.runtime.supervisor import Supervisor
-from alder.v1 import tailer_pb2
+from alder.v1 import common_pb2, tailer_pb2
 from tailer.sources.driver import Drivers, PartitionDiscovery
 
 DiscoveryId = tuple[int, str]
@@ -52,6 +52,14 @@ class Discoveries:
             )
             for discovery, _ in self._running.values()
             for number, error in discovery.errors.items()
+        ]
+
+    def warnings(self) -> list[common_pb2.Problem]:
+        """The current warnings about sources."""
+        return [
+            common_pb2.Problem(collection=one.collection, part=one.source.name, message=one.warning)
+            for one, _ in self._running.values()
+            if one.warning
         ]
 
     async def close(self) -> None:

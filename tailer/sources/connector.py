@@ -65,6 +65,8 @@ class Connector(ABC):
 
     problem: str = ""
     """Why it makes no progress. A failed run sets this, and a run clears it once it works."""
+    warning: str = ""
+    """What an operator should know, although the connector makes progress."""
     activity: str = ""
     """Long work in progress, such as a snapshot."""
     backlog_bytes: int | None = None

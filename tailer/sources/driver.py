@@ -65,6 +65,7 @@ class PartitionDiscovery(Protocol):
     collection: str
     source: Source
     errors: dict[int, str]
+    warning: str
 
     async def run(self) -> None:
         """Runs until cancelled. An exception means a bug."""

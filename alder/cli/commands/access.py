@@ -157,6 +157,15 @@ def revoke(access: Access, name: str, rights: tuple[str, ...], on: str, form: st
     metavar="SIZE",
     help="Bytes appended per second, such as 5MB.",
 )
+@click.option("--collections", type=int, help="The most collections that the user may define.")
+@click.option("--alerts", type=int, help="The most alerts that the user may define.")
+@click.option(
+    "--stored",
+    "stored_bytes",
+    type=parse_size,
+    metavar="SIZE",
+    help="Size on disk of the collections that the user may append to, such as 10GB.",
+)
 @_connected
 def set_quotas(access: Access, name: str, form: str, **quotas: Any) -> None:
     """Set quotas for each user of ROLE, and create ROLE if it is new.

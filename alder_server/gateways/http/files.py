@@ -8,12 +8,16 @@ import hashlib
 import re
 import threading
 import time
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from typing import Any, Final
 
 import orjson
 
+from aggregator.protection.query_quotas import counted_as_query
+from alder.auth.model import Identity
+from alder.auth.quotas import Quotas
 from alder.catalog.model import check_collection_name
 from alder.catalog.positions import PositionVector
 from alder.client.documents import Target
@@ -35,8 +39,13 @@ FILE_BYTES_MAX: Final = 100 << 20
 CONVERTED_BYTES_MAX: Final = 1 << 30
 UPLOAD_S: Final = 300.0
 LIMITS: Final = Limits(cpu_s=120, memory_bytes=1 << 30)
+WORKER_BYTES: Final = 192 << 20
+_WORKER_S: Final = 1.0
+"""The memory and time that a worker needs for its libraries, which don't count against quotas."""
 READERS_MAX: Final = 2
-_READERS: Final = threading.BoundedSemaphore(READERS_MAX)
+ALL_READERS_MAX: Final = READERS_MAX + 1
+"""The files of one user, and of all users, that are read at once. No user can take every worker."""
+_READERS: Final[Counter[str]] = Counter()
 _LINES: Final = "application/x-ndjson"
 _Reader = Callable[..., Awaitable[Any]]
 """Calls the named method of a FileReader in its worker process."""
@@ -45,7 +54,7 @@ _Reader = Callable[..., Awaitable[Any]]
 async def preview(call: Call) -> None:
     """Responds with the columns and first rows of the file in the body."""
     await _check(call)
-    async with _worker() as reader:
+    async with _worker(call.identity) as reader:
         await _receive(call, reader)
         result = await reader("preview")
     await call.reply(result)
@@ -75,7 +84,7 @@ async def _load(call: Call) -> AsyncGenerator[object]:
     backend, name = call.backend, call.name
     time_path = call.request.query_params.get("time_path", "")
     await _check(call)
-    async with _worker() as reader:
+    async with _worker(call.identity) as reader:
         await _receive(call, reader)
         # Converting everything first means that a file over a limit changes nothing.
         count, digest = await reader("convert", CONVERTED_BYTES_MAX)
@@ -142,24 +151,42 @@ async def _receive(call: Call, reader: _Reader) -> None:
 
 
 @asynccontextmanager
-async def _worker() -> AsyncIterator[_Reader]:
+async def _worker(caller: Identity) -> AsyncIterator[_Reader]:
     """Gives each file a new process, which frees all of its memory afterwards."""
-    if not _READERS.acquire(blocking=False):
-        message = f"{READERS_MAX} other files are being read; retry shortly"
+    own = _READERS[caller.user]
+    if own >= READERS_MAX or _READERS.total() >= ALL_READERS_MAX:
+        message = (
+            f"{own} of your files and {_READERS.total() - own} others are being read; retry shortly"
+        )
         raise AlderError(Reason.OVERLOADED, message, 1.0)
+    limits = _limits(caller.quotas)
     process, cancelled = LimitedProcess(FileReader), threading.Event()
 
-    def close() -> None:
+    async def close() -> None:
         try:
-            process.close()
+            await asyncio.to_thread(process.close)
         finally:
-            _READERS.release()
+            _READERS[caller.user] -= 1
+            if not _READERS[caller.user]:
+                del _READERS[caller.user]
 
-    try:
-        yield lambda *arguments: asyncio.to_thread(process.call, LIMITS, cancelled, *arguments)
-    except LimitExceeded as error:
-        raise over_limit(f"reading the file {error.message}; load it with `alder ingest`") from None
-    finally:
-        cancelled.set()
-        # Without the shield, a disconnect could cancel this before a thread starts it.
-        await asyncio.shield(asyncio.to_thread(close))
+    with counted_as_query(caller):
+        _READERS[caller.user] += 1
+        try:
+            yield lambda *arguments: asyncio.to_thread(process.call, limits, cancelled, *arguments)
+        except LimitExceeded as error:
+            cause = "" if limits == LIMITS else f", the limit under the quotas of {caller.user}"
+            raise over_limit(
+                f"reading the file {error.message}{cause}; load it with `alder ingest`"
+            ) from None
+        finally:
+            cancelled.set()
+            # Without the shield, a disconnect could cancel this before a thread starts it.
+            await asyncio.shield(close())
+
+
+def _limits(quotas: Quotas) -> Limits:
+    """A worker's limits, lowered to the quotas of a query plus what an idle worker needs."""
+    memory_bytes = WORKER_BYTES + (quotas.query_memory_bytes or LIMITS.memory_bytes)
+    cpu_s = _WORKER_S + (quotas.query_time_s or LIMITS.cpu_s)
+    return Limits(min(cpu_s, LIMITS.cpu_s), min(memory_bytes, LIMITS.memory_bytes))

@@ -26,6 +26,7 @@ class Discovery:
     ) -> None:
         self.collection = collection
         self.errors: dict[int, str] = {}
+        self.warning = ""
         self._catalog = catalog
         self.source = source
         self._settings = settings
@@ -60,11 +61,14 @@ class Discovery:
         """Lists the files. If the listing fails, stores the error and returns None."""
         looked_at_max = self._settings.files_listed_max
         try:
-            listing = await asyncio.to_thread(list_files, self.source.url, looked_at_max)
+            listing = await asyncio.to_thread(
+                list_files, self.source.url, looked_at_max, self.source.confined
+            )
         except OSError as error:
             why = error.strerror or error
             self.errors[WHOLE_SOURCE] = f"{self.source.url} can't be listed now: {why}"
             return None
+        self.warning = listing.warning
         if listing.is_cut:
             self.errors[WHOLE_SOURCE] = (
                 f"{self.source.url} has more than {looked_at_max} files to list, and the rest "

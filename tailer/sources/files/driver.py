@@ -8,6 +8,7 @@ from alder.catalog.sources import Source
 from alder.contract.interfaces import CatalogClient
 from tailer.sources.driver import Gap, Opening, SourceDriver
 from tailer.sources.files.discovery import Discovery
+from tailer.sources.files.links import Links
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.storage import stored_file
 
@@ -17,7 +18,15 @@ class Driver(SourceDriver):
 
     def open(self, what: Opening) -> FileSource:
         options, file = ReadOptions.parse(FileUrl.parse(what.source.url).options), what.partition
-        return FileSource(file.name, file.identity, self.limits, what.executor, options, file.rules)
+        return FileSource(
+            file.name,
+            file.identity,
+            self.limits,
+            what.executor,
+            options,
+            file.rules,
+            Links.of(what.source),
+        )
 
     def discovery(self, catalog: CatalogClient, collection: str, source: Source) -> Discovery:
         return Discovery(catalog, collection, source, self.settings)

@@ -12,15 +12,16 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from functools import cache
 from typing import Final
 from urllib.parse import unquote
 
 from alder.catalog.file_url import FileUrl
 from alder.runtime.file_identity import identity_of
+from tailer.sources.files.links import FILE_SCHEME, Links
 from tailer.sources.files.s3.identity import is_empty
 from tailer.sources.files.s3.objects import S3_SCHEME, StoredObject, list_objects, split_url
 
-FILE_SCHEME: Final = "file://"
 _ANY_DEPTH: Final = "**"
 
 logger = logging.getLogger(__name__)
@@ -31,42 +32,57 @@ class Listing:
     """The files found for a URL: each file's identity (size and modification time), sorted by name.
 
     ``is_cut`` is true if the listing stopped at its limit, so that more files may exist.
+    ``warning`` describes the links that lead out of the source's folder.
     """
 
     files: dict[str, str]
     is_cut: bool = False
+    warning: str = ""
 
 
-def list_files(url: str, looked_at_max: int) -> Listing:
+def list_files(url: str, looked_at_max: int, confined: bool = False) -> Listing:
     """Lists the files that a URL matches.
 
     ``*``, ``?`` and ``[...]`` match parts of a name, ``**`` matches any number of folders, and a
-    folder matches all files in it. URL options are ignored. Raises OSError if the store does not
-    respond.
+    folder matches all files in it. If ``confined`` is true, files
+    outside of the allowed folders are left out. Raises OSError if the store does not respond.
     """
     pattern = FileUrl.parse(url).pattern
-    found = _objects(pattern) if url.startswith(S3_SCHEME) else _local(pattern)
+    links = Links(url, confined)
+    outside: list[str] = []
+    found = _objects(pattern) if url.startswith(S3_SCHEME) else _local(pattern, links, outside)
     files = {
         name: identity for name, identity in itertools.islice(found, looked_at_max) if identity
     }
-    return Listing(dict(sorted(files.items())), next(found, None) is not None)
+    is_cut = next(found, None) is not None
+    return Listing(dict(sorted(files.items())), is_cut, links.warning(outside))
 
 
-def _local(url: str) -> Iterator[tuple[str, str]]:
+def _local(url: str, links: Links, outside: list[str]) -> Iterator[tuple[str, str]]:
     """Yields each local path that matches the URL, with its identity (size and modification time).
 
-    The identity is empty for anything but a regular file.
+    The identity is empty for anything but a regular file that may be read. Files outside of the
+    allowed folders are added to ``outside``.
     """
     path = unquote(url.removeprefix(FILE_SCHEME))
+    allowed, real_folder = links.allowed_folders(), cache(os.path.realpath)
     for name in glob.iglob(
         os.path.join(path, "*") if os.path.isdir(path) else path, recursive=True
     ):
         try:
-            status = os.stat(name)
+            status = os.lstat(name)
+            if stat.S_ISLNK(status.st_mode):
+                status, real = os.stat(name), os.path.realpath(name)
+            else:
+                real = real_folder(name[: name.rindex("/") + 1]) + "/"
         except OSError as error:
             logger.info("skipping %s, which can't be accessed: %s", name, error)
             continue
-        yield name, identity_of(status) if stat.S_ISREG(status.st_mode) else ""
+        is_read = stat.S_ISREG(status.st_mode)
+        if is_read and not real.startswith(allowed):
+            outside.append(name)
+            is_read = not links.is_enforced
+        yield name, identity_of(status) if is_read else ""
 
 
 def _objects(url: str) -> Iterator[tuple[str, str]]:

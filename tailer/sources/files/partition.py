@@ -20,6 +20,7 @@ from alder.catalog.read_options import ReadOptions
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from tailer.sources.files.formats import NO_OPTIONS, RULES, FileFormat, choose_format
+from tailer.sources.files.links import ANY_LINKS, Links
 from tailer.sources.files.logs.reader import LogFile
 from tailer.sources.files.storage import stored_file, time_us_of
 from tailer.sources.model import PartitionSource, RawBatch, ReadLimits, empty_batch
@@ -40,13 +41,14 @@ class FileSource(PartitionSource):
         executor: Executor,
         options: ReadOptions = NO_OPTIONS,
         rules: int = RULES,
+        links: Links = ANY_LINKS,
     ) -> None:
         """Creates the reader of a file.
 
         ``name`` is a local path or the URL of an S3 object. ``rules`` is the version of the reading
         rules (:data:`formats.RULES`).
         """
-        self._file = stored_file(name, identity)
+        self._file = stored_file(name, identity, links)
         self._identity = identity
         self._executor = executor
         self._limits = limits

@@ -11,6 +11,7 @@ from typing import Protocol
 import pyarrow as pa
 
 from alder.runtime.file_identity import identity_of
+from tailer.sources.files.links import ANY_LINKS, Links
 from tailer.sources.files.s3.objects import S3_SCHEME, StoredObject
 
 
@@ -41,8 +42,9 @@ class LocalFile:
     process.
     """
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, links: Links = ANY_LINKS) -> None:
         self.name = path
+        self._links = links
 
     def identity(self) -> str:
         """The file's size and modification time, as ``size:mtime_ns``."""
@@ -50,14 +52,20 @@ class LocalFile:
 
     def open(self) -> pa.NativeFile:
         """Opens the file for reading. Raises OSError."""
-        return pa.OSFile(self.name)
+        if not self._links.is_enforced:
+            return pa.OSFile(self.name)
+        descriptor = self._links.open(self.name, os.O_RDONLY)
+        try:
+            return pa.OSFile(f"/dev/fd/{descriptor}")
+        finally:
+            os.close(descriptor)
 
 
-def stored_file(name: str, identity: str = "") -> StoredFile:
+def stored_file(name: str, identity: str = "", links: Links = ANY_LINKS) -> StoredFile:
     """Returns the local file or S3 object with this name. ``identity`` pins an object's version."""
     if name.startswith(S3_SCHEME):
         return StoredObject(name, identity)
-    return LocalFile(name)
+    return LocalFile(name, links)
 
 
 def time_us_of(identity: str) -> int:

@@ -24,17 +24,20 @@ class Driver(SourceDriver):
     """The driver of files that grow."""
 
     def connector(self, collection: Collection, source: Source) -> Connector:
-        return _FollowedFiles(source.url, self.limits)
+        return _FollowedFiles(source, self.limits)
 
 
 class _FollowedFiles(Connector):
-    def __init__(self, url: str, limits: ReadLimits) -> None:
-        self._url = url
+    def __init__(self, source: Source, limits: ReadLimits) -> None:
+        self._url = source.url
+        self._confined = source.confined
         self._limits = limits
 
     async def run(self, log: ConnectorLog) -> None:
         options = ReadOptions.parse(FileUrl.parse(self._url).options)
-        follower = Follower(self._url, Batches(options, self._limits), log.state)
+        follower = Follower(
+            self._url, Batches(options, self._limits), log.state, confined=self._confined
+        )
         # With one thread, the files are closed only after a cancelled read has ended.
         thread = ThreadPoolExecutor(1, "followed-files")
         try:
@@ -60,4 +63,5 @@ class _FollowedFiles(Connector):
 
     def _report(self, follower: Follower) -> None:
         self.problem = "; ".join(follower.problems[:_PROBLEMS_SHOWN])
+        self.warning = follower.warning
         self.backlog_bytes = follower.unread_bytes()

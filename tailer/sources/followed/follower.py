@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from alder.common_errors import over_limit
 from alder.errors import AlderError
+from tailer.sources.files.links import Links
 from tailer.sources.files.listing import list_files
 from tailer.sources.followed import positions
 from tailer.sources.followed.batches import Batches, Writer
@@ -31,13 +32,19 @@ _FileId = tuple[int, int]
 class Follower:
     """Not thread-safe. If a result of :meth:`poll` can't be stored, start a new follower.
 
-    ``problems`` and ``is_current`` describe the last poll.
+    ``problems``, ``warning`` and ``is_current`` describe the last poll.
     """
 
     def __init__(
-        self, url: str, batches: Batches, state: bytes, clock: Callable[[], float] = time.monotonic
+        self,
+        url: str,
+        batches: Batches,
+        state: bytes,
+        clock: Callable[[], float] = time.monotonic,
+        confined: bool = False,
     ) -> None:
         self._url = url
+        self._links = Links(url, confined)
         self._batches = batches
         self._clock = clock
         self._started_s = self._now_s = clock()
@@ -46,6 +53,7 @@ class Follower:
         self._lost = dict.fromkeys(positions.decode(state), self._now_s)
         self._drained: dict[OpenFile, tuple[str, Writer]] = {}
         self.problems: list[str] = []
+        self.warning = ""
         self.is_current = False
         self._has_moves = False
 
@@ -77,7 +85,8 @@ class Follower:
             self._open.popitem()[1].close()
 
     def _list(self) -> dict[_FileId, str]:
-        listing = list_files(self._url, FILES_MAX)
+        listing = list_files(self._url, FILES_MAX, self._links.is_enforced)
+        self.warning = listing.warning
         if listing.is_cut:
             raise over_limit(
                 f"{self._url} matches more than {FILES_MAX} files, so none is followed; "
@@ -94,7 +103,7 @@ class Follower:
             self.problems.append(f"no file matches {self._url} yet, or none is accessible")
         for key in listed.keys() - self._open.keys():
             with self._reporting(listed[key]), suppress(FileNotFoundError):
-                file = OpenFile(listed[key])
+                file = OpenFile(listed[key], self._links)
                 if _id(file.status) == key:
                     self._open[key] = file
                 else:

@@ -10,6 +10,7 @@ from typing import Final
 
 import pyarrow as pa
 
+from tailer.sources.files.links import Links
 from tailer.sources.files.logs.detection import HEAD_BYTES
 from tailer.sources.followed.positions import TAIL_BYTES
 
@@ -23,8 +24,8 @@ class OpenFile:
     ``stamp`` has the size and modification time, and ``changed_s`` is when it or the path changed.
     """
 
-    def __init__(self, path: str) -> None:
-        self._descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    def __init__(self, path: str, links: Links) -> None:
+        self._descriptor = links.open(path, os.O_RDONLY | os.O_NONBLOCK)
         self.status = os.fstat(self._descriptor)
         self.inode = self.status.st_ino
         self.path = self.name = self.stamp = ""

@@ -32,6 +32,7 @@ class TopicDiscovery:
     settings: TailerSettings
     clients: KafkaClients
     errors: dict[int, str] = field(default_factory=dict, init=False)
+    warning: str = field(default="", init=False)
     _listed: list[str] | None = field(default=None, init=False)
 
     async def run(self) -> None:

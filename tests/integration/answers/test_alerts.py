@@ -1,5 +1,6 @@
 """Alerts on one server, from the statements to the requests that a receiver gets."""
 
+import asyncio
 import json
 import time
 from datetime import UTC, datetime, timedelta
@@ -12,9 +13,11 @@ from webhook_receiver import receiving, rows, shown
 
 from aggregator.alerts import transitions, worker
 from aggregator.service import AggregatorSettings
+from aggregator.subscriptions import feeds
 from alder.client import Error
 from alder.sql.postgres_dialect import DATABASE
 from alder_server.serve.standalone import StandaloneSettings
+from controller.alerts import health
 
 COUNTS = "AS SELECT g, count(*) AS n FROM t GROUP BY g HAVING count(*) >= 2"
 
@@ -234,3 +237,29 @@ def test_mistakes_are_refused_with_advice(db, hooks):
             with pytest.raises(Error, match=advice):
                 db.execute(sql)
     assert db.execute("SHOW ALERTS").fetchall() == []
+
+
+def test_subscriptions_cannot_use_up_the_capacity_of_alerts(db, hooks, monkeypatch):
+    monkeypatch.setattr(feeds, "FEEDS_MAX", 1)
+    monkeypatch.setattr(feeds, "SUBSCRIBERS_MAX", 1)
+    with db.subscribe("SELECT 1"):
+        assert rows(hooks.create(db, "a", "AS SELECT v FROM t").next()) == [{"v": 0}]
+
+
+def test_status_reports_an_alert_that_notifies_nobody(db, hooks, monkeypatch):
+    def reports(*states):
+        expected = [("alert a", state) for state in states]
+        eventually(lambda: [(p.part, p.state) for p in db.status().problems] == expected, "it")
+
+    hooks.respond = lambda: 503
+    hooks.create(db, "a", "AS SELECT CASE WHEN v = 1 THEN error('no') ELSE v END AS v FROM t")
+    reports("undeliverable")
+    hooks.respond = lambda: 204
+    reports()
+    db.append("t", [{"v": 1}])
+    reports("failed")
+    db.execute("DROP ALERT a")
+    monkeypatch.setattr(health, "START_S_MAX", 0)
+    monkeypatch.setattr(worker.Worker, "_follow", lambda _: asyncio.Event().wait())
+    hooks.create(db, "a", "AS SELECT v FROM t")
+    reports("stuck")

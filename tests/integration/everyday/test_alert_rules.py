@@ -44,6 +44,10 @@ CASES = {
         {f"alder_tailer_backlog_bytes{{{PARTITION}}}": "2e9x60"},
         "AlderSourceBacklog",
     ),
+    "broken alert": ({'alder_problem{part="alert a",state="failed"}': ALWAYS}, "AlderAlertBroken"),
+    "waiting erasure": ({'alder_problem{part="erasure 1"}': ALWAYS}, "AlderDataProblem"),
+    "no backup": ({"alder_backup_timestamp_seconds{}": "0x60"}, None),
+    "recent backup": ({"alder_backup_timestamp_seconds{}": "1x60"}, None),
     "known lag": ({LAG: "400x60"}, "AlderSourceLags"),
     "backlog of a restarted tailer": ({LAG: "400x5 stale"}, "AlderSourceLags"),
 }

@@ -27,10 +27,6 @@ NOT_SUPERVISED = {
     "alder/kafka/client_lifetime.py: own",
     # This is a client of the server, and a restart would append its events again.
     "alder_server/serve/demo_stream.py: _feed",
-    # These handle their errors themselves.
-    "aggregator/alerts/runner.py: run_forever",
-    "alder_server/guard/audit.py: _write_waiting",
-    "alder_server/nodes/metrics.py: share_forever",
 }
 
 
@@ -41,6 +37,7 @@ def test_every_supervised_loop_runs_again_after_an_error(tmp_path, monkeypatch):
     config.write_text(
         f'checkpoints = "{tmp_path}/checkpoints"\n{config.read_text()}\n'
         f'[auth]\nmode = "required"\nmetrics_token_file = "{tmp_path}/token"\n'
+        f'audit_file = "{tmp_path}/audit"\n'
         '[aggregator]\nwebhook_hosts = "http://127.0.0.1:9"\n'
     )
     server.program = failing_loops.PROGRAM

@@ -215,6 +215,8 @@ def test_a_backup_keeps_users_and_publishers(server, tmp_path):
     reader = token_with(server, ["query"]).secret
     for line in f"create {tmp_path}/store", f"restore {tmp_path}/store --data {tmp_path}/data":
         assert alder(server, f"backup {line}").exit_code == 0
+    with server.connect() as admin:
+        eventually(lambda: admin.status().catalog.collections["events"].backed_up_us, "its time")
     with (
         listening(tmp_path, auth=True, postgres=False, http=False) as restored,
         restored.connect(token=reader) as user,
@@ -252,3 +254,51 @@ def test_an_as_of_does_not_make_a_name_match_a_pattern(server, method):
         pytest.raises(Error, match="lacks the privilege"),
     ):
         list(getattr(user, method)("salaries@@P_public"))
+
+
+def test_the_audit_log_tells_writes_from_reads(server, root):
+    made = token_with(server, ["query", "append", "define", "delete"], "*")
+    with server.connect(token=made.secret) as user:
+        user.execute("CREATE TABLE trail AS SELECT 1 AS k")
+        for statement in (
+            "FROM trail",
+            "INSERT INTO trail VALUES (2)",
+            "UPDATE trail SET k = 3 WHERE k = 2",
+            "DELETE FROM trail WHERE k = 1",
+            "DELETE FROM trail WHERE k = 1",
+            "DELETE FROM trail WHERE k IN (SELECT k FROM events)",
+        ):
+            user.execute(statement).fetchall()
+        user.drop_collection("trail")
+
+    def entries():
+        found = map(json.loads, (root / "audit").read_text().splitlines())
+        own = [(one["action"], one["about"]) for one in found if one["user"] == made.user]
+        return ("Catalog.DropCollection", "trail") in own and own
+
+    found = eventually(entries, "the audit log")
+    assert ("Log.Delete", "trail") in found
+    assert [one for one in found if one[0].startswith("Query.") and one[0] != "Query.Execute"] == [
+        ("Query.Insert", "trail"),
+        ("Query.Update", "trail"),
+        ("Query.Delete", "trail"),
+        ("Query.Delete", "trail"),
+        ("Query.Delete", "trail,events"),
+    ]
+
+
+@pytest.mark.parametrize("option", ["", "?follow=true"])
+def test_a_link_out_of_a_source_is_skipped_and_only_operators_are_warned(server, tmp_path, option):
+    (tmp_path / "logs").mkdir()
+    for name in "logs/own", "private":
+        (tmp_path / f"{name}.jsonl").write_text(f'{{"name": "{name}"}}\n')
+    (tmp_path / "logs/link.jsonl").symlink_to(tmp_path / "private.jsonl")
+    reader = token_with(server, ["query"], "linked")
+    with server.connect() as admin, server.connect(token=reader.secret) as user:
+        admin.create_collection("linked", source_urls=[f"file://{tmp_path}/logs/*{option}"])
+        [warning] = eventually(lambda: admin.status().warnings, "a warning")
+        assert warning.startswith(f"linked/file1: a link makes '{tmp_path}/logs/link.jsonl'")
+        assert not user.status().warnings
+        found = eventually(lambda: user.execute("SELECT _doc FROM linked").fetchall(), "rows")
+        assert [json.loads(row[0]) for row in found] == [{"name": "logs/own"}]
+        admin.drop_collection("linked")

@@ -1,6 +1,7 @@
 """Quotas on every port of a cluster. Each statement here is small enough to run without them."""
 
 import json
+import secrets
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -20,8 +21,9 @@ from alder.auth.quotas import Quotas
 from alder.cli.main import cli
 from alder.client import Error, producers
 from alder.errors import Reason
+from alder.v1.alert_pb2 import CreateAlertRequest
 from alder.v1.query_pb2 import DescribeStatementRequest
-from alder_server.guard import append_quotas
+from alder_server.guard import append_quotas, storage_quotas
 from leaf.engine import duckdb_pool
 
 NUMBERS = count()
@@ -188,3 +190,61 @@ def test_the_client_outwaits_refusals_beyond_its_usual_retry_time(site, monkeypa
         user.append("sink", [{"j": 1, "a": "x" * 15_000}])
         last = user.append("sink", [{"j": 2}])
         assert user.execute("SELECT sum(j) FROM sink", min_positions=last).fetchall() == [(3,)]
+
+
+def tenant_with(site, flags):
+    """A user whose only role has quotas, and privileges on the names that begin with the user's."""
+    name = f"tenant{next(NUMBERS)}_"
+    assert alder(site, f"role quota {name} {flags}").exit_code == 0
+    with site.connect() as admin:
+        admin.access.grant(name, ["query", "append", "define"], on=f"{name}*")
+        return admin.access.create_token(name, [name])
+
+
+def test_the_collections_of_a_tenant_are_limited(site):
+    token = tenant_with(site, "--collections 1")
+    with site.connect(token.secret) as user:
+        user.create_collection(f"{token.user}a", shards=1)
+        with exceeds("collections", Reason.LIMIT):
+            user.execute(f"CREATE TABLE {token.user}b (n INTEGER)")
+        user.drop_collection(f"{token.user}a")
+        user.create_collection(f"{token.user}b", shards=1)
+
+
+def test_the_alerts_of_a_tenant_are_limited(site):
+    token = tenant_with(site, "--alerts 1")
+    with site.connect(token.secret) as user:
+
+        def create(name):
+            request = CreateAlertRequest(name=token.user + name, or_replace=True)
+            request.definition.sql = "SELECT 1 WHERE false"
+            user._open_channel().unary("Catalog.create_alert", request, 30)
+
+        create("a")
+        create("a")
+        with exceeds("alerts", Reason.LIMIT):
+            create("b")
+        user.execute(f"DROP ALERT {token.user}a")
+
+
+def test_appends_stop_when_a_tenant_stores_too_much(site, monkeypatch):
+    monkeypatch.setattr(storage_quotas, "MEASURE_EVERY_S", 0)
+    token = tenant_with(site, "--stored 2MB")
+    large, small = f"{token.user}large", f"{token.user}small"
+    controller = callers.Site({"controller": site.nodes["controller"]}, 0, 0, token.secret)
+    with site.connect(token.secret) as user, controller.connect(token.secret) as direct:
+        for name in large, small:
+            user.create_collection(name, shards=1)
+        written = user.append(large, [{"a": secrets.token_hex(3_000_000)}])
+        user.execute(f"SELECT count(*) FROM {large}", min_positions=written)
+
+        def is_refused(connection):
+            try:
+                connection.append(small, [{}])
+            except Error as error:
+                return (error.reason, error.metadata["quota"]) == (Reason.LIMIT, "stored_bytes")
+
+        for connection in user, direct:
+            eventually(partial(is_refused, connection), "a refusal")
+        user.drop_collection(large)
+        eventually(lambda: user.append(small, [{}]), "an append", Error)

@@ -33,6 +33,7 @@ _RPCS = {
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
         "AllowDeletions Erase": ADMINS,
+        "RecordBackup": BACKUP,
         "RegisterPartitions StoreVerdict Heartbeat ClaimAlerts UpdateAlert": NODES,
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},

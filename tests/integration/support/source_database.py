@@ -3,7 +3,6 @@
 import os
 import pwd
 import secrets
-import shutil
 import subprocess
 import tempfile
 from contextlib import contextmanager, suppress
@@ -12,7 +11,7 @@ from pathlib import Path
 import psutil
 import psycopg
 import pytest
-from conda_forge import installed
+from conda_forge import install
 from deployment import free_port, has_ended
 from waiting import eventually
 
@@ -104,8 +103,8 @@ def source_database(version: str = ""):
         programs = found[-1].parent
         if version:
             # The server's user may not be able to read the cache.
-            home = installed("postgresql", version).parent
-            programs = shutil.copytree(home, Path(name, "programs"), symlinks=True) / "bin"
+            install("postgresql", version, Path(name, "programs"))
+            programs = Path(name, "programs/bin")
         database = SourceDatabase(Path(name), programs)
         try:
             yield database

@@ -21,6 +21,7 @@ from playwright.sync_api import expect
 from waiting import eventually
 from web_page import chromium, named, opened
 
+from alder.client import Error
 from alder.common_errors import unavailable
 from alder.errors import AlderError
 from alder.runtime.limited_process import Limits
@@ -239,6 +240,34 @@ def test_workers_are_limited_and_end_when_their_clients_leave(http):
         assert load(http, "slow", b"").status == 429
     eventually(lambda: load(http, "slow", b"").status == 400, "a free slot")
     eventually(lambda: not workers(), "the end of the workers")
+
+
+def test_stalled_uploads_do_not_block_other_users(http, server, tokens):
+    writer = Http(server.http_port, tokens["writer"])
+    with ExitStack() as stack:
+        for _ in range(files.READERS_MAX):
+            stack.enter_context(begun(http, "slow/files/preview")).send(b"a")
+        eventually(lambda: len(workers()) == files.READERS_MAX, "busy workers")
+        assert load(http, "slow", CSV).status == 429
+        assert writer("POST", "/v1/collections/inbox/files/preview", CSV).status == 200
+    eventually(lambda: not workers(), "the end of the workers")
+
+
+def test_uploads_count_against_the_quotas_of_queries(server, tokens):
+    with server.connect() as admin:
+        admin.access.set_quotas("small", concurrent_queries=1, query_memory_bytes=32 << 20)
+        user = Http(server.http_port, admin.access.create_token("s", ["small", "writer"]).secret)
+    path, large = "/v1/collections/inbox/files/preview", io.BytesIO()
+    pq.write_table(pa.table({"a": ["x" * 40_000_000]}), large, compression="zstd")
+    assert b"under the quotas of s" in user("POST", path, large.getvalue()).body
+    assert user("POST", path, CSV).status == 200
+    with begun(user, "inbox/files/preview") as request:
+        request.send(b"a")
+        eventually(workers, "a busy worker")
+        assert b"quota concurrent_queries" in user("POST", path, CSV).body
+        with server.connect(token=user.token) as same, pytest.raises(Error, match="concurrent_q"):
+            same.execute("SELECT 1")
+    eventually(lambda: not workers(), "the end of the worker")
 
 
 def test_a_drop_on_the_editor_loads_the_file_and_markup_stays_text(sign_in, http, tmp_path):

@@ -118,7 +118,7 @@ class FakeCatalog:
     create_collection = drop_collection = register_partitions = heartbeat = unused
     define = undefine = accelerate = rebuild = change_sources = new_generation = unused
     create_alert = drop_alert = list_alerts = claim_alerts = update_alert = unused
-    erase = allow_deletions = set_log_trimming = store_verdict = unused
+    record_backup = erase = allow_deletions = set_log_trimming = store_verdict = unused
 
 
 Scenario = Callable[[grpc.aio.Channel, FakeLog, FakeCatalog], Awaitable[None]]
