@@ -8,6 +8,7 @@ its command again with ``exec``. It keeps its id, so a service manager sees no c
 delay.
 """
 
+import ctypes
 import fcntl
 import multiprocessing
 import os
@@ -35,7 +36,11 @@ def offences_file() -> int:
     """Opens the file of offences, or finds the one from before a restart. Forks inherit it."""
     if inherited := os.environ.pop(_OFFENCES_VARIABLE, ""):
         return int(inherited)
-    descriptor = os.memfd_create("alder-offences")
+    # Builds of Python for an old C library, such as conda's, lack os.memfd_create.
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"alder-offences", 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    os.set_inheritable(descriptor, False)
     fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_APPEND)
     return descriptor
 

@@ -14,12 +14,15 @@ import venv
 from importlib.metadata import distribution
 
 import pytest
+from conda_forge import installed
 from manual import ROOT, commands, terminal
 from packaging.requirements import Requirement
 
 import alder
 
 SERVER_ONLY = ("rocksdict", "confluent_kafka", "obstore", "botocore", "fastavro", "pyorc", "uvloop")
+CONDA_PYTHONS = ("3.11", "3.14")
+"""The oldest that is supported, and the newest for which all dependencies have wheels."""
 APPLICATION = f"""
 import importlib.util, sys
 import alder, controller, leaf.own
@@ -94,6 +97,13 @@ def install(target, repository, folder, source, download):
     return target / "bin"
 
 
+def run_the_start_of_the_readme(shell):
+    pip, *example = commands("README.md", "Start")
+    assert pip == "pip install ."
+    ran = [shell.run(one.replace("--http-port 8080", "--http-port 0")) for one in example]
+    assert ran[-1].stdout == "name,n,ms\nann,2,21.5\nbob,1,8.0\n"
+
+
 @pytest.mark.parametrize("source", [pytest.param("wheel", marks=pytest.mark.smoke), "git"])
 def test_the_client_queries_the_full_distribution(source, repository, tmp_path, pytestconfig):
     download = pytestconfig.getoption("--long")
@@ -107,10 +117,7 @@ def test_the_client_queries_the_full_distribution(source, repository, tmp_path, 
     (application / "leaf/own.py").write_text("OWNER = 'application'")
     (application / "main.py").write_text(APPLICATION)
     with terminal(tmp_path, alder=[str(full / "alder")]) as shell:
-        pip, *example = commands("README.md", "Start")
-        assert pip == "pip install ."
-        ran = [shell.run(one.replace("--http-port 8080", "--http-port 0")) for one in example]
-        assert ran[-1].stdout == "name,n,ms\nann,2,21.5\nbob,1,8.0\n"
+        run_the_start_of_the_readme(shell)
         printed = run(client / "python", "main.py", shell.target, cwd=application)
         assert printed == "[(4,)] application application []\n"
         server = "--server", shell.target
@@ -121,6 +128,24 @@ def test_the_client_queries_the_full_distribution(source, repository, tmp_path, 
     refused = subprocess.run([client / "alder", "serve"], capture_output=True, text=True)
     assert refused.returncode == 2
     assert "need the full distribution" in refused.stderr
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", CONDA_PYTHONS)
+def test_the_wheel_works_on_the_python_of_conda_forge(version, repository, tmp_path):
+    """Its builds lack calls that others have, because they are made for an old C library."""
+    run(installed("python", version) / "python", "-m", "venv", tmp_path / "env")
+    programs, constraints = tmp_path / "env/bin", str(ROOT / "deploy/constraints.txt")
+    pip = programs / "python", "-m", "pip"
+    pinned = os.environ | {"PIP_CONSTRAINT": constraints, "PIP_BUILD_CONSTRAINT": constraints}
+    run(*pip, "wheel", "--no-deps", "--wheel-dir", tmp_path, repository, env=pinned)
+    [wheel] = tmp_path.glob("*.whl")
+    extras = "[dev,demo,dataframes,sqlalchemy,traces]"
+    run(*pip, "install", f"{wheel}{extras}", env=pinned)
+    with terminal(tmp_path, alder=[str(programs / "alder")]) as shell:
+        run_the_start_of_the_readme(shell)
+    tests = "--tier", "quick", "-n", "4", "--dist", "loadscope"
+    run(programs / "pytest", *tests, cwd=ROOT)
 
 
 def test_the_distributions_agree_and_never_depend_on_our_names():
