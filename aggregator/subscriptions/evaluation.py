@@ -93,7 +93,8 @@ class Evaluation:
         columns = {
             (one.path, one.sql_type) for read in self._plan.reads for one in read.fragment.columns
         }
-        self.basis = _hash(origin, sorted(columns), [at.states[key].rewrites for key, _ in ids])
+        rewrites = [at.states[key].rewrites for key, _ in ids]
+        self.basis = _hash(origin, sorted(columns), rewrites, *_assumptions(self._plan))
         self._position = Position(at.followed_positions(), origin, self.basis, run.now_us)
 
     async def advance(self, previous: State | None) -> State:
@@ -244,6 +245,17 @@ def _compared(state: State, previous: State | None) -> State:
         change = changes.difference(previous.result, result, (previous.keys, keys))
     position = replace(state.position, content=changes.digest(result.schema, keys))
     return replace(state, position=position, result=result, keys=keys, change=change)
+
+
+def _assumptions(plan: Plan) -> list[tuple[str, str, list[str]]]:
+    """What a plan assumes about strings, integers and members, which decides how it reads them."""
+    return sorted(
+        (binding.path, key, list(assumed.flags))
+        for read in plan.reads
+        for binding in read.fragment.columns
+        for key, assumed in {"": binding.spellings, **binding.spellings.keys}.items()
+        if assumed.flags
+    )
 
 
 def _without_rows(table: pa.Table) -> pa.Table:
