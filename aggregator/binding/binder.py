@@ -18,7 +18,7 @@ from aggregator.binding.query import Outputs, Query
 from aggregator.binding.scope import Cte, Scope
 from aggregator.binding.select import Select
 from aggregator.functions.text_statistics import Statistics
-from aggregator.statement import barriers, instants, tree
+from aggregator.statement import barriers, instants, published, tree
 from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.names import Names
 from aggregator.statement.postgres_text import IS_POSTGRES
@@ -86,6 +86,12 @@ class Binder:
         context = self.outputs.context
         if node.get(IS_POSTGRES, context.is_postgres) != context.is_postgres:
             return self._in_other_dialect(node, parent, ctes, closed)
+        if published.OF_VIEW in node and not self.outputs.in_view:
+            self.outputs.in_view = True
+            try:
+                return self.query(node, parent, ctes, closed)
+            finally:
+                self.outputs.in_view = False
         context.spend(_QUERY_NODES)
         entries = node["cte_map"]["map"]
         uses = common_tables.table_names(node) if entries else {}

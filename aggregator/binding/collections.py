@@ -12,7 +12,7 @@ from aggregator.statement.member_schema import MemberSchema
 from aggregator.statement.names import SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.templates import filled
-from aggregator.values import time_zones, types
+from aggregator.values import time_zones, types, wide_numbers
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
 from alder.catalog import paths
@@ -24,6 +24,7 @@ _FROM_JSON: Final = frozenset(
     {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
 )
 """Stored types in which every string inside a value has known spellings."""
+_WITH_INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)", "VARIANT"})
 
 
 def _log_order(reference: Reference, bindings: Bindings) -> list[tree.Node]:
@@ -84,6 +85,7 @@ class CollectionTable(Table):
         return Column(name, self._value(entry), True), ()
 
     def _value(self, entry: Field) -> Value:
+        entry = self._unrounded(entry)
         known, node = self._type(entry), self._column(entry)
         if entry.overflow and known.sql == "VARIANT":
             # Some values are only in the documents, where they can be told apart as JSON.
@@ -101,6 +103,12 @@ class CollectionTable(Table):
             lists = StoredLists(self._reference, self._bindings)
             found = replace(found, elements=partial(lists.of_field, entry.path, tags, known.schema))
         return time_zones.from_utc(found) if self._zoned else found
+
+    def _unrounded(self, entry: Field) -> Field:
+        """The field with mixed values instead of DOUBLE, if that would round an integer."""
+        source = self._reference.collection, entry.path
+        is_wide = entry.mixes_numbers and self._bindings.assumptions.has_wide_integers(*source)
+        return entry.unrounded() if is_wide else entry
 
     def _member(self, entry: Field, key: str) -> Value:
         member = self._names.member(entry, key)
@@ -134,7 +142,7 @@ class CollectionTable(Table):
         return tree.column(self._reference.alias, self._bindings.column(self._reference, entry))
 
     def _type(self, entry: Field) -> Type:
-        known = self._stored_type(entry)
+        known = self._with_numbers(self._stored_type(entry), entry)
         if entry.types == (EMPTY_LIST,) and known.element:
             # The elements may turn out to be objects, so any member is allowed, and is NULL.
             unknown = MemberSchema(self._bindings.assumptions, frozenset(), False)
@@ -143,6 +151,19 @@ class CollectionTable(Table):
             return known
         source = self._reference.collection, entry.path
         return replace(known, schema=MemberSchema(self._bindings.assumptions, frozenset({source})))
+
+    def _with_numbers(self, known: Type, entry: Field) -> Type:
+        """Adds what the stored types say about a field's numbers."""
+        stored = [named_type(single_sql_type(tag)) for tag in entry.types]
+        decimals = {tag for tag in entry.types if tag.startswith("decimal")} - {"decimal(38,0)"}
+        if known.sql == "VARIANT":
+            numeric = all(one.kind is Kind.NUMBER for one in stored)
+            are_long = any(map(wide_numbers.has_long_fractions, stored))
+            known = replace(known, numeric=numeric, decimals=are_long)
+        if known.sql not in _WITH_INTEGERS or decimals or entry.overflow or not stored:
+            return known
+        has_integers = any(one.innermost.sql in _WITH_INTEGERS for one in stored)
+        return known.holding(frozenset([(self._reference.collection, entry.path)] * has_integers))
 
     def _stored_type(self, entry: Field) -> Type:
         known = named_type(entry.sql_type)
@@ -177,7 +198,9 @@ class CollectionTable(Table):
 
         @cache
         def fields() -> Mapping[str, Type]:
-            found = {key: self._type(self._names.member(entry, key)) for key in members}
+            found = {
+                key: self._type(self._unrounded(self._names.member(entry, key))) for key in members
+            }
             if self._zoned:
                 return {key: time_zones.zoned_type(one) for key, one in found.items()}
             return found

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, Protocol
 
-from aggregator.binding import functions, postgres
+from aggregator.binding import functions, outer_names, postgres
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import Outputs, Query
 from aggregator.binding.scope import BOUND, Column, Cte, Found, Scope, unknown_column
@@ -14,7 +14,7 @@ from aggregator.statement.postgres_text import RULE
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.security import CLOCK, is_scan, is_volatile
 from aggregator.statement.table_name import is_default_schema
-from aggregator.values import casts, coercions, comparisons, nested, time_zones, types
+from aggregator.values import casts, coercions, comparisons, nested, time_zones, types, wide_numbers
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog import paths
@@ -228,6 +228,7 @@ class Expressions:
         equality = comparisons.is_equality(node["comparison_type"])
         left, right = [], []
         for pair in zip(outer, inner, strict=True):
+            pair = wide_numbers.operands(context, *pair)
             target = comparisons.comparison_type(context, pair[0].type, pair[1].type, equality)
             keys = (comparisons.key(context, one, target, equality) for one in pair)
             one, other = time_zones.operands(context, *keys)
@@ -308,8 +309,10 @@ class Expressions:
                 value = _key(found[0].value, level) or found[0].value
                 found = found if tree.identity(value.node) in level.groups else None
             if found is not None:
+                self._note(outer_names.captured(chain, level, parts))
                 return found
             if position is not None:
+                self._note(outer_names.captured(chain, level, parts))
                 return Column(parts[0], self._alias(level, position)), parts[1:]
             named = level.named(first)
             if named and is_bare:
@@ -317,8 +320,11 @@ class Expressions:
                 return Column(parts[0], coercions.packed(row)), ()
             if is_bare and first in CLOCK_COLUMNS:
                 continue
+            if not (is_bare or named) and any(one.named(first) for one in level.chain()):
+                continue  # It is qualified by an outer table, and no future field of this one.
             for table in named or level.tables:
                 if table.is_open and (found := table.assume(parts[bool(named) :])):
+                    self._note(outer_names.contested(level, table, parts) * (not named))
                     return found
         tables = [table for level in chain for table in level.tables]
         # Beside a collection, `user` is far more likely a field that is missing.
@@ -331,6 +337,10 @@ class Expressions:
         named = [table for table in tables if table.alias.lower() == first]
         assumed = [one for table in named or tables if (one := table.assume(parts[bool(named) :]))]
         return assumed[0] if len(assumed) == 1 else None
+
+    def _note(self, advice: str) -> None:
+        if advice and not self.outputs.in_view:
+            self.outputs.bindings.ambiguities[advice] = None
 
     def _alias(self, level: Scope, position: int) -> Value:
         name, node = level.aliases[position]

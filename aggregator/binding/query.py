@@ -25,12 +25,14 @@ class Outputs:
 
     ``optional``: those that can be removed without changing the rows of their subquery.
     ``gap_fills``: the type of the time and the constants of each ``time_bucket_gapfill``.
+    ``in_view``: the query that is being bound is that of a view which the statement reads.
     """
 
     bindings: Bindings
     context: Context
     optional: set[str] = field(default_factory=set)
     gap_fills: dict[str, tuple[str, dict[str, tree.Node]]] = field(default_factory=dict)
+    in_view: bool = False
 
     def add(self, label: str, example: Value) -> str:
         """Generates the name of a column. ``label`` is the name that messages show instead."""
@@ -131,10 +133,14 @@ class Query:
 
         def outside(value: Value, column: tree.Node) -> tree.Node:
             node = instants.converted_like(value.node, column)
-            return coercions.typed(Value(node, value.type)).node if typed else node
+            own = coercions.typed(Value(node, value.type))
+            return node if not typed else coercions.number(own) if own.type.numeric else own.node
 
         values = (one.value for one in self.columns)
-        if not any(instants.is_conversion(one.node) or one.type.scalar for one in values):
+        if not any(
+            instants.is_conversion(one.node) or one.type.scalar or one.type.numeric
+            for one in values
+        ):
             return self.node
         alias = self.outputs.bindings.generated_name("t", "subquery")
         names = [self.outputs.bindings.generated_name("v", one.name) for one in self.columns]

@@ -12,7 +12,7 @@ from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Outputs, renamed
 from aggregator.binding.scope import Column, Cte, Scope, Table
 from aggregator.statement import barriers, instants, tree
-from aggregator.values import casts, coercions, nested, ordering, time_zones, types
+from aggregator.values import casts, coercions, nested, ordering, time_zones, types, wide_numbers
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog.paths import matching
@@ -101,6 +101,8 @@ class _Union:
             # Beside JSON that the statement made, DuckDB parses strings as JSON.
             nodes, common = [one.node for one in values], types.named_type("JSON")
         else:
+            if not self._keeps_all:
+                values = wide_numbers.checked(context, wide_numbers.unrounded(context, values))
             nodes, common = nested.unified(context, values)
         widens = common.kind in {Kind.NUMBER, Kind.TIME}
         if not self._keeps_all:

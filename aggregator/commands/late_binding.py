@@ -90,7 +90,8 @@ class LateBinder:
         """
         if not run.unbound or run.prepared is None:
             return
-        filled = frozenset(key for key, one in run.prepared.at.states.items() if one.schema.fields)
+        states = run.prepared.at.states
+        filled = frozenset(key for key, one in states.items() if not one.schema.is_empty)
         for name, version in run.unbound:
             if filled and (name, version, filled) not in self._attempted:
                 timeout_s = min(QUERY_WAIT_S, self._server.queries.left_s(run) / 2)

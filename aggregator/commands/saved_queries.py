@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar, Final
 
+from aggregator.commands import ambiguous_names
 from aggregator.commands.definitions import DEFINED, Creation, select_text
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import reader_after, table
@@ -85,8 +86,9 @@ class CreateQuery:
 
     async def _checked(self, run: Run, server: Server, version: Version) -> Version:
         request = await server.queries.with_parser(lambda parser: example_request(parser, version))
+        run = replace(run, request=request)
         try:
-            return (await server.queries.bound(replace(run, request=request), version))[0]
+            version, _ = await server.queries.bound(run, version)
         except AlderError as error:
             without = [f"${one.name}" for one in version.parameters if one.default_sql is None]
             if not without:
@@ -97,6 +99,8 @@ class CreateQuery:
                 f"{', '.join(without)}; if NULL causes this error, declare a default value for "
                 "the check to use instead)",
             ) from error
+        await ambiguous_names.refuse(run, server, version, is_view=False)
+        return version
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar, Final
 
+from aggregator.commands import ambiguous_names
 from aggregator.commands.definitions import DEFINED, Creation, select_text, wait_for_revision
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import only_table, reader_after
@@ -44,6 +45,7 @@ class CreateView:
         sql = await server.queries.with_parser(partial(with_explicit_user, self.sql))
         version, schema = await server.queries.bound(run, Version(0, sql, self.columns))
         self._check_names(schema.names)
+        await ambiguous_names.refuse(run, server, version, is_view=True)
         return await self.creation.define(run, server, version)
 
     def _check_names(self, selected: Sequence[str]) -> None:

@@ -168,7 +168,9 @@ class Queries:
         schemas = {one.name: at.states[key].schema for key, one in at.by_id().items()}
         fields: dict[str, list[Keys]] = {}
         for name in map(views.bare, views.tables_of(version, statement.tables)):
-            if name in schemas:
+            if name in schemas and schemas[name].is_empty:
+                fields[name] = []  # Beside its declared columns, any name may still be a field.
+            elif name in schemas:
                 names = Names(schemas[name])
                 fields[name] = (
                     names.restricted(earlier[name]) if name in earlier else names
@@ -196,7 +198,8 @@ class Queries:
             replace(run, sql=sql, request=request, version=version)
         )
         states = prepared.at.states.values()
-        if "_doc" in columns.names and not all(one.schema.fields for one in states):
+        empty = [one.schema for one in states if one.schema.is_empty]
+        if any({*(one.declared or ["_doc"])} & {*columns.names} for one in empty):
             return []
         return [(column,) for column in columns.names]
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import reduce
 from typing import Final
 
+from alder.catalog.model import Collection
 from alder.catalog.schema import Schema
 from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2
@@ -69,12 +70,15 @@ class Schemas:
         """Returns the cache of a leaf's schemas, keyed by the requested shards."""
         return self._known[collection_id].by_leaf[leaf]
 
-    def union(self, collection_id: int, parts: Sequence[LeafSchema]) -> Schema:
-        """The union of the schemas of some leaves."""
-        known = self._known[collection_id]
+    def union(self, collection: Collection, parts: Sequence[LeafSchema]) -> Schema:
+        """The union of the schemas of some leaves, with the collection's declared columns."""
+        known, settings = self._known[collection.collection_id], collection.settings
         union = known.unions.get(tuple(parts))
         if union is None:
             merged = reduce(Schema.merged, (one.schema for one in parts), Schema())
+            # Declared columns describe records, which these settings turn into other documents.
+            if settings.columns and not (settings.transform_sql or settings.envelope):
+                merged = merged.with_declared({one.name: one.sql_type for one in settings.columns})
             if _columns(merged) != _columns(known.newest):
                 known.newest = replace(merged, version=next(self._versions))
             union = known.newest
@@ -88,4 +92,4 @@ class Schemas:
 
 
 def _columns(schema: Schema) -> object:
-    return schema.fields, schema.overflow, schema.in_order()
+    return schema.fields, schema.overflow, schema.in_order(), schema.is_empty

@@ -103,7 +103,8 @@ class Plan:
     instead of partials. In a plan of the class `partials`, that table is named `rows`.
     ``warnings``: what the statement probably gets wrong, although it can run. ``members``: the
     members of lists to which a view with this statement is bound. ``is_filter``: a subscription
-    may run the plan over the changed rows alone.
+    may run the plan over the changed rows alone. ``ambiguities``: advice for each name in a
+    subquery that may mean a field of an inner collection or of an outer table.
     """
 
     plan_class: PlanClass
@@ -120,6 +121,7 @@ class Plan:
     whole_sql: str = ""
     warnings: tuple[str, ...] = ()
     members: tuple[str, ...] = ()
+    ambiguities: tuple[str, ...] = ()
     is_filter: bool = False
     now_us: int | None = None
     """The value of now(), if the statement reads the clock. Such a plan must not be cached."""

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from alder.catalog import members
-from alder.sql.inner_strings import structure_key
+from alder.sql.inner_strings import integers_key, is_about_integers, structure_key
 from alder.sql.spellings import ANY, Spellings
 
 StringPath = tuple[str, str]
@@ -59,10 +59,19 @@ class Assumptions:
         self.consulted.add((collection, path))
         return found
 
+    def has_wide_integers(self, collection: str, path: str) -> bool | None:
+        """Whether a field has integers that a DOUBLE would round; None if that is not known."""
+        found = self.spellings(collection, integers_key(path))
+        return None if found >= ANY else bool(found)
+
     def about_members(self, collection: str) -> dict[str, frozenset[str]]:
-        """What leaves must check about the members of a collection's lists, by key."""
+        """What leaves must check about a collection's integers and the members of its lists."""
         used = {key: flags for (one, key), flags in self.used.items() if one == collection}
-        found = {key: flags for key, flags in used.items() if members.is_member(key)}
+        found = {
+            key: flags
+            for key, flags in used.items()
+            if members.is_member(key) or is_about_integers(key)
+        }
         for one, path in self.consulted:
             if one == collection:
                 structure = used[structure_key(members.field_path(path))]

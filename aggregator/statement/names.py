@@ -10,12 +10,12 @@ column because the collection has too many fields.
 import difflib
 from collections.abc import Container, Iterable, Sequence
 from copy import copy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from alder.catalog import paths
 from alder.catalog.definitions import BoundTable
-from alder.catalog.field_types import NULL_TYPE, sql_type
+from alder.catalog.field_types import EMPTY_LIST, NULL_TYPE, sql_type
 from alder.catalog.schema import Schema
 from alder.errors import AlderError, Reason
 
@@ -35,6 +35,7 @@ It can't collide with a real key, because no real key is escaped in this way.
 """
 _RESERVED: Final = frozenset((*paths.SYSTEM_FIELDS, *paths.RECORD_FIELDS))
 _NEAREST_MAX: Final = 3
+_UNROUNDED: Final = {"DOUBLE": "VARIANT", "DOUBLE[]": "JSON"}
 Keys = tuple[str, ...]
 """A path, split into its keys."""
 
@@ -56,6 +57,15 @@ class Field:
     overflow: bool = False
     others: tuple[str, ...] = ()
     members: tuple[tuple[str, "Field"], ...] = ()
+
+    @property
+    def mixes_numbers(self) -> bool:
+        """True if integers are read as DOUBLE, because the field or its lists also have floats."""
+        return self.sql_type in _UNROUNDED and len({*self.types} - {EMPTY_LIST}) > 1
+
+    def unrounded(self) -> "Field":
+        """A field that :attr:`mixes_numbers`, read as mixed values that keep all digits."""
+        return replace(self, sql_type=_UNROUNDED[self.sql_type])
 
 
 @dataclass(slots=True)
@@ -82,14 +92,14 @@ class _Key:
 class Names:
     """The fields of one collection, for one version of its schema.
 
-    ``are_open``: the collection has no fields yet, so any name may be that of a future field.
+    ``are_open``: the collection has stored no field yet, so any name may be a future field.
     ``changes``: the collection is read by DIFF, and so has the extra column
     :data:`alder.catalog.paths.CAUSES`.
     """
 
     def __init__(self, schema: Schema, changes: bool = False) -> None:
         self.overflow = schema.overflow
-        self.are_open = not (schema.fields or schema.overflow)
+        self.are_open = schema.is_empty
         self.hides_fields = False
         self._schema = schema
         self._restricted: dict[BoundTable, Names] = {}
@@ -101,7 +111,7 @@ class Names:
             key = self._root
             for name in _tree_keys(path):
                 key = key.child(name)
-            key.types = key.types | schema.fields[path]
+            key.types = key.types | schema.declared.get(path, schema.fields[path])
 
     def all_keys(self) -> list[Keys]:
         """Returns every path of the collection as a tuple of keys, in order of first appearance."""
@@ -133,7 +143,8 @@ class Names:
             fields = {
                 path: self._schema.fields[path] for path in sorted(ranks, key=ranks.__getitem__)
             }
-            names = Names(Schema(fields=fields, overflow=self.overflow), self._changes)
+            schema = Schema(fields=fields, overflow=self.overflow, declared=self._schema.declared)
+            names = Names(schema, self._changes)
             names.hides_fields = len(fields) < len(self._paths)
             self._restricted[bound] = names
         return self._restricted[bound]
@@ -144,7 +155,7 @@ class Names:
         The aliases replace the names of the first fields. Raises AlderError(WRONG_TYPE) if there
         are more aliases than fields.
         """
-        if self.are_open:
+        if self.are_open and len(aliases) > len(self._root.inside):
             fields = {paths.join([alias]): frozenset[str]() for alias in aliases}
             other = Names(Schema(fields=fields))
             other.are_open = True

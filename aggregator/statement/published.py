@@ -32,6 +32,8 @@ MARK: Final = "published"
 """The key under which a node carries its binding as JSON text. The engine ignores unknown keys."""
 MEMBERS: Final = "published_members"
 """The key under which a ``*`` or an UNNEST carries the members of lists that it may expand."""
+OF_VIEW: Final = "of_view"
+"""The key that marks the query of a view, where it stands in a statement that reads the view."""
 _TABLES: Final = ("BASE_TABLE", "SUBQUERY", "JOIN")
 
 

@@ -48,7 +48,7 @@ class Bindings:
     """Collects the references of one statement, and generates unique names for their columns.
 
     ``missing_statistics``: the text statistics that the SQL function `score` needs, but that are
-    not in ``statistics``.
+    not in ``statistics``. ``ambiguities``: see :mod:`aggregator.binding.outer_names`.
     """
 
     def __init__(
@@ -61,6 +61,7 @@ class Bindings:
         self.assumptions = assumptions or Assumptions()
         self.statistics = statistics
         self.missing_statistics: list[Statistic] = []
+        self.ambiguities: dict[str, None] = {}
         self.references: list[Reference] = []
         self.collections = collections
         self.prefix = "__c"

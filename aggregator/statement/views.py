@@ -168,7 +168,7 @@ class _Expansion:
                 self._uses[key] += 1
                 if key not in self._parts:
                     node = published.marked(self.parse(view.version.sql).node, view.version)
-                    node = {IS_POSTGRES: False, **node}
+                    node = {IS_POSTGRES: False, **node, published.OF_VIEW: True}
                     node = node if name.as_of is None else tables_read.read_at(node, name.as_of)
                     self.add(node, view)
                     self._parts[key] = _Part(view, node)

@@ -11,7 +11,7 @@ from typing import Final
 
 from aggregator.statement import tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, comparisons, nested, time_zones, types
+from aggregator.values import coercions, comparisons, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.signatures import Argument, Choice, choose, is_generic, overloads
 from aggregator.values.types import Kind, Type
@@ -27,6 +27,7 @@ _CARRIERS: Final = re.compile(
 )
 """Functions that pass dynamic values on, or whose purpose is to look at their representation."""
 _KEEP_INTEGERS: Final = frozenset({"+", "-", "*", "%", "//", "@", "sum", "product", "sign"})
+_NEED_ALL_DIGITS: Final = frozenset({"+", "-", "%", "//"})
 _NANOSECONDS: Final = frozenset({"epoch_ns", "nanosecond"})
 _ONE_IF_TIME: Final = "CASE WHEN a0 LIKE '____-__-__%' THEN 1 END"
 
@@ -117,6 +118,8 @@ def _chosen(
         if passed.type.has_dynamic and not (checked or is_meant or _CARRIERS.fullmatch(call.name)):
             raise refusal(call)
         made.append(passed)
+    if call.name in _NEED_ALL_DIGITS or (call.distinct and call.name in {"sum", "avg"}):
+        wide_numbers.warn_of_rounding(context, call.arguments)
     node = call.build(made)
     result = result or (choice.result if choice else None)
     if result is None:

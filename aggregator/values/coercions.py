@@ -36,10 +36,6 @@ _JSON_TEXT: Final = (
     "ELSE a0 ->> '$' END"
 )
 """Objects and lists keep the text that they were sent with; DuckDB would drop its spaces."""
-_JSON_NUMBER: Final = (
-    "CASE WHEN json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE') "
-    "THEN try_cast(a0 ->> '$' AS DOUBLE) END"
-)
 _JSON_STRING: Final = "CASE WHEN json_type(a0) = 'VARCHAR' THEN a0 ->> '$' END"
 _JSON_REST: Final = "CASE WHEN json_type(a0) IN ('BOOLEAN', 'ARRAY', 'OBJECT') THEN a0 END"
 
@@ -93,13 +89,6 @@ def presence(value: Value) -> tree.Node:
     if value.elements and value.type.tags == {LIST} and (elements := value.elements()):
         return elements.source.node
     return value.typed or value.present or value.node
-
-
-def sent_numbers(value: Value) -> list[tree.Node]:
-    """The expressions for a dynamic value where it was sent as a number."""
-    if value.parts:
-        return list(parts_of(value, Kind.NUMBER).values())
-    return [filled(_JSON_NUMBER, json(value))] if value.kind is Kind.MIXED else []
 
 
 def sent_string(value: Value) -> Value | None:

@@ -12,7 +12,7 @@ from typing import Final
 
 from aggregator.statement import templates, tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, nested, ordering, time_zones, types
+from aggregator.values import coercions, nested, ordering, time_zones, types, wide_numbers
 from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
@@ -26,12 +26,14 @@ _LESS: Final = "COMPARE_LESSTHAN"
 _GREATER: Final = "COMPARE_GREATERTHAN"
 _MIRRORED: Final = {_LESS: _GREATER, _GREATER: _LESS, _AT_MOST: AT_LEAST, AT_LEAST: _AT_MOST}
 _NULL_SAFE: Final = frozenset({"COMPARE_DISTINCT_FROM", "COMPARE_NOT_DISTINCT_FROM"})
-_EXACT_IN_DOUBLE: Final = 1 << 53
 _CONTAINERS: Final = frozenset({Kind.STRUCT, Kind.OBJECT})
 _EQUAL_JSON: Final = (
-    "CASE json_type(a0) WHEN 'DOUBLE' THEN "
+    f"CASE WHEN {ordering.IS_JSON_FLOAT} THEN "
     f"{ordering.EQUAL_DOUBLE.replace('a0', 'CAST(a0 AS DOUBLE)')} ELSE a0 ->> '$' END"
 )
+_IS_JSON_NUMBER: Final = "json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE')"
+_JSON_NUMBER: Final = f"CASE WHEN {_IS_JSON_NUMBER} THEN a0 END"
+_JSON_DOUBLE: Final = f"CASE WHEN {_IS_JSON_NUMBER} THEN try_cast(a0 ->> '$' AS DOUBLE) END"
 _USUAL_TYPES: Final = {Kind.INTERVAL: "INTERVAL", Kind.TIME_OF_DAY: "TIME"}
 _MICROSECONDS: Final = len("2026-03-01T08:00:00.000000")
 
@@ -55,11 +57,9 @@ def compared(context: Context, operator: str, left: Value, right: Value) -> tree
         return tree.comparison(operator, equal, tree.constant("BOOLEAN", "true"))
     if right.literal is not None:
         return _with_literal(context, operator, left, right.literal)
-    if exact := _exactly(operator, left, right):
-        return exact
     if left.kind is right.kind is Kind.MIXED and not is_equality(operator):
         return _both_mixed(context, operator, left, right)
-    return by_keys(context, operator, left, right)
+    return by_keys(context, operator, left, right, as_one=False)
 
 
 def _typed(values: Sequence[Value], equality: bool) -> Sequence[Value]:
@@ -78,13 +78,21 @@ def _typed(values: Sequence[Value], equality: bool) -> Sequence[Value]:
     )
 
 
-def by_keys(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
-    """A comparison of one expression of each side, so that DuckDB can join by it."""
+def by_keys(
+    context: Context, operator: str, left: Value, right: Value, as_one: bool = True
+) -> tree.Node:
+    """Compares expressions of each side, so that DuckDB can join by them.
+
+    ``as_one``: the result must be a single comparison, as in an ASOF join.
+    """
     if Kind.INTERVAL in (left.kind, right.kind):
         interval = types.named_type("INTERVAL")
         left, right = (coercions.to(context, one, interval) for one in (left, right))
     equality = is_equality(operator)
+    left, right = wide_numbers.operands(context, left, right)
     target = comparison_type(context, left.type, right.type, equality)
+    if target.kind is Kind.NUMBER and target.wide and not as_one:
+        return wide_numbers.compared(context, operator, left, right, target)
     left, right = (key(context, one, target, equality) for one in (left, right))
     return tree.comparison(operator, *time_zones.operands(context, left, right))
 
@@ -94,7 +102,8 @@ def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Va
     value, *bounds = _typed([value, *bounds], False)
     pairs = list(zip((AT_LEAST, _AT_MOST), bounds, strict=True))
     made = [compared(context, operator, value, bound) for operator, bound in pairs]
-    if made == [tree.comparison(operator, value.node, bound.node) for operator, bound in pairs]:
+    plain = [tree.comparison(operator, value.node, bound.node) for operator, bound in pairs]
+    if made == plain and not wide_numbers.meet_floats(context, [value, *bounds]):
         return {**node, "input": value.node, "lower": bounds[0].node, "upper": bounds[1].node}
     return tree.operation("CONJUNCTION_AND", *made)
 
@@ -106,13 +115,16 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
     literals = [one.literal for one in others if one.literal is not None]
     if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
         return _among_literals(context, value, literals, options)
-    if all(one.kind is Kind.NUMBER for one in others) and not any(
-        _exactly(EQUAL, value, one) for one in others
-    ):
-        return tree.one_of(coercions.number(value), options)
+    are_numbers = all(one.kind is Kind.NUMBER for one in others)
+    if are_numbers and not (value.kind is Kind.NUMBER or coercions.is_flexible(value)):
+        return tree.one_of(value.node, options)
+    if are_numbers and (found := wide_numbers.among(context, value, others)):
+        return found
     made = [compared(context, EQUAL, value, one) for one in others]
     plain = [tree.comparison(EQUAL, value.node, option) for option in options]
-    return tree.one_of(value.node, options) if made == plain else tree.disjunction(made)
+    if made == plain and not wide_numbers.meet_floats(context, [value, *others]):
+        return tree.one_of(value.node, options)
+    return tree.disjunction(made)
 
 
 def comparison_type(context: Context, left: Type, right: Type, equality: bool) -> Type:
@@ -143,8 +155,11 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
         fields = {name: one for side in sides for name, one in side.fields().items()}
         return types.struct_of({name: combine([one, types.JSON]) for name, one in fields.items()})
     definite = [one for one in both if not one.is_dynamic and one.kind is not Kind.TEXT]
+    if not definite and any(one.numeric for one in both):
+        definite = [types.NUMBER]
     if definite:
-        return definite[-1]
+        are_numbers = definite[-1].kind is Kind.NUMBER and kinds <= wide_numbers.KINDS
+        return (are_numbers and wide_numbers.comparison_type(context, left, right)) or definite[-1]
     origins = left.origins | right.origins if left.origins and right.origins else frozenset()
     if equality and origins:
         # A time can only equal another time. Check literals first, which costs the plan nothing.
@@ -166,7 +181,7 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
             return value
         return context.mapped(listed, lambda one: key(context, one, inner, equality))
     if target.kind is Kind.STRUCT and value.kind is not Kind.TEXT:
-        if value.type.is_plain and target.is_plain:
+        if value.type.is_plain and target.is_plain and not wide_numbers.has_keys(target):
             return value
         return nested.with_members(
             context, value, target.fields(), lambda one, to: key(context, one, to, equality)
@@ -178,6 +193,8 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         string = coercions.text(value) if is_text else _equal_text(value)
         node = ordering.text_key(context, string, target.origins)
         return value if node is value.node else Value(node, types.TEXT)
+    if target.kind is Kind.NUMBER and target.wide:
+        return wide_numbers.key(context, value, target)
     if target.kind is Kind.NUMBER:
         return coercions.to(context, value, types.NUMBER)
     found = coercions.to(context, value, target)
@@ -195,15 +212,17 @@ def _equal_text(value: Value) -> tree.Node:
         return tree.first_of([_equal_text(one) for one in parts])
     if value.type.is_dynamic:
         return filled(_EQUAL_JSON, coercions.json(value))
-    if value.type.sql == "DOUBLE":
-        return filled(ordering.EQUAL_DOUBLE, value.node)
-    return coercions.text(value)
+    return ordering.number_text(value.type.sql, value.node) or coercions.text(value)
 
 
 def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
     """Orders numbers with numbers, lists and objects by their elements, and the rest as strings."""
-    numbers = (coercions.number(one) for one in (left, right))
-    found = [tree.comparison(operator, *numbers)]
+    if target := wide_numbers.comparison_type(context, left.type, right.type):
+        found = [wide_numbers.compared(context, operator, left, right, target)]
+    else:
+        found = [tree.comparison(operator, *map(coercions.number, (left, right)))]
+    if left.type.numeric or right.type.numeric:
+        return found[0]
     rests = [coercions.sent_rest(one) for one in (left, right)]
     if all(rests):
         keys = (ordering.tokens(one) for one in rests if one)
@@ -212,34 +231,15 @@ def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> t
         Value(coercions.text(one), replace(types.TEXT, origins=one.type.origins))
         for one in (left, right)
     ]
-    return tree.first_of([*found, by_keys(context, operator, *strings)])
-
-
-def _exactly(operator: str, left: Value, right: Value) -> tree.Node | None:
-    """Compares integers that a DOUBLE can't tell apart. None if that is not necessary."""
-    for value, other, sign in (
-        (left, right, operator),
-        (right, left, _MIRRORED.get(operator, operator)),
-    ):
-        if not (value.parts or coercions.is_flexible(value)):
-            continue
-        found = tree.literal(other.node)
-        if found is not None and found[0] == "INTEGER" and abs(int(found[1])) >= _EXACT_IN_DOUBLE:
-            numbers = (coercions.exact_integer(value), coercions.number(value))
-            return tree.first_of([tree.comparison(sign, one, other.node) for one in numbers])
-        is_stored = other.node["type"] == "COLUMN_REF" and other.type.sql in {"BIGINT", "DOUBLE"}
-        are_numbers = value.kind is other.kind is Kind.NUMBER
-        if is_equality(operator) and are_numbers and (is_stored or other.parts):
-            return tree.comparison(operator, *(_equal_text(one) for one in (left, right)))
-    return None
+    return tree.first_of([*found, by_keys(context, operator, strings[0], strings[1])])
 
 
 def _among_literals(
     context: Context, value: Value, texts: Sequence[str], options: list[tree.Node]
 ) -> tree.Node:
-    numbers = [number_literal(one) for one in map(spelled_number, texts) if one is not None]
-    if value.kind is Kind.NUMBER and numbers:
-        return tree.one_of(value.node, numbers)
+    numbers = [_number(one) for one in map(spelled_number, texts) if one is not None]
+    if (value.kind is Kind.NUMBER or value.type.numeric) and numbers:
+        return among(context, value, numbers)
     if not (coercions.is_flexible(value) or value.kind is Kind.NUMBER):
         return tree.one_of(value.node, options)
     if value.type.explicit:
@@ -249,7 +249,7 @@ def _among_literals(
     options = [tree.constant("STRING", one) for one in texts]
     found = []
     if numbers and value.kind is Kind.MIXED:
-        found += [tree.one_of(one, numbers) for one in coercions.sent_numbers(value)]
+        found += [among(context, one, numbers) for one in _sent_numbers(value, numbers)]
     times = {one: key for one in texts if (key := text_times.key_of(one))}
     string = coercions.text(value)
     if times and (template := _time_key(context, value, list(times))):
@@ -278,8 +278,8 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
     number, moment = spelled_number(text), text_times.key_of(text)
     if value.as_interval is not None and number is None:
         return tree.comparison(operator, value.as_interval, literal)
-    if value.kind is Kind.NUMBER and number is not None:
-        return compared(context, operator, value, Value(number_literal(number), types.NUMBER))
+    if (value.kind is Kind.NUMBER or value.type.numeric) and number is not None:
+        return compared(context, operator, value, _number(number))
     if value.kind is Kind.TIME and moment is not None:
         if context.zone and (
             text_times.has_offset(text) or context.sql_type(value) in types.WITH_ZONE
@@ -294,8 +294,8 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
         value = Value(value.node, types.JSON)
     found: list[tree.Node] = []
     if number is not None and value.kind is Kind.MIXED:
-        sent = coercions.sent_numbers(value)
-        found += [tree.comparison(operator, one, number_literal(number)) for one in sent]
+        sent = _sent_numbers(value, [_number(number)])
+        found += [compared(context, operator, one, _number(number)) for one in sent]
     string = coercions.text(value)
     as_text = tree.comparison(operator, string, literal)
     template = moment and _time_key(context, value, [text])
@@ -344,6 +344,20 @@ def _days_around(operator: str, string: tree.Node, moment: str) -> list[tree.Nod
         after = tree.constant("STRING", str(day + timedelta(days=2)))
         found.append(tree.comparison(_LESS, string, after))
     return found
+
+
+def _sent_numbers(value: Value, literals: Sequence[Value]) -> list[Value]:
+    """A mixed value where it was sent as a number, in types that are exact for these literals."""
+    if value.parts:
+        parts = coercions.parts_of(value, Kind.NUMBER).items()
+        return [Value(node, types.named_type(sql)) for sql, node in parts]
+    if all(wide_numbers.is_small(one.node) for one in literals):
+        return [Value(filled(_JSON_DOUBLE, coercions.json(value)), types.named_type("DOUBLE"))]
+    return [Value(filled(_JSON_NUMBER, coercions.json(value)), types.WIDE_NUMBERS)]
+
+
+def _number(text: str) -> Value:
+    return Value(number_literal(text), types.NUMBER)
 
 
 def number_literal(text: str) -> tree.Node:

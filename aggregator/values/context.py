@@ -49,6 +49,13 @@ class Context:
         )
         return reduce(merged, found, frozenset())
 
+    def has_wide_integers(self, known: Type) -> bool | None:
+        """Whether values have stored integers that a DOUBLE would round; None if not known."""
+        if known.integers is None:
+            return None
+        found = {self._bindings.assumptions.has_wide_integers(*one) for one in known.integers}
+        return True in found or (None if None in found else False)
+
     def reads_nanoseconds(self) -> bool:
         """True if the statement, as far as it is bound, reads timestamps with nanoseconds."""
         fields = (one for reference in self._bindings.references for one in reference.columns)

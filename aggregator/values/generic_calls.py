@@ -20,6 +20,7 @@ from aggregator.values import (
     time_calls,
     time_zones,
     types,
+    wide_numbers,
 )
 from aggregator.values.calls import Call, Rules, by_signature, finished, unless_null
 from aggregator.values.context import Context, element_example, transformed
@@ -135,7 +136,12 @@ def _by_extreme(context: Context, call: Call) -> Value:
 @_RULES.register("median quantile_disc")
 def _quantile(context: Context, call: Call) -> Value:
     call = call.having(*_unless_numbers(call.arguments[:1]))
-    value = _number_if_mixed(context, call.arguments[0])
+    value = call.arguments[0]
+    is_exact = call.name != "median" and value.kind is Kind.MIXED
+    if is_exact and wide_numbers.is_wide(context, value.type):
+        value = wide_numbers.as_numbers(context, value)
+    else:
+        value = _number_if_mixed(context, value)
     key, unpack = ordering.packed(context, value)
     node = call.build([key, *call.arguments[1:]])
     if _has_no_schema(call.arguments[0]):
@@ -229,7 +235,15 @@ def _one_of(context: Context, call: Call) -> Value:
         target = next(one.type for one in values if one.kind in kinds) if len(kinds) == 1 else None
         if target is None or target.kind is Kind.NUMBER:
             target = types.NUMBER
-        values = [_keeping_origins(context, one, target) for one in values]
+        is_wide = target.kind is Kind.NUMBER and any(
+            one.kind is Kind.MIXED and wide_numbers.is_wide(context, one.type) for one in values
+        )
+        values = [
+            wide_numbers.as_numbers(context, one)
+            if is_wide and coercions.is_flexible(one)
+            else _keeping_origins(context, one, target)
+            for one in values
+        ]
     nodes, common = nested.unified(context, values)
     pairs = [ordering.packed(context, Value(one, common)) for one in nodes]
     keys = [key for key, _ in pairs]

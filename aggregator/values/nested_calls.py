@@ -13,6 +13,7 @@ from aggregator.values import (
     nested,
     ordering,
     types,
+    wide_numbers,
 )
 from aggregator.values.calls import Call, Rules, by_signature, finished, refusal
 from aggregator.values.context import Context, element_example, transformed
@@ -127,8 +128,16 @@ def _string_or_list(context: Context, call: Call) -> Value:
         return as_text
     listed = _string_or_list(context, call.having(coercions.as_list(value)))
     either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 ELSE a2 END"
+    if _may_be_list(value.type):
+        # An object is neither a list nor a string. Beside lists, its JSON text would pass for one.
+        either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 WHEN 'OBJECT' THEN NULL ELSE a2 END"
     node = filled(either, coercions.json(value), listed.node, as_text.node)
     return Value(node, as_text.type)
+
+
+def _may_be_list(known: Type) -> bool:
+    """True for a field or member that has lists or empty objects, unlike ``_doc``."""
+    return known.element is not None or known.schema is not None
 
 
 @RULES.register("list_contains list_position list_has_any && list_has_all <@", 2)
@@ -136,6 +145,7 @@ def _searches(context: Context, call: Call) -> Value:
     if len(call.arguments) != 2:
         return by_signature(context, call)
     listed, other = coercions.as_list(call.arguments[0]), call.arguments[1]
+    listed, other = wide_numbers.operands(context, listed, other)
     takes_list = call.name not in {"list_contains", "list_position", "contains"}
     wanted = other.type if takes_list else types.list_of(other.type)
     target = comparisons.comparison_type(context, listed.type, wanted, True)

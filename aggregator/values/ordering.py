@@ -11,7 +11,7 @@ from typing import Final
 
 from aggregator.statement import tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, nested, time_zones, types
+from aggregator.values import coercions, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
@@ -25,17 +25,23 @@ _TOKENS: Final = (
     "lambda __lt: row("
     """CASE __lt[1] WHEN ']' THEN 0 WHEN '}' THEN 0 WHEN '"' THEN 2 WHEN 'f' THEN 3 """
     "WHEN 't' THEN 4 WHEN '[' THEN 5 WHEN '{' THEN 6 WHEN 'n' THEN 7 ELSE 1 END, "
-    """try_cast(__lt AS DOUBLE), CASE __lt[1] WHEN '"' THEN __lt ->> '$' END))"""
+    "try_cast(__lt AS DOUBLE), CASE WHEN abs(try_cast(__lt AS DOUBLE)) >= 9e15 THEN coalesce("
+    r"try_cast(regexp_extract(__lt, '^-?\d+$') AS BIGNUM), try_cast(try_cast(__lt AS DOUBLE) "
+    """AS BIGNUM)) END, CASE __lt[1] WHEN '"' THEN __lt ->> '$' END))"""
 )
 """The sort key of JSON whose structure is unknown: a rank, number and string for each token."""
 EQUAL_DOUBLE: Final = (
     "CASE WHEN a0 = trunc(a0) AND abs(a0) < 1e18 THEN CAST(CAST(a0 AS BIGINT) AS VARCHAR) "
+    "WHEN abs(a0) >= 1e18 AND abs(a0) < 1e38 THEN CAST(CAST(a0 AS HUGEINT) AS VARCHAR) "
     "ELSE CAST(a0 AS VARCHAR) END"
 )
 """The text of a DOUBLE, which is that of an integer if the number is whole."""
+_EQUAL_DECIMAL: Final = "regexp_replace(to_json(a0)::VARCHAR, '[.]0$', '')"
+IS_JSON_FLOAT: Final = "json_type(a0) = 'DOUBLE' AND regexp_matches(a0::VARCHAR, '[.eE]')"
+"""DuckDB also calls an integer beyond 64 bits a DOUBLE."""
 _CANONICAL_JSON: Final = (
-    "CAST(CASE json_type(a0) WHEN 'NULL' THEN NULL "
-    f"WHEN 'DOUBLE' THEN {EQUAL_DOUBLE.replace('a0', 'CAST(a0 AS DOUBLE)')} "
+    "CAST(CASE WHEN json_type(a0) = 'NULL' THEN NULL "
+    f"WHEN {IS_JSON_FLOAT} THEN {EQUAL_DOUBLE.replace('a0', 'CAST(a0 AS DOUBLE)')} "
     "ELSE CAST(json_extract(a0, '$') AS VARCHAR) END AS JSON)"
 )
 _TIME_KEY_LENGTH: Final = len("2026-03-01T08:00:00.000000000Z")
@@ -59,6 +65,13 @@ def text_key(context: Context, string: tree.Node, origins: frozenset[Origin]) ->
     return filled(f"coalesce({key}, a0)", string) if key else string
 
 
+def number_text(sql_type: str, node: tree.Node) -> tree.Node | None:
+    """The text of a float or decimal, which is the same for equal numbers; None for other types."""
+    if sql_type == "DOUBLE":
+        return filled(EQUAL_DOUBLE, node)
+    return filled(_EQUAL_DECIMAL, node) if sql_type.startswith("DECIMAL") else None
+
+
 def tokens(json: tree.Node) -> tree.Node:
     """The sort key of a JSON list, object or boolean."""
     return filled(_TOKENS, json)
@@ -73,8 +86,9 @@ def _string_of(value: Value) -> Value | None:
 def _ranks(context: Context, value: Value) -> list[tree.Node | None]:
     """The keys of a mixed value as a number, a string and the rest. At most one is not NULL."""
     string, rest = _string_of(value), coercions.sent_rest(value)
+    target = wide_numbers.own_type(context, value.type)
     return [
-        coercions.number(value),
+        wide_numbers.key(context, value, target).node if target else coercions.number(value),
         text_key(context, string.node, string.type.origins) if string else None,
         rest and tokens(rest),
     ]
@@ -164,7 +178,11 @@ def extreme(context: Context, value: Value, aggregate: Callable[[Value], Value])
     if not value.type.ordered.is_dynamic:
         key, unpack = packed(context, coercions.typed(value))
         return coercions.from_typed(unpack(aggregate(key)).node, replace(value.type, sql="VARIANT"))
-    found = [aggregate(Value(coercions.number(value), types.NUMBER)).node]
+    if target := wide_numbers.own_type(context, value.type):
+        key = aggregate(wide_numbers.key(context, value, target))
+        found = [wide_numbers.of_key(key.node, target)]
+    else:
+        found = [aggregate(Value(coercions.number(value), types.NUMBER)).node]
     if string := coercions.sent_string(value):
         key, unpack = packed(context, string)
         found.append(unpack(aggregate(key)).node)
@@ -179,7 +197,7 @@ def _variant(value: Value) -> types.Type:
     """The type of the least or greatest value. A string may have become a number."""
     if value.type.tags and value.type.tags <= {OBJECT, LIST}:
         return replace(value.type, sql="VARIANT")
-    return replace(types.VARIANT, origins=value.type.origins)
+    return replace(types.VARIANT, origins=value.type.origins, numeric=value.type.numeric)
 
 
 def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
@@ -217,8 +235,8 @@ def _canonical(value: Value) -> tree.Node:
     if not parts:
         return filled(_CANONICAL_JSON, coercions.json(value))
     found = [
-        tree.cast(filled(EQUAL_DOUBLE, one), "JSON")
-        if sql == "DOUBLE"
+        tree.cast(text, "JSON")
+        if (text := number_text(sql, one))
         else tree.function("json_extract", one, tree.constant("STRING", "$"))
         if sql == "JSON"
         else tree.function("to_json", one)

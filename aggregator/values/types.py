@@ -66,6 +66,10 @@ class Type:
     whose text and equality are also those of the JSON text. ``members``: the number of types
     inside a struct.
 
+    ``integers``: the stored fields that all integers among the values come from; None if there may
+    be others. ``numeric``: mixed values that are all numbers. ``decimals``: mixed values among
+    which are decimals with more digits than a DOUBLE has.
+
     Values in stored lists are mixed values, because results have them as JSON. ``schema``: what is
     known about them and their members. ``scalar``: the SQL type that all of them have, if any.
     ``wide``: they include integers that a DOUBLE would round. ``alternatives``: the types that
@@ -85,6 +89,9 @@ class Type:
     scalar: str = ""
     wide: bool = False
     alternatives: tuple["Type", ...] = ()
+    integers: frozenset[tuple[str, str]] | None = None
+    numeric: bool = False
+    decimals: bool = False
 
     @property
     def is_dynamic(self) -> bool:
@@ -189,6 +196,7 @@ class Type:
         """The type of a function's result, whose strings may be those of its arguments."""
         given = list(arguments)
         found = self._as_stored() if any(one._has_stored() for one in given) else self
+        found = found.holding(None)
         inherits = any(one.may_hold_times for one in given)
         return found.with_origins(UNKNOWN_ORIGIN) if inherits else found
 
@@ -209,6 +217,12 @@ class Type:
             return ()
         return self.fields().values() if self.element is None else (self.element,)
 
+    def holding(self, integers: frozenset[tuple[str, str]] | None) -> "Type":
+        """The type in which the integers, also those in lists, come from these fields."""
+        if self.kind is Kind.LIST and self.element:
+            return replace(self, element=self.element.holding(integers))
+        return self if integers == self.integers else replace(self, integers=integers)
+
     def with_origins(self, origins: frozenset[Origin]) -> "Type":
         """The type in which all strings have these origins."""
         if self.kind is Kind.TEXT:
@@ -224,6 +238,7 @@ _ALTERNATIVES_MAX: Final = 64
 JSON: Final = Type(Kind.MIXED, "JSON", origins=UNKNOWN_ORIGIN)
 VARIANT: Final = replace(JSON, sql="VARIANT")
 _MADE_JSON: Final = replace(JSON, made=True)
+WIDE_NUMBERS: Final = replace(JSON, origins=frozenset({frozenset()}), wide=True, numeric=True)
 EXPLICIT_JSON: Final = replace(_MADE_JSON, explicit=True)
 NULL: Final = Type(Kind.NULL)
 NUMBER: Final = Type(Kind.NUMBER)
@@ -327,6 +342,7 @@ def member_type(schema: MemberSchema) -> Type:
         schema=schema,
         scalar=_common_scalar({members.SCALARS.get(tag, "") for tag in tags}, wide),
         wide=wide,
+        numeric=tags <= {"int", "float"},
     )
 
 
@@ -341,7 +357,9 @@ def _common_mixed(known: list[Type]) -> Type:
     schemas = [one.schema for one in known if one.schema]
     wide = any(one.wide for one in known)
     scalar = _common_scalar({one.scalar or one.sql for one in known}, wide)
-    found = replace(JSON, scalar=scalar, wide=wide)
+    numeric = all(one.numeric or one.kind is Kind.NUMBER for one in known)
+    found = replace(JSON, scalar=scalar, wide=wide, numeric=numeric)
+    found = replace(found, integers=_integers(known), decimals=any(one.decimals for one in known))
     alternatives = dict.fromkeys(inner for one in known for inner in one.alternatives or [one])
     if len(alternatives) <= _ALTERNATIVES_MAX:
         found = replace(found, alternatives=tuple(alternatives))
@@ -353,6 +371,11 @@ def _common_mixed(known: list[Type]) -> Type:
     return (
         member_type(schema) if schema.is_member else replace(found, schema=schema, alternatives=())
     )
+
+
+def _integers(known: list[Type]) -> frozenset[tuple[str, str]] | None:
+    each = [one.integers for one in known if one.integers is not None]
+    return frozenset[tuple[str, str]]().union(*each) if len(each) == len(known) else None
 
 
 def common_json(types: Iterable[Type]) -> Type:
@@ -386,7 +409,7 @@ def common_type(types: Iterable[Type]) -> Type:
         coerced = any(one.coerced for one in known)
         # What is known about the keys and values of one map does not hold for the others.
         first = known[0]._as_stored() if known[0].has_members else known[0]
-        return replace(first, sql=sql, origins=origins, coerced=coerced)
+        return replace(first, sql=sql, origins=origins, coerced=coerced, integers=_integers(known))
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]
     return replace(others[0], sql="").made_from(others) if others else OTHER

@@ -31,6 +31,13 @@ _SCALARS: Final[dict[str, tuple[pa.DataType, str]]] = {
     "time": (pa.time64("us"), "TIME"),
     "binary": (pa.binary(), "BLOB"),
 }
+_STORED_AS: Final = {
+    **dict.fromkeys(("TINYINT", "SMALLINT", "INTEGER", "HUGEINT", "UHUGEINT"), "BIGINT"),
+    **dict.fromkeys(("UTINYINT", "USMALLINT", "UINTEGER", "UBIGINT"), "BIGINT"),
+    **dict.fromkeys(("TIMESTAMP WITH TIME ZONE", "TIMESTAMP_S", "TIMESTAMP_MS"), "TIMESTAMP"),
+    "FLOAT": "DOUBLE",
+    "UUID": "VARCHAR",
+}
 _DECIMAL = re.compile(r"decimal\((\d{1,2}),(\d{1,2})\)\Z")
 _LIST = re.compile(r"list<(.+)>\Z")
 EMPTY_LIST: Final = "list<null>"
@@ -103,6 +110,14 @@ def sql_type(tags: Iterable[str]) -> str:
         if "json" in kinds and all(kind == "json" or _LIST.match(kind) for kind in kinds):
             return "JSON"
     return single_sql_type(kinds.pop()) if len(kinds) == 1 else "VARIANT"
+
+
+def declared_tags(sql: str) -> frozenset[str]:
+    """The stored type that values of a declared SQL type get; none if it depends on the values."""
+    name = sql.removesuffix("[]")
+    tags = {own: tag for tag, (_, own) in _SCALARS.items() if tag != "json"}
+    tag = name.lower() if _DECIMAL.match(name.lower()) else tags.get(_STORED_AS.get(name, name))
+    return frozenset([tag if name == sql else f"list<{tag}>"] if tag else [])
 
 
 def quote(identifier: str) -> str:

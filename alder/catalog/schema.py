@@ -7,10 +7,11 @@ depend on which shard, partition or tailer happened to process a field first.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from alder.catalog.field_types import split_column_name
+from alder.catalog import paths
+from alder.catalog.field_types import declared_tags, split_column_name
 from alder.v1 import common_pb2
 
 
@@ -35,12 +36,22 @@ class Schema:
     ``first_seen`` has the first occurrence of each field in the log, which determines the order of
     fields. Fields that an older release stored have no such entry. They keep their existing order,
     and come before all other fields.
+
+    ``declared`` has the types of the declared columns that have no value yet. ``only_declared``:
+    there are no other fields, and no row has had even these.
     """
 
     version: int = 0
     fields: Mapping[str, frozenset[str]] = field(default_factory=dict)
     overflow: bool = False
     first_seen: Mapping[str, FirstSeen] = field(default_factory=dict)
+    declared: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    only_declared: bool = False
+
+    @property
+    def is_empty(self) -> bool:
+        """True if no row has had a field yet."""
+        return (self.only_declared or not self.fields) and not self.overflow
 
     @classmethod
     def from_proto(cls, message: common_pb2.Schema) -> "Schema":
@@ -98,6 +109,34 @@ class Schema:
             return self
         fields = {**self.fields, **{path: self.fields.get(path, frozenset()) for path in new}}
         return Schema(self.version + 1, fields, self.overflow, {**self.first_seen, **new})
+
+    def with_declared(self, columns: Mapping[str, str]) -> "Schema":
+        """Returns the schema as queries see it, given the names and SQL types of CREATE TABLE.
+
+        Declared columns come first, in their order. One that documents have only in another letter
+        case means that field.
+        """
+        below: dict[str, list[str]] = {}
+        for path in self.in_order():
+            below.setdefault(paths.split(path)[0], []).append(path)
+        undeclared = below.keys() - columns
+        fields: dict[str, frozenset[str]] = {}
+        declared = {}
+        for name, sql_type in columns.items():
+            own = paths.join([name])
+            stored = below.get(name) or below.get(paths.matching(name, undeclared) or "", [])
+            fields |= {path: self.fields.get(path, frozenset()) for path in stored or [own]}
+            # Beyond the field limit, a field without a column may still have values.
+            if stored in ([], [own]) and not (fields[own] or self.overflow):
+                declared[own] = declared_tags(sql_type)
+        first_seen = {path: one for path, one in self.first_seen.items() if path not in fields}
+        return replace(
+            self,
+            fields=fields | dict(self.fields),
+            first_seen=first_seen,
+            declared=declared,
+            only_declared=not self.fields,
+        )
 
     def merged(self, other: "Schema") -> "Schema":
         """Returns the union of two schemas.

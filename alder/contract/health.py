@@ -47,6 +47,8 @@ class State(enum.StrEnum):
     """Two replicas of a shard have different digests at the same positions."""
     DUPLICATE = "duplicate"
     """A second process tried to run with the id of a live node."""
+    AMBIGUOUS = "ambiguous"
+    """A name in a view's subquery may mean another table than its author meant."""
 
 
 class Keeper(Protocol):

@@ -16,6 +16,7 @@ from alder.runtime.lru import LruCache
 from alder.sql.inner_strings import (
     columns_of,
     inner_key,
+    is_about_integers,
     key_for,
     merged_for,
     spellings_inside,
@@ -56,7 +57,7 @@ class StoredSpellings:
         found: set[Spellings] = set()
         _, member = split_key(key)
         for view in views:
-            if view.schema.overflow:
+            if view.schema.overflow and not is_about_integers(key):
                 return ANY  # Some strings may be only in the documents.
             if structure_path(key) or members.is_member(key):
                 found.update(_of_members(view, key))
@@ -138,6 +139,8 @@ def check_assumptions(
                 found = stored(structure_key(members.field_path(path)))
                 found = found if found == ANY else members.narrowed(found, path)
                 what = f"the lists in {members.field_path(path)!r} have members or types"
+            elif is_about_integers(key):
+                found, what = stored(key), "a field has integers of a size"
             else:
                 found, name = stored(key), members.shown(split_key(key)[0])
                 what = f"the strings in {name!r} include times or numbers in a format"

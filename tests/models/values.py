@@ -12,11 +12,13 @@ import statistics
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, timezone
+from decimal import Decimal
 from typing import Final
 
 Value = None | bool | int | float | str | datetime | list | dict
 Number = int | float
 
+_NUMBERS: Final = (int, float, Decimal)
 _OTHERS: Final = {"boolean", "list", "object"}
 OPERATORS: Final[dict[str, Callable[[object, object], bool]]] = {
     "=": operator.eq,
@@ -47,7 +49,7 @@ def kind(value: Value) -> str:
         return "null"
     if isinstance(value, bool):
         return "boolean"
-    names = {int: "number", float: "number", str: "text", datetime: "time", list: "list"}
+    names = {str: "text", datetime: "time", list: "list"} | dict.fromkeys(_NUMBERS, "number")
     return names.get(type(value), "object")
 
 
@@ -169,6 +171,8 @@ def _tokens(value: Value) -> tuple:
 
 def _plain_text(value: Value) -> str | None:
     """Coerces to a string so that equal numbers match: a whole float is written as an integer."""
+    if isinstance(value, Decimal):
+        return format(value, "f").rstrip("0").rstrip(".") if value % 1 else str(int(value))
     whole = isinstance(value, float) and value.is_integer()
     return as_text(int(value) if whole else value)
 

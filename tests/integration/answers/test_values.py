@@ -29,10 +29,6 @@ STATEMENTS_LONG = 400
 """The number of statements of each kind."""
 COLLECTIONS = {"sealed": 1, "live": 2}
 """Shard counts. A single shard gets enough rows to seal; each of two shards stays below that."""
-NOT_YET_RIGHT = {
-    "large": "beside several literals, integers beyond 2^53 among texts are compared as DOUBLE",
-}
-"""Kinds of statements that are known to differ from the documented rule, with the reason."""
 
 
 @dataclass(frozen=True)
@@ -78,13 +74,7 @@ def _tail_rows(connection: Connection, name: str) -> int:
     return sum(shard.tail_rows for shard in connection.status().shards(name))
 
 
-def _marked(kind: str) -> object:
-    reason = NOT_YET_RIGHT.get(kind)
-    marks = [pytest.mark.xfail(reason=reason, strict=True)] if reason else []
-    return pytest.param(kind, marks=marks)
-
-
-@pytest.mark.parametrize("kind", [_marked(kind) for kind in KINDS])
+@pytest.mark.parametrize("kind", KINDS)
 def test_values_are_coerced_to_the_type_that_their_context_needs(
     loaded: Loaded, kind: str, pytestconfig: pytest.Config
 ) -> None:

@@ -80,13 +80,14 @@ def _one_of_each(rng: random.Random) -> Document:
 
 
 def fields(documents: Sequence[Document]) -> list[Field]:
-    """Every path of the documents. The types of list elements are known only per value."""
+    """Every path of the documents. A member of a list is mixed unless it has only numbers."""
     found = []
     for mix in MIXES:
         for place, sql in (("", mix), ("o", f"o.{mix}"), ("items", f"items[1].{mix}")):
             field = Field(sql, mix, place, MIXED)
             held = kinds(map(field.of, documents))
-            found.append(Field(sql, mix, place, held if place != "items" else MIXED))
+            is_known = place != "items" or held == {"number"}
+            found.append(Field(sql, mix, place, held if is_known else MIXED))
     return found
 
 

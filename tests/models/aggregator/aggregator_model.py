@@ -50,7 +50,7 @@ from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
 from alder.sql.inner_strings import (
     columns_of,
-    is_inner,
+    is_about_integers,
     spellings_inside,
     split_key,
     structure_path,
@@ -204,7 +204,7 @@ class LeafModel(Streaming):
 
     def spellings(self, numbers: Iterable[int], key: str) -> Spellings:
         """The spellings for a path or an inner key in these shards."""
-        if self.overflow:
+        if self.overflow and not is_about_integers(key):
             return ANY
         rows = [self._physical(row[1]) for number in numbers for row in self.shards[number].rows]
         if structure_path(key) or members.is_member(key):
@@ -224,7 +224,7 @@ class LeafModel(Streaming):
                 _, member = split_key(key)
                 own = (
                     spellings_inside(column, values, member)
-                    if is_inner(key)
+                    if tag != "string"
                     else spellings_of(values)
                 )
                 found = merged(found, own)

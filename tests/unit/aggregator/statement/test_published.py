@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from aggregator_model import Cluster, Document
@@ -97,6 +98,11 @@ def result(cluster: Cluster, sql: str, plan_class: str = "") -> list[object]:
     return [table.column_names, *sorted(table.to_pylist(), key=repr)]
 
 
+def earlier_release():
+    """Accepts views with ambiguous names, which must keep their meaning once they are stored."""
+    return patch("aggregator.commands.ambiguous_names.refuse", AsyncMock())
+
+
 def unbind(cluster: Cluster) -> None:
     """Makes all definitions as an earlier release stored them."""
     snapshot = cluster.follower.snapshot
@@ -113,7 +119,8 @@ def test_a_new_field_captures_no_name(
     cluster: Cluster, sql: str, appended: dict[str, Document]
 ) -> None:
     expected = result(cluster, sql)
-    cluster.rows(f"CREATE VIEW v AS {sql}")
+    with earlier_release():
+        cluster.rows(f"CREATE VIEW v AS {sql}")
     cluster.rows(f"CREATE QUERY q AS {sql}")
     assert len(expected) > 1
     for name, document in appended.items():
@@ -199,7 +206,8 @@ def test_a_view_waits_for_fields_that_the_first_documents_lack(cluster: Cluster)
 
 
 def test_an_empty_collection_does_not_delay_the_binding_of_others(cluster: Cluster) -> None:
-    cluster.rows(f"CREATE VIEW v AS {NOT_BLOCKED.format('later', 'n')} AND deletedat IS NULL")
+    with earlier_release():
+        cluster.rows(f"CREATE VIEW v AS {NOT_BLOCKED.format('later', 'n')} AND deletedat IS NULL")
     cluster.append("ev", {"deletedat": "x"}, only_schema=True)
     assert cluster.rows("FROM v ORDER BY n") == [(1,), (3,)]
     cluster.append("later", {"uid": 3})

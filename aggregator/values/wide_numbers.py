@@ -1,0 +1,346 @@
+"""Keeps numbers apart that a DOUBLE would round to the same value, such as 64-bit ids.
+
+Numbers of different types, and numbers in strings, are compared as DOUBLE. Rounding never reverses
+an order, so that is exact except for ties. Where a tie may hide different numbers, they are
+compared by a *key*: the DOUBLE, then the whole integer if it is *wide*, which is 2^53 or more in
+magnitude. Leaves report which fields have wide integers, so other fields are compared directly.
+"""
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from decimal import Decimal
+from typing import Final
+
+from aggregator.statement import memberships, tree
+from aggregator.statement.templates import filled
+from aggregator.values import coercions, types
+from aggregator.values.context import Context
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Value
+from alder.catalog.members import OTHER
+from alder.sql import text_times
+from alder.sql.inner_strings import WIDE_MIN
+
+_DIGITS_IN_DOUBLE: Final = 15
+_DECIMAL: Final = re.compile(r"DECIMAL\((\d+),(\d+)\)")
+_FLOATS: Final = frozenset({"DOUBLE", "FLOAT"})
+_SMALL_INTEGERS: Final = frozenset(one for one in types.INTEGERS if not re.search("BIG|HUGE", one))
+KINDS: Final = frozenset({Kind.NUMBER, Kind.TEXT, Kind.MIXED})
+_INTEGER_KEY: Final = Type(Kind.NUMBER, wide=True)
+_DECIMAL_KEY: Final = Type(Kind.NUMBER, "DECIMAL", wide=True)
+"""Its keys have a third term, for fractions with more digits than a DOUBLE has."""
+
+_IS_NARROW: Final = f"abs(a0) < {WIDE_MIN}"
+_INTEGER: Final = f"CASE WHEN {_IS_NARROW} THEN 0::BIGNUM WHEN a0 IS NOT NULL THEN a1 END"
+_OF_FLOAT: Final = "coalesce(try_cast(a0 AS BIGNUM), 0::BIGNUM)"
+_OF_NUMBER: Final = "try_cast(split_part(a0::VARCHAR, '.', 1) AS BIGNUM)"
+_OF_TEXT: Final = r"try_cast(regexp_extract(a0, '^\s*([+-]?\d+)(\.0*)?\s*$', 1) AS BIGNUM)"
+_OF_JSON: Final = (
+    r"""try_cast(regexp_extract(a0::VARCHAR, '^"?\s*([+-]?\d+)(\.0*\s*"|\s*"?)$', 1) AS BIGNUM)"""
+)
+"""A JSON number with a point is a float, whose digits are not those of its exact value."""
+_FRACTION: Final = (
+    f"CASE WHEN {_IS_NARROW} THEN try_cast(a0::VARCHAR AS DECIMAL(38,22)) "
+    "WHEN a0 IS NOT NULL THEN coalesce(try_cast((a0 % 1)::VARCHAR AS DECIMAL(38,22)), 0) END"
+)
+_OF_KEY: Final = (
+    "CASE WHEN a0['i'] = 0::BIGNUM "
+    "OR (abs(a0['d']) > 1e19 AND a0['i'] = try_cast(a0['d'] AS BIGNUM)) THEN a0['d']::VARIANT "
+    "ELSE coalesce(try_cast(a0['i']::VARCHAR AS BIGINT)::VARIANT, a0['i']::VARIANT) END"
+)
+_UNLESS_ROUNDED: Final = (
+    "CASE WHEN abs(a0::DOUBLE) >= {limit} AND a0::DOUBLE::BIGNUM <> {integer} THEN "
+    "CAST('Alder: a set operation would round the integer ' || a0::VARCHAR || ' to a DOUBLE; "
+    "cast both inputs to one type' AS BOOLEAN)::INTEGER::{sql} ELSE a0 END"
+)
+
+
+def constant(node: tree.Node) -> Decimal | None:
+    """The exact value of a number literal or a float parameter; None for other expressions."""
+    is_cast = node.get("type") == "OPERATOR_CAST" and node["type_expr"].get("type_name") == "DOUBLE"
+    kind, text = tree.literal(node["child"] if is_cast else node) or ("", "")
+    number = coercions.spelled_number(text) if is_cast or kind in {"INTEGER", "NUMERIC"} else None
+    if number is None:
+        return None
+    return Decimal(float(number) if is_cast or "e" in number.lower() else number)
+
+
+def is_small(node: tree.Node) -> bool:
+    """True for a constant, or a list of constants, that no wide integer is rounded to."""
+    if memberships.is_list(node):
+        return all(map(is_small, tree.arguments(node)))
+    number = constant(node)
+    return number is not None and abs(number) < WIDE_MIN
+
+
+def operands(context: Context, left: Value, right: Value) -> tuple[Value, Value]:
+    """Two values whose types say enough about their numbers for :func:`comparison_type`."""
+    if not {left.type.innermost.kind, right.type.innermost.kind} <= KINDS:
+        return left, right
+    if is_small(left.node) or is_small(right.node):
+        return _as_constant(left), _as_constant(right)
+    return _sized(context, left), _sized(context, right)
+
+
+def _as_constant(value: Value) -> Value:
+    return replace(value, type=value.type.holding(frozenset())) if is_small(value.node) else value
+
+
+def _sized(context: Context, value: Value) -> Value:
+    inner = value.type.innermost
+    if inner.kind is not Kind.NUMBER or inner.sql:
+        return value
+    sql = context.engine_type(value.node).sql
+    return replace(value, type=types.named_type(sql).holding(inner.integers)) if sql else value
+
+
+def comparison_type(context: Context, left: Type, right: Type) -> Type | None:
+    """The type whose keys compare two sides as numbers; None if DuckDB's comparison is exact."""
+    both = left, right = left.typed, right.typed
+    if left.decimals or right.decimals:
+        return _DECIMAL_KEY
+    names = {one.sql for one in both}
+    if left.kind is right.kind is Kind.NUMBER:
+        # DuckDB has no common type for these two, and takes DOUBLE.
+        if names <= _FLOATS or not (names & _FLOATS or names == {"HUGEINT", "UHUGEINT"}):
+            return None
+        if "FLOAT" in names and names & types.INTEGERS:
+            return _INTEGER_KEY
+    if any(map(_is_short, both)) or any(_is_narrow(context, one) for one in both):
+        return None
+    return _INTEGER_KEY if any(may_be_rounded(context, one) for one in both) else None
+
+
+def has_long_fractions(known: Type) -> bool:
+    """True for a decimal type that has fractions, and more digits than a DOUBLE."""
+    found = _DECIMAL.fullmatch(known.sql)
+    return bool(found and int(found[1]) > _DIGITS_IN_DOUBLE and int(found[2]))
+
+
+def _is_short(known: Type) -> bool:
+    """True for numbers that are below 2^53 whatever the documents hold."""
+    found = _DECIMAL.fullmatch(known.sql)
+    if found and int(found[1]) - int(found[2]) <= _DIGITS_IN_DOUBLE:
+        return True
+    return known.sql in _SMALL_INTEGERS or (
+        known.kind is Kind.NUMBER and known.integers == frozenset()
+    )
+
+
+def _is_narrow(context: Context, known: Type) -> bool:
+    """True for stored integers that are all below 2^53."""
+    return known.kind is Kind.NUMBER and context.has_wide_integers(known) is False
+
+
+def may_be_rounded(context: Context, known: Type) -> bool:
+    """False if all numbers among the values, also those in strings, are exact as DOUBLE."""
+    if known.kind is Kind.NUMBER:
+        return known.sql not in _FLOATS
+    if known.kind is not Kind.MIXED:
+        return known.kind is Kind.TEXT
+    if known.wide or known.decimals:
+        return True
+    if known.schema and known.schema.is_member and known.tags and OTHER not in known.tags:
+        strings = frozenset(one for one in known.origins if isinstance(one, tuple))
+        return bool(known.alternatives) or text_times.has_numbers(context.spellings(strings))
+    if context.has_wide_integers(known) is not False:
+        return True
+    return text_times.has_numbers(context.spellings(known.origins))
+
+
+def own_type(context: Context, known: Type) -> Type | None:
+    """The type whose keys order mixed values as numbers; None if their DOUBLE does."""
+    if not may_be_rounded(context, known):
+        return None
+    return _DECIMAL_KEY if known.decimals else _INTEGER_KEY
+
+
+def has_keys(target: Type) -> bool:
+    """True if numbers anywhere inside the values of a comparison type need their keys."""
+    inner = target.innermost
+    if inner.kind is Kind.STRUCT:
+        return any(map(has_keys, inner.fields().values()))
+    return inner.kind is Kind.NUMBER and inner.wide
+
+
+def meet_floats(context: Context, values: Sequence[Value]) -> bool:
+    """True if one type for all operands of IN or BETWEEN could round two integers among them."""
+    large = [one for one in values if one.kind is Kind.NUMBER and not is_small(one.node)]
+    if len(large) < 2 or not any(_is_float(context, one) for one in values):
+        return False
+    return sum(not _is_float(context, one) for one in large) > 1
+
+
+def terms(value: Value, target: Type) -> list[tree.Node]:
+    """The terms of a number's key, which are all NULL if the value is no number."""
+    value = coercions.typed(value)
+    parts = [Value(one, types.named_type(sql)) for sql, one in value.parts.items()]
+    parts = [one for one in parts if one.kind in {Kind.NUMBER, Kind.TEXT}] or [value]
+    each = (_terms(one, target.sql == _DECIMAL_KEY.sql) for one in parts)
+    return [tree.first_of(list(nodes)) for nodes in zip(*each, strict=True)]
+
+
+def _terms(value: Value, with_fraction: bool) -> list[tree.Node]:
+    is_exact = value.kind is Kind.NUMBER and value.type.sql not in _FLOATS
+    double = coercions.number(value)
+    if value.kind is Kind.NUMBER:
+        # Equal decimals of different scales become the same DOUBLE only by way of their text.
+        is_long = not value.type.sql or has_long_fractions(value.type)
+        double = tree.cast(tree.cast(double, "VARCHAR") if is_long else double, "DOUBLE")
+    if value.kind is not Kind.NUMBER:
+        template = _OF_TEXT if value.kind is Kind.TEXT else _OF_JSON
+        text = value.node if value.kind is Kind.TEXT else coercions.json(value)
+        integer = tree.first_of([filled(template, text), filled(_OF_FLOAT, double)])
+    elif is_exact and value.type.sql not in types.INTEGERS:
+        integer = filled(_OF_NUMBER, value.node)
+    else:
+        integer = filled(_OF_FLOAT, value.node)
+    found = [double, filled(_INTEGER, double, integer)]
+    return [*found, filled(_FRACTION, value.node if is_exact else double)][: 2 + with_fraction]
+
+
+def key(context: Context, value: Value, target: Type) -> Value:
+    """The key of a number as one expression."""
+
+    def packed(one: Value) -> Value:
+        nodes = terms(one, target)
+        fields = ", ".join(f"{name} := a{at}" for at, name in enumerate("dif"[: len(nodes)]))
+        template = f"CASE WHEN a0 IS NOT NULL THEN struct_pack({fields}) END"
+        return Value(filled(template, *nodes), types.OTHER)
+
+    if coercions.can_repeat(value.node):
+        context.measure(value.node)
+        return packed(value)
+    listed = Value(tree.function("list_value", value.node), types.list_of(value.type))
+    return Value(filled("a0[1]", context.mapped(listed, packed).node), types.OTHER)
+
+
+def of_key(node: tree.Node, target: Type) -> tree.Node:
+    """The number that a key stands for, as a VARIANT."""
+    if target.sql != _DECIMAL_KEY.sql:
+        return filled(_OF_KEY, node)
+    is_long = "a0['i'] = 0::BIGNUM AND a0['f'] <> a0['d']::VARCHAR::DECIMAL(38,22)"
+    return filled(f"CASE WHEN {is_long} THEN a0['f']::VARIANT ELSE {_OF_KEY} END", node)
+
+
+def compared(context: Context, operator: str, left: Value, right: Value, target: Type) -> tree.Node:
+    """Compares keys term by term, so that DuckDB can join by the first and often stop there."""
+    if not coercions.can_repeat(left.node, right.node):
+        return tree.comparison(operator, *(key(context, one, target).node for one in (left, right)))
+    context.measure(left.node)
+    context.measure(right.node)
+    *first, last = zip(terms(left, target), terms(right, target), strict=True)
+    found = tree.comparison(operator, *last)
+    strict = operator.removesuffix("OREQUALTO")
+    for pair in reversed(first):
+        if operator not in {"COMPARE_EQUAL", "COMPARE_NOT_DISTINCT_FROM"}:
+            found = tree.operation("CONJUNCTION_OR", tree.comparison(strict, *pair), found)
+        if operator not in {"COMPARE_NOTEQUAL", "COMPARE_DISTINCT_FROM"}:
+            weak = strict + "OREQUALTO" * strict.endswith("THAN")
+            found = tree.operation("CONJUNCTION_AND", tree.comparison(weak, *pair), found)
+    return found
+
+
+def among(context: Context, value: Value, options: Sequence[Value]) -> tree.Node | None:
+    """``value IN (options)`` for options that are numbers; None if each must be compared alone."""
+    small = [one.node for one in options if is_small(one.node)]
+    others = [one for one in options if not is_small(one.node)]
+    if value.type.decimals:
+        return None
+    if not others:
+        return tree.one_of(coercions.number(value), small)
+    wide = [constant(one.node) for one in others]
+    integers = [tree.constant("INTEGER", str(int(one))) for one in wide if one and one == int(one)]
+    if len(integers) < len(wide) or not coercions.can_repeat(value.node):
+        return None
+    value = _sized(context, value)
+    is_exact = value.kind is Kind.NUMBER and value.type.sql not in _FLOATS
+    if is_exact and all(one and abs(one) < 10**38 for one in wide):
+        if not any(_is_float(context, one) for one in options):
+            return tree.one_of(value.node, [one.node for one in options])
+        # One float in the list would make DuckDB compare all of it as DOUBLE.
+        double, found = value.node, tree.one_of(value.node, integers)
+    else:
+        double, integer = terms(value, _INTEGER_KEY)
+        found = tree.one_of(integer, [tree.cast(one, "BIGNUM") for one in integers])
+    return tree.disjunction([tree.one_of(double, small), found]) if small else found
+
+
+def unrounded(context: Context, values: Sequence[Value]) -> Sequence[Value]:
+    """Prepares values for one column: beside floats, wide stored integers become mixed values."""
+    known = [one.type.innermost for one in values]
+    constants = [constant(one.node) for one in values if one.kind is not Kind.NULL]
+    if all(one is not None for one in constants):
+        # So do those in a list of constants. Beside a column, a large one is rather a sentinel.
+        is_rounded = any(one and abs(one) >= WIDE_MIN and one != float(one) for one in constants)
+        if is_rounded and any(_is_float(context, one) for one in values):
+            return [one if one.kind is Kind.NULL else _as_mixed(context, one) for one in values]
+        return values
+    if not any(one.kind is Kind.NUMBER and one.integers for one in known):
+        return values
+    if not any(_is_float(context, one) for one in values):
+        return values
+    return [
+        _as_mixed(context, value)
+        if inner.kind is Kind.NUMBER and is_wide(context, inner)
+        else value
+        for value, inner in zip(values, known, strict=True)
+    ]
+
+
+def is_wide(context: Context, known: Type) -> bool:
+    """True if some of the values are known to be wide integers."""
+    return known.wide or context.has_wide_integers(known) is True
+
+
+def warn_of_rounding(context: Context, values: Sequence[Value]) -> None:
+    """Warns if arithmetic whose last digits matter reads wide integers in mixed values."""
+    for value in values:
+        if value.kind is Kind.MIXED and not value.type.scalar and is_wide(context, value.type):
+            name = context.label(value) or "value"
+            context.warn(
+                f"{name} has mixed types, so arithmetic reads it as DOUBLE, which rounds its "
+                f"integers beyond 2^53; to keep their digits, write TRY_CAST({name} AS HUGEINT)"
+            )
+
+
+def _is_float(context: Context, value: Value) -> bool:
+    kind, text = tree.literal(value.node) or ("", "")
+    if kind or value.kind is Kind.NULL:
+        return kind == "NUMERIC" and "e" in text.lower()
+    return _sized(context, value).type.innermost.typed.sql in _FLOATS
+
+
+def _as_mixed(context: Context, value: Value) -> Value:
+    if value.kind is Kind.LIST:
+        return context.mapped(value, lambda one: _as_mixed(context, one))
+    return Value(coercions.json(value), types.WIDE_NUMBERS)
+
+
+def as_numbers(context: Context, value: Value) -> Value:
+    """A mixed value where it is a number or parses as one, with all its digits."""
+    node = of_key(key(context, value, _INTEGER_KEY).node, _INTEGER_KEY)
+    return Value(tree.cast(node, "JSON"), types.WIDE_NUMBERS)
+
+
+def checked(context: Context, values: Sequence[Value]) -> Sequence[Value]:
+    """The inputs of a set operation that compares rows. It fails rather than round an integer."""
+    numbers = [one for one in values if one.kind is Kind.NUMBER]
+    if len({one.type.sql or id(one) for one in numbers}) < 2:
+        return values
+    if any(one.type.is_dynamic for one in values) or not any(
+        _is_float(context, one) for one in numbers
+    ):
+        return values
+
+    def check(value: Value) -> Value:
+        known = _sized(context, value).type
+        if known.kind is not Kind.NUMBER or not known.sql or known.sql in _FLOATS:
+            return value
+        if _is_short(known) or _is_narrow(context, known):
+            return value
+        template = _UNLESS_ROUNDED.format(limit=WIDE_MIN, integer=_OF_NUMBER, sql=known.sql)
+        return Value(filled(template, value.node), known)
+
+    return list(map(check, values))

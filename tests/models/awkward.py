@@ -1,0 +1,110 @@
+"""Awkward but ordinary documents, from which the generated tests draw their data.
+
+Values are as ``json.loads`` returns them, or Decimal. A *late* document has a value of a type that
+its field did not have before, so it changes how the earlier values are read.
+"""
+
+import json
+from dataclasses import dataclass
+from decimal import Decimal
+
+import values
+
+from alder.client.documents import TypedDocument
+
+ID = 1234567890123456789
+"""A 64-bit id. It is rounded to the same float as its neighbours."""
+IDS = [ID - 1, ID, ID + 1, int(float(ID)), -ID, -ID - 1, 2**53, 2**53 + 1, 2**63 - 1, 42, 7]
+HUGE = [2**64, 2**64 + 1, 10**30, 10**30 + 1, int(1e30), ID, 42]
+TEXTS = [*map(str, IDS), str(2**64 + 1), str(10**30), "042", "demo"]
+FLOATS = [float(ID), float(2**53), float(2**64), 1e30, 42.0, 1.5, 0.25]
+PRICES = [*map(Decimal, ["1.5", "1.50", "1.500", "42.00", "0.25", "7.125"]), 42, 7]
+AMOUNTS = [*map(Decimal, ["1.000000000000000001", "1.0000000000000000010", "1.0", f"{ID}.0"]), 1]
+
+SCALARS = {
+    "whole": (IDS, []),
+    "small": ([0, 7, 42, -3], []),
+    "digits": (TEXTS, []),
+    "floats": (FLOATS, []),
+    "huge": (HUGE, [1.5]),
+    "late_text": (IDS, ["demo", str(ID)]),
+    "late_float": (IDS, [42.0, float(ID)]),
+    "late_id": ([7, 42, 1.5, 42.0], [ID, ID + 1]),
+    "anything": ([*IDS[:4], *TEXTS[:3], float(ID), 42, 42.0, "42", 2**64, 2**64 + 1], [True]),
+}
+"""The usual and the late values of each field. It is also in ``o``, and in the list ``items``."""
+DECIMALS = {"price": (PRICES, [Decimal("7.1250")]), "amount": (AMOUNTS, [])}
+PRECISION = {"price": 9, "amount": 38}
+LISTS = {
+    "ids": ([[ID], [ID + 1, 7], [ID - 1, ID], []], []),
+    "late_ids": ([[ID], [ID + 1, 7], []], [[1.5, 42.0]]),
+    "tags": ([[{"k": "a"}], [{"k": "b"}, {"k": "a"}], [], {}, {"team": "ops"}], [["a", "b", "c"]]),
+}
+NAMES = {"name": (["ann", "bob"], []), "Name": (["Ann", "cyd"], []), "a.b": (IDS[:3], [])}
+"""Names that differ in case, and a key with a dot beside the object ``a`` with the member ``b``."""
+DECLARED = "(id bigint, part text, note text, owner bigint)"
+"""Columns for CREATE TABLE. No document has the last two."""
+
+
+@dataclass(frozen=True)
+class Field:
+    """A path of the documents, and its name in SQL."""
+
+    sql: str
+    keys: tuple
+
+    def of(self, document):
+        for key in self.keys:
+            if isinstance(key, int):
+                document = document[key] if document else None
+            else:
+                document = document and document.get(key)
+        return document
+
+    def kinds(self, documents):
+        """The types that a server knows the path to hold. Strings in a list count as mixed."""
+        found = values.kinds(map(self.of, documents))
+        return values.MIXED if "items" in self.keys and found != {"number"} else found
+
+
+FIELDS = [
+    *(Field(name, (name,)) for name in (*SCALARS, *DECIMALS)),
+    *(Field(f"o.{name}", ("o", name)) for name in SCALARS),
+    *(Field(f"items[1].{name}", ("items", 0, name)) for name in SCALARS),
+    Field('"a.b"', ("a.b",)),
+    Field("a.b", ("a", "b")),
+    Field("owner", ("owner",)),
+]
+"""The fields whose values are numbers, or may be."""
+
+
+def document(rng, late=False):
+    """The fields of one document. Each may be null or missing."""
+
+    def drawn(fields):
+        chosen = {
+            name: rng.choice(others if late and others else [*usual, None])
+            for name, (usual, others) in fields.items()
+        }
+        return {name: value for name, value in chosen.items() if late or rng.random() > 0.05}
+
+    nested = {"o": drawn(SCALARS), "items": [drawn(SCALARS)], "a": {"b": rng.choice(IDS[:3])}}
+    return drawn(SCALARS | DECIMALS | LISTS | NAMES) | nested
+
+
+def sent(document):
+    """A document as a producer sends it: each decimal with its digits, and with its type."""
+    decimals = {key: one for key, one in document.items() if isinstance(one, Decimal)}
+    text = json.dumps({key: one for key, one in document.items() if key not in decimals})
+    text = text[:-1] + "".join(f', "{key}": {one}' for key, one in decimals.items()) + "}"
+    types = {
+        key: f"decimal({PRECISION[key]},{-one.as_tuple().exponent})"
+        for key, one in decimals.items()
+    }
+    return TypedDocument(text, json.dumps(types))
+
+
+def documents(rng, count, first=0, late=False):
+    """Documents that are numbered by ``id``, and grouped by ``part``."""
+    numbers = range(first, first + count)
+    return [{"id": n, "part": rng.choice("abc"), **document(rng, late)} for n in numbers]
