@@ -17,6 +17,7 @@ from aggregator.acceleration import Accelerator
 from aggregator.alerts.runner import AlertRunner
 from aggregator.alerts.webhooks import Webhooks
 from aggregator.alerts.worker import NodeAccess, Services
+from aggregator.commands.ambiguous_views import AmbiguousViews
 from aggregator.commands.dry_run import described
 from aggregator.commands.late_binding import LateBinder
 from aggregator.commands.model import Answer, Command, Server
@@ -125,6 +126,7 @@ class Aggregator:
         # Binding is the node's own work, so it has no user's credentials for the guarded catalog.
         own_catalog = node.catalog if node else catalog
         self._late_binder = LateBinder(replace(self._server, catalog=own_catalog))
+        self._ambiguous_views = AmbiguousViews(self._server)
         self._loops = Supervisor()
 
     async def start(self) -> None:
@@ -288,9 +290,12 @@ class Aggregator:
         """Returns the catalog and the reports of all nodes that respond."""
         limit_s = min(self._limit(timeout_s), 5.0)
         snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
-        return await status.status(
-            snapshot, self._directory, self._log, self._cluster, now_us, limit_s
+        response, of_views = await asyncio.gather(
+            status.status(snapshot, self._directory, self._log, self._cluster, now_us, limit_s),
+            self._ambiguous_views.problems(),
         )
+        response.problems.extend(of_views)
+        return response
 
     async def list_queries(
         self, request: query_pb2.ListQueriesRequest, timeout_s: float | None = None

@@ -92,6 +92,12 @@ def document(rng, late=False):
     return drawn(SCALARS | DECIMALS | LISTS | NAMES) | nested
 
 
+def tenant(number, late=False):
+    """An id for the document with this number. Late ones may also be strings or floats."""
+    choices = [*IDS, *[str(ID), "demo", 42.0] * late]
+    return choices[number % len(choices)]
+
+
 def sent(document):
     """A document as a producer sends it: each decimal with its digits, and with its type."""
     decimals = {key: one for key, one in document.items() if isinstance(one, Decimal)}

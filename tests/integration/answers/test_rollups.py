@@ -122,6 +122,7 @@ def test_generated_queries_under_updates_and_deletes(admin, monkeypatch, seed):
                 events.is_served(generated.query(chance, chance.choice(["{}", "{}", past])))
             )
         assert sum(served) >= len(served) / 3
+        assert events.is_served("SELECT tenant, count(*), sum(n) FROM {} GROUP BY tenant")
 
 
 @pytest.mark.quick

@@ -3,6 +3,7 @@
 import json
 import random
 
+import awkward
 import pytest
 import volume
 from deployment import standalone
@@ -24,6 +25,7 @@ AGGREGATES = [
     *("count(*)", "count(v)", "sum(v)", "avg(v)", "sum(v::SMALLINT)", "avg(v::DECIMAL(9, 2))"),
     *("sum(v::DECIMAL(9, 2))", "sum(v) FILTER (WHERE v > 40)", "count(DISTINCT v % 7)"),
     *("sum(DISTINCT g)", "min(v)", "max(v::VARCHAR)", "sum(v / 4)", "median(v)", "bool_or(v > 45)"),
+    *("count(DISTINCT tenant)", "max(tenant)", f"count(*) FILTER (tenant = '{awkward.ID}')"),
 ]
 """The general generator rarely makes groups that can be subtracted from and that become empty."""
 
@@ -49,7 +51,13 @@ def aggregate(rng, name):
 
 def document(rng, key, text):
     value = rng.choice([None, rng.randint(-50, 50)])
-    return json.dumps(json.loads(text) | {"pk": key, "g": rng.randrange(150), "v": value})
+    own = {
+        "pk": key,
+        "g": rng.randrange(150),
+        "v": value,
+        "tenant": awkward.tenant(key, late=key >= len(DOCUMENTS)),
+    }
+    return json.dumps(json.loads(text) | own)
 
 
 def follow(connection, generator, seed, faults):

@@ -3,6 +3,8 @@
 import random
 from datetime import datetime, timedelta
 
+import awkward
+
 BEGIN = datetime(2025, 10, 24)
 """Berlin's clocks are set back two days later."""
 MINUTES = 4 * 24 * 60
@@ -14,6 +16,7 @@ VIEWS = {
     "count(*) FILTER (n > 0) AS positive FROM {} GROUP BY ALL",
     "failed": "SELECT time_bucket(INTERVAL 30 MINUTE, _time) AS t, upper(word) AS w, avg(n) AS a "
     "FROM {} WHERE status = 500 GROUP BY ALL",
+    "tenants": "SELECT tenant, kind, count(*) AS c, sum(n) AS s FROM {} GROUP BY ALL",
     "totals": "SELECT count(word) AS words, sum(n) AS s FROM {}",
 }
 KEYS = (
@@ -40,7 +43,14 @@ _CONDITIONS = (
     "_time > '{0}'", "_time < '{1}'", "_time <= TIMESTAMP '{1}'", "_time BETWEEN '{0}' AND '{1}'",
     "(_time < '{0}' OR kind = 'a')", "_time NOT BETWEEN '{0}' AND '{1}'", "hour(_time) < 12",
 )  # fmt: skip
-_RARE_KEYS = ("upper(word)", "word", "minute(_time)", "date_trunc('minute', _time)", "n % 2")
+_RARE_KEYS = (
+    "upper(word)",
+    "word",
+    "minute(_time)",
+    "date_trunc('minute', _time)",
+    "n % 2",
+    "tenant",
+)
 _RARE_CALLS = ("max(n)", "sum(n + 1)", "count(word)", "count(DISTINCT kind)", "sum(DISTINCT n)")
 _RARE_CONDITIONS = ("n > 0", "_time = '{0}'", "upper(word) = 'W1'")
 
@@ -57,6 +67,7 @@ def event(chance: random.Random, key: int, minute: int) -> dict:
         "kind": some(chance.choice(["a", "b", "it's"])),
         "status": some(chance.choice([200, 404, 500])),
         "word": some(f"w{chance.randrange(30)}"),
+        "tenant": awkward.tenant(key, late=True),
         "n": some(chance.randrange(-3, 4)),
         "f": some(chance.randrange(4000) / 4 + 0.125),
     }

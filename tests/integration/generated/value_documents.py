@@ -10,12 +10,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from awkward import ID
 from values import MIXED, Value, kinds
 
 MIXES: Final[dict[str, list[Value]]] = {
     "whole": [0, 1, 12, 12, 250, -3, 1000],
     "numbers": [0, -0.0, 1, 12, 12.0, 12.5, 250, 250.0, -3, 0.4, 1e3],
-    "exact": [2**53, 2**53 + 1, 2**53 + 3, 1.5, 12],
+    "exact": [2**53, 2**53 + 1, 2**53 + 3, 1.5, 12, ID, ID + 1],
     "huge": [12.5, 250, 2**64, -(2**70), 12],
     "spelled": [
         *[12, 12.5, 250, 250.0, 30.45],
@@ -32,7 +33,7 @@ MIXES: Final[dict[str, list[Value]]] = {
     "noted": ["2026-03-01T08:00:00Z", "2026-03-01 10:00", "unknown", "2026", 20260301, 12],
     "names": ["ann", "bob", "Ann", {"name": "eve"}, {"name": "ann"}],
     "anything": [12, 250.0, "12", "ann", True, False, [1, 2], {"a": 1}, "2026-03-01"],
-    "large": [2**53, 2**53 + 1, "9007199254740993", "ann", 12],
+    "large": [2**53, 2**53 + 1, "9007199254740993", "ann", 12, ID, str(ID + 1)],
     "odd": ["1_000", "0x1F", " 7 ", "1e999", "2026-03-01T10", "epoch", "2026-3-1", "20260301", 12],
 }
 """The values of each mix. In a document the field can also be null or missing."""

@@ -260,7 +260,7 @@ class ValueStatements:
         return self.filtered(
             Condition(
                 f"{one.sql} IN (13, 0, 9007199254740992)",
-                lambda document: one.of(document) == 2**53,
+                lambda document: values.compare("=", one.of(document), 2**53),
             )
         )
 

@@ -1,0 +1,159 @@
+"""Wide integers stay apart in constructs that are not generated, and names keep their table."""
+
+from unittest.mock import AsyncMock, patch
+
+import pytest
+from awkward import ID
+from listening_server import listening
+from postgres_client import connected
+
+from alder.client import Error
+
+pytestmark = pytest.mark.quick
+ROUNDED, LONG = int(float(ID)), 10**44
+DOCUMENTS = [
+    {"id": 1, "n": ID, "s": str(ID), "f": float(ID), "m": ID, "l": [ID], "g": LONG, "k": 1},
+    {"id": 2, "n": ID + 1, "s": str(ID + 1), "f": 1.5, "m": ID + 1, "l": [1.5], "g": LONG + 1},
+    {"id": 3, "n": ROUNDED, "m": 1.5, "k": 2.5},
+]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with listening(tmp_path_factory.mktemp("exact"), http=False) as one:
+        yield one
+
+
+@pytest.fixture(scope="module")
+def admin(server):
+    with server.connect() as connection:
+        connection.execute("CREATE TABLE t")
+        connection.execute("FROM t", min_positions=connection.append("t", DOCUMENTS))
+        yield connection
+
+
+@pytest.mark.parametrize(
+    ("condition", "ids"),
+    [
+        ("(n, 1) IN (SELECT s, 1 FROM t WHERE id = 1)", [1]),
+        ("n = (SELECT s FROM t WHERE id = 1)", [1]),
+        ("n > ALL (SELECT s FROM t WHERE id = 1)", [2]),
+        ("m = (SELECT max(m) FROM t)", [2]),
+        ("m = (SELECT quantile_disc(m, 0.5) FROM t)", [1]),
+        ("id = (SELECT arg_max(id, m) FROM t)", [2]),
+        ("least(m, n + 1) = n", [1, 2]),
+        ("{a: n} = {a: f} OR [n] = [f] OR n IS NOT DISTINCT FROM f OR n + 0 = f", []),
+        (f"n BETWEEN {ID} AND 2e18", [1, 2]),
+        (f"n = {ID}e0", [3]),
+        (f"n = ANY([{ID}, 1e0])", [1]),
+        (f"n IN (FROM (VALUES ({ID}), (1e0)))", [1]),
+        (f"n::HUGEINT = {ID}::UHUGEINT", [1]),
+        ("id + 16777216 = 16777216::FLOAT", []),
+        (f"list_has_any(l, [{ID + 1}])", []),
+        (f"g = {LONG} OR g = '{LONG + 2}'", [1]),
+        (f"search('m:{ID}')", [1]),
+    ],
+)
+def test_conditions(admin, condition, ids):
+    assert sorted(admin.execute(f"SELECT id FROM t WHERE {condition}")) == [(n,) for n in ids]
+
+
+def test_an_asof_join(admin):
+    sql = "SELECT a.id, b.id FROM t a ASOF JOIN t b ON a.n >= b.s ORDER BY 1"
+    assert admin.execute(sql).fetchall() == [(1, 1), (2, 2)]
+
+
+def test_a_set_operation_refuses_to_round_a_computed_integer(admin):
+    with pytest.raises(Error, match=r"would round the integer \d+ to a DOUBLE"):
+        admin.execute("SELECT n + 0 FROM t UNION SELECT f FROM t").fetchall()
+    assert len(admin.execute("SELECT id + 0 FROM t UNION SELECT f FROM t").fetchall()) == 6
+
+
+def test_only_a_field_with_wide_integers_stops_being_a_double(admin):
+    types = {name: sql_type for name, sql_type, _ in admin.execute("DESCRIBE t")}
+    assert (types["k"], types["m"], types["l"]) == ("DOUBLE", "VARIANT", "JSON")
+    assert repr(admin.execute("SELECT k, m FROM t WHERE id = 1").fetchall()) == f"[(1.0, {ID})]"
+
+
+@pytest.mark.parametrize("condition", ["a.n = b.n", "a.s = b.s", "a.f = b.f", "a.id = b.f"])
+def test_a_join_that_a_double_decides_has_no_wider_keys(admin, condition):
+    def plan(on):
+        return str(admin.execute(f"EXPLAIN SELECT count(*) FROM t a JOIN t b ON {on}").fetchall())
+
+    assert "BIGNUM" not in plan(condition)
+    assert "BIGNUM" in plan("a.n = b.f")
+
+
+def test_arithmetic_warns_where_it_rounds(admin):
+    for sql, count in {"m % 2": 1, "k % 2": 0, "TRY_CAST(m AS HUGEINT) % 2": 0}.items():
+        cursor = admin.execute(f"SELECT {sql} FROM t")
+        cursor.fetchall()
+        assert len(cursor.trailer.warnings) == count
+
+
+def test_declared_columns_exist_before_their_first_value(server, admin):
+    admin.execute("CREATE TABLE d (a int, b bytea, p numeric(9, 2), name text)")
+    declared = [("a", "BIGINT"), ("b", "BLOB"), ("p", "DECIMAL(9,2)"), ("name", "VARCHAR")]
+    listed = "SELECT column_name FROM information_schema.columns WHERE table_name = 'd'"
+    for write in "SELECT undeclared FROM d", "INSERT INTO d (p) VALUES (1)", "UPDATE d SET a = 3":
+        admin.execute(write)
+        assert [row[:2] for row in admin.execute("DESCRIBE d")][:4] == declared
+        with connected(server.pg_port) as postgres:
+            names = postgres.execute(f"{listed} ORDER BY ordinal_position").fetchall()
+        assert names[:4] == [(name,) for name, _ in declared]
+    token = admin.append("d", [{"x": 1, "Name": "ann"}])
+    rows = admin.execute("SELECT *, name FROM d WHERE x = 1", min_positions=token).fetchall()
+    assert rows == [(None, None, None, "ann", 1, "ann")]
+
+
+@pytest.fixture(scope="module")
+def members(admin):
+    admin.execute("CREATE TABLE members AS SELECT 'ann' AS name")
+    admin.execute("CREATE TABLE nobody")
+    admin.execute("CREATE VIEW everybody AS FROM members")
+
+
+AMBIGUOUS = "SELECT id FROM t WHERE n IN (SELECT n FROM members)"
+
+
+@pytest.mark.usefixtures("members")
+@pytest.mark.parametrize(
+    "definition",
+    [
+        f"VIEW v AS {AMBIGUOUS}",
+        "VIEW v AS SELECT id FROM t WHERE n IN (SELECT n FROM nobody)",
+        "VIEW v AS SELECT id FROM t WHERE n IN (SELECT n FROM everybody)",
+        "VIEW v AS SELECT id FROM t, (SELECT n AS own FROM members) WHERE t.n = own",
+        "VIEW v AS WITH m AS (FROM members) SELECT id FROM t WHERE EXISTS (FROM m WHERE n = t.n)",
+        "QUERY v AS FROM t WHERE n IN (SELECT n FROM members WHERE name = current_user)",
+    ],
+)
+def test_an_ambiguous_name_is_refused_with_advice(admin, definition):
+    with pytest.raises(Error, match=r"write \w+\.n or t\.n"):
+        admin.execute(f"CREATE {definition}")
+
+
+@pytest.mark.usefixtures("members")
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "EXISTS (FROM members WHERE name = t.s)",
+        "EXISTS (FROM nobody m WHERE m.n = t.n)",
+        "EXISTS (FROM unnest(l) u(element) WHERE element = n)",
+    ],
+)
+def test_a_clear_name_is_accepted(admin, condition):
+    admin.execute(f"CREATE OR REPLACE VIEW clear AS SELECT id FROM t WHERE {condition}")
+    assert admin.execute("FROM clear").fetchall() == [(1,)] * ("unnest" in condition)
+
+
+@pytest.mark.usefixtures("members")
+def test_status_reports_a_stored_view_until_its_names_are_clear(admin):
+    with patch("aggregator.commands.ambiguous_names.refuse", AsyncMock()):
+        admin.execute(f"CREATE VIEW old AS {AMBIGUOUS}")
+    admin.execute("CREATE VIEW over_old AS FROM old WHERE id IN (SELECT id FROM old)")
+    [problem] = admin.status().problems
+    assert (problem.collection, problem.state) == ("old", "ambiguous")
+    assert "write members.n or t.n" in problem.message
+    admin.execute("CREATE OR REPLACE VIEW old AS SELECT id FROM t WHERE EXISTS (FROM members)")
+    assert not admin.status().problems
