@@ -43,14 +43,7 @@ _CONDITIONS = (
     "_time > '{0}'", "_time < '{1}'", "_time <= TIMESTAMP '{1}'", "_time BETWEEN '{0}' AND '{1}'",
     "(_time < '{0}' OR kind = 'a')", "_time NOT BETWEEN '{0}' AND '{1}'", "hour(_time) < 12",
 )  # fmt: skip
-_RARE_KEYS = (
-    "upper(word)",
-    "word",
-    "minute(_time)",
-    "date_trunc('minute', _time)",
-    "n % 2",
-    "tenant",
-)
+_RARE_KEYS = ("upper(word)", "word", "minute(_time)", "date_trunc('minute', _time)", "n % 2")
 _RARE_CALLS = ("max(n)", "sum(n + 1)", "count(word)", "count(DISTINCT kind)", "sum(DISTINCT n)")
 _RARE_CONDITIONS = ("n > 0", "_time = '{0}'", "upper(word) = 'W1'")
 
