@@ -12,7 +12,7 @@ from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Outputs, renamed
 from aggregator.binding.scope import Column, Cte, Scope, Table
 from aggregator.statement import barriers, instants, tree
-from aggregator.values import casts, coercions, nested, ordering, time_zones, types, wide_numbers
+from aggregator.values import casts, coercions, nested, number_columns, ordering, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog.paths import matching
@@ -102,7 +102,7 @@ class _Union:
             nodes, common = [one.node for one in values], types.named_type("JSON")
         else:
             if not self._keeps_all:
-                values = wide_numbers.checked(context, wide_numbers.unrounded(context, values))
+                values = number_columns.comparable(context, values)
             nodes, common = nested.unified(context, values)
         widens = common.kind in {Kind.NUMBER, Kind.TIME}
         if not self._keeps_all:

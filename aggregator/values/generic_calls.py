@@ -80,6 +80,7 @@ def _shifts(context: Context, call: Call) -> Value:
         others[1] = coercions.to(context, others[1], replace(result, sql=""))
         if result.origins or result.may_hold_times:
             result = types.common_type([result, others[1].type])
+    result = result.holding(None) if len(others) == 2 else result
     others[:1] = [coercions.to(context, one, types.BIGINT) for one in others[:1]]
     return Value(call.build([value, *others]), result)
 

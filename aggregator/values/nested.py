@@ -12,7 +12,7 @@ from typing import Final
 
 from aggregator.statement import templates, tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, time_zones, types, wide_numbers
+from aggregator.values import coercions, number_columns, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, position_of
 from aggregator.values.value import Elements, Value
@@ -228,7 +228,7 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node],
 
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
     """
-    values = wide_numbers.unrounded(context, time_zones.in_one_column(context, values))
+    values = number_columns.unrounded(context, time_zones.in_one_column(context, values))
     if context.is_postgres and len({one.type.sql for one in values if one.kind is Kind.NUMBER}) > 1:
         values = [_widening(one) for one in values]
     if any(one.type.has_schema for one in values):

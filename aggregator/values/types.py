@@ -67,8 +67,8 @@ class Type:
     inside a struct.
 
     ``integers``: the stored fields that all integers among the values come from; None if there may
-    be others. ``numeric``: mixed values that are all numbers. ``decimals``: mixed values among
-    which are decimals with more digits than a DOUBLE has.
+    be others, and empty if all are below 2^53 anyway. ``numeric``: mixed values that are all
+    numbers. ``decimals``: mixed values that include decimals with more digits than a DOUBLE has.
 
     Values in stored lists are mixed values, because results have them as JSON. ``schema``: what is
     known about them and their members. ``scalar``: the SQL type that all of them have, if any.
@@ -144,6 +144,8 @@ class Type:
         """The type that ``scalar`` names, or else this type."""
         if self.scalar == "VARCHAR":
             return TEXT.with_origins(self.origins)
+        if self.scalar == "BIGINT" and not self.wide and self.tags == {"int"}:
+            return _NARROW_BIGINT
         return named_type(self.scalar) if self.scalar else self
 
     @property
@@ -243,6 +245,7 @@ EXPLICIT_JSON: Final = replace(_MADE_JSON, explicit=True)
 NULL: Final = Type(Kind.NULL)
 NUMBER: Final = Type(Kind.NUMBER)
 BIGINT: Final = Type(Kind.NUMBER, "BIGINT")
+_NARROW_BIGINT: Final = replace(BIGINT, integers=frozenset())
 TEXT: Final = Type(Kind.TEXT, "VARCHAR")
 TIMESTAMP: Final = Type(Kind.TIME, "TIMESTAMP")
 TIMESTAMPTZ: Final = Type(Kind.TIME, "TIMESTAMP WITH TIME ZONE")

@@ -33,8 +33,8 @@ _DECIMAL_KEY: Final = Type(Kind.NUMBER, "DECIMAL", wide=True)
 
 _IS_NARROW: Final = f"abs(a0) < {WIDE_MIN}"
 _INTEGER: Final = f"CASE WHEN {_IS_NARROW} THEN 0::BIGNUM WHEN a0 IS NOT NULL THEN a1 END"
-_OF_FLOAT: Final = "coalesce(try_cast(a0 AS BIGNUM), 0::BIGNUM)"
-_OF_NUMBER: Final = "try_cast(split_part(a0::VARCHAR, '.', 1) AS BIGNUM)"
+_OF_NUMBER: Final = "coalesce(try_cast(a0 AS BIGNUM), 0::BIGNUM)"
+OF_DECIMAL: Final = "try_cast(split_part(a0::VARCHAR, '.', 1) AS BIGNUM)"
 _OF_TEXT: Final = r"try_cast(regexp_extract(a0, '^\s*([+-]?\d+)(\.0*)?\s*$', 1) AS BIGNUM)"
 _OF_JSON: Final = (
     r"""try_cast(regexp_extract(a0::VARCHAR, '^"?\s*([+-]?\d+)(\.0*\s*"|\s*"?)$', 1) AS BIGNUM)"""
@@ -48,11 +48,6 @@ _OF_KEY: Final = (
     "CASE WHEN a0['i'] = 0::BIGNUM "
     "OR (abs(a0['d']) > 1e19 AND a0['i'] = try_cast(a0['d'] AS BIGNUM)) THEN a0['d']::VARIANT "
     "ELSE coalesce(try_cast(a0['i']::VARCHAR AS BIGINT)::VARIANT, a0['i']::VARIANT) END"
-)
-_UNLESS_ROUNDED: Final = (
-    "CASE WHEN abs(a0::DOUBLE) >= {limit} AND a0::DOUBLE::BIGNUM <> {integer} THEN "
-    "CAST('Alder: a set operation would round the integer ' || a0::VARCHAR || ' to a DOUBLE; "
-    "cast both inputs to one type' AS BOOLEAN)::INTEGER::{sql} ELSE a0 END"
 )
 
 
@@ -70,6 +65,9 @@ def is_small(node: tree.Node) -> bool:
     """True for a constant, or a list of constants, that no wide integer is rounded to."""
     if memberships.is_list(node):
         return all(map(is_small, tree.arguments(node)))
+    kind, text = tree.literal(node) or ("", "")
+    if kind == "INTEGER" and len(text) <= _DIGITS_IN_DOUBLE:
+        return True  # An IN list may have many thousands of these.
     number = constant(node)
     return number is not None and abs(number) < WIDE_MIN
 
@@ -80,14 +78,15 @@ def operands(context: Context, left: Value, right: Value) -> tuple[Value, Value]
         return left, right
     if is_small(left.node) or is_small(right.node):
         return _as_constant(left), _as_constant(right)
-    return _sized(context, left), _sized(context, right)
+    return sized(context, left), sized(context, right)
 
 
 def _as_constant(value: Value) -> Value:
     return replace(value, type=value.type.holding(frozenset())) if is_small(value.node) else value
 
 
-def _sized(context: Context, value: Value) -> Value:
+def sized(context: Context, value: Value) -> Value:
+    """A number, or a list of numbers, with its SQL type."""
     inner = value.type.innermost
     if inner.kind is not Kind.NUMBER or inner.sql:
         return value
@@ -107,7 +106,7 @@ def comparison_type(context: Context, left: Type, right: Type) -> Type | None:
             return None
         if "FLOAT" in names and names & types.INTEGERS:
             return _INTEGER_KEY
-    if any(map(_is_short, both)) or any(_is_narrow(context, one) for one in both):
+    if any(map(_is_short, both)) or any(is_narrow(context, one) for one in both):
         return None
     return _INTEGER_KEY if any(may_be_rounded(context, one) for one in both) else None
 
@@ -128,9 +127,10 @@ def _is_short(known: Type) -> bool:
     )
 
 
-def _is_narrow(context: Context, known: Type) -> bool:
-    """True for stored integers that are all below 2^53."""
-    return known.kind is Kind.NUMBER and context.has_wide_integers(known) is False
+def is_narrow(context: Context, known: Type) -> bool:
+    """True for numbers that are all below 2^53, by their type or by what leaves report."""
+    is_number = known.kind is Kind.NUMBER
+    return _is_short(known) or (is_number and context.has_wide_integers(known) is False)
 
 
 def may_be_rounded(context: Context, known: Type) -> bool:
@@ -167,9 +167,9 @@ def has_keys(target: Type) -> bool:
 def meet_floats(context: Context, values: Sequence[Value]) -> bool:
     """True if one type for all operands of IN or BETWEEN could round two integers among them."""
     large = [one for one in values if one.kind is Kind.NUMBER and not is_small(one.node)]
-    if len(large) < 2 or not any(_is_float(context, one) for one in values):
+    if len(large) < 2 or not any(is_float(context, one) for one in values):
         return False
-    return sum(not _is_float(context, one) for one in large) > 1
+    return sum(not is_float(context, one) for one in large) > 1
 
 
 def terms(value: Value, target: Type) -> list[tree.Node]:
@@ -188,14 +188,14 @@ def _terms(value: Value, with_fraction: bool) -> list[tree.Node]:
         # Equal decimals of different scales become the same DOUBLE only by way of their text.
         is_long = not value.type.sql or has_long_fractions(value.type)
         double = tree.cast(tree.cast(double, "VARCHAR") if is_long else double, "DOUBLE")
-    if value.kind is not Kind.NUMBER:
-        template = _OF_TEXT if value.kind is Kind.TEXT else _OF_JSON
-        text = value.node if value.kind is Kind.TEXT else coercions.json(value)
-        integer = tree.first_of([filled(template, text), filled(_OF_FLOAT, double)])
-    elif is_exact and value.type.sql not in types.INTEGERS:
-        integer = filled(_OF_NUMBER, value.node)
+        is_decimal = is_exact and value.type.sql not in types.INTEGERS
+        integer = filled(OF_DECIMAL if is_decimal else _OF_NUMBER, value.node)
     else:
-        integer = filled(_OF_FLOAT, value.node)
+        is_text = value.kind is Kind.TEXT
+        digits = (
+            filled(_OF_TEXT, value.node) if is_text else filled(_OF_JSON, coercions.json(value))
+        )
+        integer = tree.first_of([digits, filled(_OF_NUMBER, double)])
     found = [double, filled(_INTEGER, double, integer)]
     return [*found, filled(_FRACTION, value.node if is_exact else double)][: 2 + with_fraction]
 
@@ -254,10 +254,10 @@ def among(context: Context, value: Value, options: Sequence[Value]) -> tree.Node
     integers = [tree.constant("INTEGER", str(int(one))) for one in wide if one and one == int(one)]
     if len(integers) < len(wide) or not coercions.can_repeat(value.node):
         return None
-    value = _sized(context, value)
+    value = sized(context, value)
     is_exact = value.kind is Kind.NUMBER and value.type.sql not in _FLOATS
     if is_exact and all(one and abs(one) < 10**38 for one in wide):
-        if not any(_is_float(context, one) for one in options):
+        if not any(is_float(context, one) for one in options):
             return tree.one_of(value.node, [one.node for one in options])
         # One float in the list would make DuckDB compare all of it as DOUBLE.
         double, found = value.node, tree.one_of(value.node, integers)
@@ -265,28 +265,6 @@ def among(context: Context, value: Value, options: Sequence[Value]) -> tree.Node
         double, integer = terms(value, _INTEGER_KEY)
         found = tree.one_of(integer, [tree.cast(one, "BIGNUM") for one in integers])
     return tree.disjunction([tree.one_of(double, small), found]) if small else found
-
-
-def unrounded(context: Context, values: Sequence[Value]) -> Sequence[Value]:
-    """Prepares values for one column: beside floats, wide stored integers become mixed values."""
-    known = [one.type.innermost for one in values]
-    constants = [constant(one.node) for one in values if one.kind is not Kind.NULL]
-    if all(one is not None for one in constants):
-        # So do those in a list of constants. Beside a column, a large one is rather a sentinel.
-        is_rounded = any(one and abs(one) >= WIDE_MIN and one != float(one) for one in constants)
-        if is_rounded and any(_is_float(context, one) for one in values):
-            return [one if one.kind is Kind.NULL else _as_mixed(context, one) for one in values]
-        return values
-    if not any(one.kind is Kind.NUMBER and one.integers for one in known):
-        return values
-    if not any(_is_float(context, one) for one in values):
-        return values
-    return [
-        _as_mixed(context, value)
-        if inner.kind is Kind.NUMBER and is_wide(context, inner)
-        else value
-        for value, inner in zip(values, known, strict=True)
-    ]
 
 
 def is_wide(context: Context, known: Type) -> bool:
@@ -305,42 +283,15 @@ def warn_of_rounding(context: Context, values: Sequence[Value]) -> None:
             )
 
 
-def _is_float(context: Context, value: Value) -> bool:
+def is_float(context: Context, value: Value) -> bool:
+    """True for a DOUBLE or FLOAT, or a list of them."""
     kind, text = tree.literal(value.node) or ("", "")
     if kind or value.kind is Kind.NULL:
         return kind == "NUMERIC" and "e" in text.lower()
-    return _sized(context, value).type.innermost.typed.sql in _FLOATS
-
-
-def _as_mixed(context: Context, value: Value) -> Value:
-    if value.kind is Kind.LIST:
-        return context.mapped(value, lambda one: _as_mixed(context, one))
-    return Value(coercions.json(value), types.WIDE_NUMBERS)
+    return sized(context, value).type.innermost.typed.sql in _FLOATS
 
 
 def as_numbers(context: Context, value: Value) -> Value:
     """A mixed value where it is a number or parses as one, with all its digits."""
     node = of_key(key(context, value, _INTEGER_KEY).node, _INTEGER_KEY)
     return Value(tree.cast(node, "JSON"), types.WIDE_NUMBERS)
-
-
-def checked(context: Context, values: Sequence[Value]) -> Sequence[Value]:
-    """The inputs of a set operation that compares rows. It fails rather than round an integer."""
-    numbers = [one for one in values if one.kind is Kind.NUMBER]
-    if len({one.type.sql or id(one) for one in numbers}) < 2:
-        return values
-    if any(one.type.is_dynamic for one in values) or not any(
-        _is_float(context, one) for one in numbers
-    ):
-        return values
-
-    def check(value: Value) -> Value:
-        known = _sized(context, value).type
-        if known.kind is not Kind.NUMBER or not known.sql or known.sql in _FLOATS:
-            return value
-        if _is_short(known) or _is_narrow(context, known):
-            return value
-        template = _UNLESS_ROUNDED.format(limit=WIDE_MIN, integer=_OF_NUMBER, sql=known.sql)
-        return Value(filled(template, value.node), known)
-
-    return list(map(check, values))
