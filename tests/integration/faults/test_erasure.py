@@ -279,6 +279,7 @@ def test_the_receipt_waits_for_a_replica_that_is_down(tmp_path, request):
     cursor = server.connection.execute(ERASE, timeout_s=10)
     assert (cursor.fetchone()[4], server.count()) == ("running", (4_995, 0))
     eventually(lambda: "on leaf-1 is down" in str(server.ask("SHOW ERASURES")), "the reason")
+    eventually(lambda: "waiting" in {p.state for p in server.connection.status().problems}, "it")
     server.deployment.restart("controller")
     server.deployment.processes["leaf-1"].start()
     server.await_receipts()
