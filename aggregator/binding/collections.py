@@ -192,7 +192,9 @@ class CollectionTable(Table):
         members, tags = self._names.members(entry)
         if entry.types and not members:
             origins = types.UNKNOWN_ORIGIN if entry.overflow else frozenset({JSON_SCALARS})
-            return replace(types.JSON, origins=origins, element=types.JSON)
+            are_numbers = {"list<int>", "list<float>", EMPTY_LIST}.issuperset(entry.types)
+            element = types.WIDE_NUMBERS if are_numbers else types.JSON
+            return replace(types.JSON, origins=origins, element=element)
         if not members:
             return types.JSON
 

@@ -203,9 +203,9 @@ def _json_value(node: tree.Node, sql_type: str) -> str | None:
         case "DATE", "STRING", str(text):
             return f'"{text}"' if _DATE.match(text) else None
         case "BIGINT" | "INTEGER", "INTEGER", str(text):
-            return text if -(1 << 63) <= int(text) < 1 << 63 else None
+            return str(int(text)) if -(1 << 63) <= int(text) < 1 << 63 else None
         case "DOUBLE", "INTEGER", str(text):
-            return text if abs(int(text)) <= _EXACT_IN_DOUBLE else None
+            return str(int(text)) if abs(int(text)) <= _EXACT_IN_DOUBLE else None
         case "DOUBLE", "NUMERIC", str(text):
             digits = sum(character.isdigit() for character in text)
             exact = digits <= _DIGITS_IN_DOUBLE and isfinite(float(text))

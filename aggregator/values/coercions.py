@@ -30,6 +30,10 @@ _INTEGER_OF_TEXT: Final = (
     "CASE WHEN regexp_full_match(a0, '[+-]?[0-9]+([.]0)?') THEN try_cast(a0 AS HUGEINT) END"
 )
 _WHOLE: Final = "CASE WHEN a0 = trunc(a0) THEN try_cast(a0 AS {}) END"
+WITHOUT_ZEROS: Final = r"regexp_replace(a0::JSON::VARCHAR, '(\.\d*[1-9])0+$|\.0+$', '\1')::JSON"
+_JSON_OF_DECIMALS: Final = (
+    f"CASE WHEN variant_typeof(a0) LIKE 'DECIMAL%' THEN {WITHOUT_ZEROS} ELSE a0::JSON END"
+)
 _UNQUOTED: Final = "a0 ->> '$'"
 _JSON_TEXT: Final = (
     "CASE WHEN starts_with(a0, '{') OR starts_with(a0, '[') THEN CAST(a0 AS VARCHAR) "
@@ -120,8 +124,19 @@ def json(value: Value) -> tree.Node:
         return value.node
     if value.parts:
         parts = value.parts.items()
-        return tree.first_of([one if sql == "JSON" else _to_json(one) for sql, one in parts])
+        nodes = [one if sql == "JSON" else _to_json(one) for sql, one in parts]
+        if value.type.decimals:
+            pairs = zip(value.parts, nodes, strict=True)
+            nodes = [without_zeros(one) if "DECIMAL" in sql else one for sql, one in pairs]
+        return tree.first_of(nodes)
+    if value.type.decimals:
+        return filled(_JSON_OF_DECIMALS, value.node)
     return tree.cast(value.node, "JSON") if value.type.is_dynamic else _to_json(value.node)
+
+
+def without_zeros(number: tree.Node) -> tree.Node:
+    """The JSON of a decimal without trailing zeros, so that a whole one is an integer."""
+    return filled(WITHOUT_ZEROS, number)
 
 
 def _to_json(node: tree.Node) -> tree.Node:

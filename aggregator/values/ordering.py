@@ -36,13 +36,21 @@ EQUAL_DOUBLE: Final = (
     "ELSE CAST(a0 AS VARCHAR) END"
 )
 """The text of a DOUBLE, which is that of an integer if the number is whole."""
-_EQUAL_DECIMAL: Final = "regexp_replace(to_json(a0)::VARCHAR, '[.]0$', '')"
 IS_JSON_FLOAT: Final = "json_type(a0) = 'DOUBLE' AND regexp_matches(a0::VARCHAR, '[.eE]')"
 """DuckDB also calls an integer beyond 64 bits a DOUBLE."""
 _CANONICAL_JSON: Final = (
     "CAST(CASE WHEN json_type(a0) = 'NULL' THEN NULL "
     f"WHEN {IS_JSON_FLOAT} THEN {EQUAL_DOUBLE.replace('a0', 'CAST(a0 AS DOUBLE)')} "
     "ELSE CAST(json_extract(a0, '$') AS VARCHAR) END AS JSON)"
+)
+_CANONICAL_DECIMAL: Final = (
+    r"CASE WHEN regexp_full_match(a0::VARCHAR, '-?\d+\.\d*[1-9]') THEN a0 "
+    f"ELSE {_CANONICAL_JSON} END"
+)
+"""Keeps the digits of a fraction, which need not be those of a DOUBLE."""
+_TO_VARIANT: Final = (
+    f"CASE WHEN json_type(a0) = 'DOUBLE' AND NOT ({IS_JSON_FLOAT}) "
+    "THEN a0::VARCHAR::BIGNUM::VARIANT ELSE a0::VARIANT END"
 )
 _TIME_KEY_LENGTH: Final = len("2026-03-01T08:00:00.000000000Z")
 _UNPACKED_TEXT: Final = (
@@ -69,7 +77,9 @@ def number_text(sql_type: str, node: tree.Node) -> tree.Node | None:
     """The text of a float or decimal, which is the same for equal numbers; None for other types."""
     if sql_type == "DOUBLE":
         return filled(EQUAL_DOUBLE, node)
-    return filled(_EQUAL_DECIMAL, node) if sql_type.startswith("DECIMAL") else None
+    if not sql_type.startswith("DECIMAL"):
+        return None
+    return tree.cast(coercions.without_zeros(tree.function("to_json", node)), "VARCHAR")
 
 
 def tokens(json: tree.Node) -> tree.Node:
@@ -197,7 +207,10 @@ def _variant(value: Value) -> types.Type:
     """The type of the least or greatest value. A string may have become a number."""
     if value.type.tags and value.type.tags <= {OBJECT, LIST}:
         return replace(value.type, sql="VARIANT")
-    return replace(types.VARIANT, origins=value.type.origins, numeric=value.type.numeric)
+    known = value.type
+    return replace(
+        types.VARIANT, origins=known.origins, numeric=known.numeric, decimals=known.decimals
+    )
 
 
 def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
@@ -208,8 +221,8 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
     """
     if value.kind is Kind.MIXED and not value.type.explicit:
         node = _canonical(value)
-        if keep_type and value.type.sql == "VARIANT":
-            return Value(tree.cast(node, "VARIANT"), value.type)
+        if keep_type and value.type.sql == "VARIANT" and not value.type.decimals:
+            return Value(filled(_TO_VARIANT, node), value.type)
         return Value(node, replace(value.type, sql="JSON"), typed=value.typed)
     if value.kind is Kind.LIST and value.type.has_dynamic:
         return context.mapped(value, lambda one: group_key(context, one, True))
@@ -233,7 +246,8 @@ def distinct_key(context: Context, value: Value) -> Value:
 def _canonical(value: Value) -> tree.Node:
     parts = {value.type.scalar: value.typed} if value.typed else value.parts
     if not parts:
-        return filled(_CANONICAL_JSON, coercions.json(value))
+        template = _CANONICAL_DECIMAL if value.type.decimals else _CANONICAL_JSON
+        return filled(template, coercions.json(value))
     found = [
         tree.cast(text, "JSON")
         if (text := number_text(sql, one))

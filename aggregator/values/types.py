@@ -179,7 +179,7 @@ class Type:
             return common_json(one.extracted for one in self.alternatives)
         if not self.is_dynamic:
             return self.element or self._unknown_inside()
-        return member_type(self.schema.elements()) if self.schema else JSON
+        return member_type(self.schema.elements()) if self.schema else self.element or JSON
 
     def member(self, key: str) -> "Type":
         """The type of a member that is extracted from the JSON of these values."""

@@ -44,6 +44,7 @@ _FRACTION: Final = (
     f"CASE WHEN {_IS_NARROW} THEN try_cast(a0::VARCHAR AS DECIMAL(38,22)) "
     "WHEN a0 IS NOT NULL THEN coalesce(try_cast((a0 % 1)::VARCHAR AS DECIMAL(38,22)), 0) END"
 )
+_JSON_FRACTION: Final = f"CASE WHEN {_IS_NARROW} THEN try_cast(a1::VARCHAR AS DECIMAL(38,22)) END"
 _OF_KEY: Final = (
     "CASE WHEN a0['i'] = 0::BIGNUM "
     "OR (abs(a0['d']) > 1e19 AND a0['i'] = try_cast(a0['d'] AS BIGNUM)) THEN a0['d']::VARIANT "
@@ -197,7 +198,12 @@ def _terms(value: Value, with_fraction: bool) -> list[tree.Node]:
         )
         integer = tree.first_of([digits, filled(_OF_NUMBER, double)])
     found = [double, filled(_INTEGER, double, integer)]
-    return [*found, filled(_FRACTION, value.node if is_exact else double)][: 2 + with_fraction]
+    if not with_fraction:
+        return found
+    fraction = filled(_FRACTION, value.node if is_exact else double)
+    if value.type.decimals:
+        fraction = tree.first_of([filled(_JSON_FRACTION, double, coercions.json(value)), fraction])
+    return [*found, fraction]
 
 
 def key(context: Context, value: Value, target: Type) -> Value:

@@ -62,9 +62,13 @@ class Field:
         return document
 
     def kinds(self, documents):
-        """The types that a server knows the path to hold. Strings in a list count as mixed."""
+        """The types that a server knows the path to hold.
+
+        In a list, strings and integers beyond 64 bits count as mixed values.
+        """
         found = values.kinds(map(self.of, documents))
-        return values.MIXED if "items" in self.keys and found != {"number"} else found
+        is_known = found == {"number"} and self.keys[-1] != "huge"
+        return values.MIXED if "items" in self.keys and not is_known else found
 
 
 FIELDS = [

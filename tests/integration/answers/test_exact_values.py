@@ -51,6 +51,8 @@ def admin(server):
         ("id + 16777216 = 16777216::FLOAT", []),
         (f"list_has_any(l, [{ID + 1}])", []),
         (f"g = {LONG} OR g = '{LONG + 2}'", [1]),
+        ("id = '02'", [2]),
+        ("id = 003", [3]),
         (f"search('m:{ID}')", [1]),
     ],
 )
