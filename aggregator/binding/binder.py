@@ -31,6 +31,7 @@ from alder.errors import AlderError
 
 _QUERY_NODES: Final = 150
 """Binding a query counts as this many nodes against the limit on a statement's size."""
+_DEFINITION_MARKS: Final = published.OF_VIEW, published.STRICT
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,12 +87,10 @@ class Binder:
         context = self.outputs.context
         if node.get(IS_POSTGRES, context.is_postgres) != context.is_postgres:
             return self._in_other_dialect(node, parent, ctes, closed)
-        if published.OF_VIEW in node and not self.outputs.in_view:
-            self.outputs.in_view = True
-            try:
-                return self.query(node, parent, ctes, closed)
-            finally:
-                self.outputs.in_view = False
+        if published.OF_VIEW in node or published.STRICT in node:
+            own = {key: one for key, one in node.items() if key not in _DEFINITION_MARKS}
+            with self.outputs.bindings.ambiguities.in_definition(published.STRICT in node):
+                return self.query(own, parent, ctes, closed)
         context.spend(_QUERY_NODES)
         entries = node["cte_map"]["map"]
         uses = common_tables.table_names(node) if entries else {}

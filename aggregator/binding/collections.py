@@ -19,12 +19,13 @@ from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
 from alder.sql.inner_strings import JSON_SCALARS, inner_key
+from alder.sql.integer_widths import numbers_key, strings_key
 
 _FROM_JSON: Final = frozenset(
     {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
 )
 """Stored types in which every string inside a value has known spellings."""
-_WITH_INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)", "VARIANT"})
+_INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)"})
 
 
 def _log_order(reference: Reference, bindings: Bindings) -> list[tree.Node]:
@@ -74,6 +75,10 @@ class CollectionTable(Table):
     def is_open(self) -> bool:
         return self._names.are_open
 
+    def is_respelled(self, name: str) -> bool:
+        """True for a declared column that documents have only in another letter case."""
+        return name in self._names.respelled
+
     def unknown(self, parts: Sequence[str]) -> tuple[str, list[str], bool]:
         return self._reference.name.name, self._names.nearest(parts), self._names.hides_fields
 
@@ -105,10 +110,10 @@ class CollectionTable(Table):
         return time_zones.from_utc(found) if self._zoned else found
 
     def _unrounded(self, entry: Field) -> Field:
-        """The field with mixed values instead of DOUBLE, if that would round an integer."""
-        source = self._reference.collection, entry.path
-        is_wide = entry.mixes_numbers and self._bindings.assumptions.has_wide_integers(*source)
-        return entry.unrounded() if is_wide else entry
+        if not entry.may_round:
+            return entry
+        key = numbers_key(entry.path)
+        return entry.unrounded(self._bindings.assumptions.widths(self._reference.collection, key))
 
     def _member(self, entry: Field, key: str) -> Value:
         member = self._names.member(entry, key)
@@ -153,17 +158,20 @@ class CollectionTable(Table):
         return replace(known, schema=MemberSchema(self._bindings.assumptions, frozenset({source})))
 
     def _with_numbers(self, known: Type, entry: Field) -> Type:
-        """Adds what the stored types say about a field's numbers."""
+        """Adds what the stored types say about a field's numbers, and where to ask for more."""
         stored = [named_type(single_sql_type(tag)) for tag in entry.types]
-        decimals = {tag for tag in entry.types if tag.startswith("decimal")} - {"decimal(38,0)"}
         if known.sql == "VARIANT":
             numeric = all(one.kind is Kind.NUMBER for one in stored)
             are_long = any(map(wide_numbers.has_long_fractions, stored))
             known = replace(known, numeric=numeric, decimals=are_long)
-        if known.sql not in _WITH_INTEGERS or decimals or entry.overflow or not stored:
+        names = {one.sql for one in stored}
+        has_decimals = any(one.startswith("DECIMAL") for one in names - _INTEGERS)
+        is_known = known.sql in {*_INTEGERS, "VARCHAR", "VARIANT"} and stored
+        if not is_known or has_decimals or entry.overflow:
             return known
-        has_integers = any(one.innermost.sql in _WITH_INTEGERS for one in stored)
-        return known.holding(frozenset([(self._reference.collection, entry.path)] * has_integers))
+        keys = [numbers_key(entry.path)] * bool(names & _INTEGERS)
+        keys += [strings_key(entry.path)] * ("VARCHAR" in names)
+        return known.holding(frozenset((self._reference.collection, key) for key in keys))
 
     def _stored_type(self, entry: Field) -> Type:
         known = named_type(entry.sql_type)
@@ -196,7 +204,10 @@ class CollectionTable(Table):
             element = types.WIDE_NUMBERS if are_numbers else types.JSON
             return replace(types.JSON, origins=origins, element=element)
         if not members:
-            return types.JSON
+            # A field with stored columns is read from the document if it has very long numbers.
+            return (
+                replace(types.JSON, wide=True) if tags and not self._names.overflow else types.JSON
+            )
 
         @cache
         def fields() -> Mapping[str, Type]:

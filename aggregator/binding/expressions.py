@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, Protocol
 
-from aggregator.binding import functions, outer_names, postgres
+from aggregator.binding import ambiguous_names, functions, postgres
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import Outputs, Query
 from aggregator.binding.scope import BOUND, Column, Cte, Found, Scope, unknown_column
@@ -309,10 +309,10 @@ class Expressions:
                 value = _key(found[0].value, level) or found[0].value
                 found = found if tree.identity(value.node) in level.groups else None
             if found is not None:
-                self._note(outer_names.captured(chain, level, parts))
+                self._note(ambiguous_names.of_column(scope, level, parts))
                 return found
             if position is not None:
-                self._note(outer_names.captured(chain, level, parts))
+                self._note(ambiguous_names.of_alias(scope, level, parts))
                 return Column(parts[0], self._alias(level, position)), parts[1:]
             named = level.named(first)
             if named and is_bare:
@@ -324,7 +324,8 @@ class Expressions:
                 continue  # It is qualified by an outer table, and no future field of this one.
             for table in named or level.tables:
                 if table.is_open and (found := table.assume(parts[bool(named) :])):
-                    self._note(outer_names.contested(level, table, parts) * (not named))
+                    if not named:
+                        self._note(ambiguous_names.of_future_field(level, table, parts))
                     return found
         tables = [table for level in chain for table in level.tables]
         # Beside a collection, `user` is far more likely a field that is missing.
@@ -338,9 +339,9 @@ class Expressions:
         assumed = [one for table in named or tables if (one := table.assume(parts[bool(named) :]))]
         return assumed[0] if len(assumed) == 1 else None
 
-    def _note(self, advice: str) -> None:
-        if advice and not self.outputs.in_view:
-            self.outputs.bindings.ambiguities[advice] = None
+    def _note(self, findings: ambiguous_names.Findings) -> None:
+        for kind, advice in findings:
+            self.outputs.bindings.ambiguities.add(kind, advice)
 
     def _alias(self, level: Scope, position: int) -> Value:
         name, node = level.aliases[position]

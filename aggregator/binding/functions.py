@@ -12,7 +12,7 @@ from aggregator.functions.allowed import FUNNEL, GAP_FILL, GEO, MATCH, SCORE, SE
 from aggregator.statement import reader_values, tree
 from aggregator.statement.access import key_of
 from aggregator.statement.security import Catalog
-from aggregator.values import coercions, generic_calls, ordering, types
+from aggregator.values import coercions, generic_calls, ordering, types, wide_numbers
 from aggregator.values.calls import Call
 from aggregator.values.context import Context, element_example
 from aggregator.values.signatures import overloads
@@ -156,6 +156,8 @@ def _window(expressions: Arguments, node: tree.Node, scope: Scope) -> tree.Node:
     made["orders"] = []
     for order in node["orders"]:
         value = expressions.value(order["expression"], scope)
+        if distance is types.NUMBER:
+            wide_numbers.warn_of_rounding(context, [value])
         if distance is not None:
             value = coercions.to(context, value, distance)
         made["orders"] += ordering.orders(context, order, value)

@@ -25,14 +25,12 @@ class Outputs:
 
     ``optional``: those that can be removed without changing the rows of their subquery.
     ``gap_fills``: the type of the time and the constants of each ``time_bucket_gapfill``.
-    ``in_view``: the query that is being bound is that of a view which the statement reads.
     """
 
     bindings: Bindings
     context: Context
     optional: set[str] = field(default_factory=set)
     gap_fills: dict[str, tuple[str, dict[str, tree.Node]]] = field(default_factory=dict)
-    in_view: bool = False
 
     def add(self, label: str, example: Value) -> str:
         """Generates the name of a column. ``label`` is the name that messages show instead."""

@@ -13,7 +13,7 @@ from aggregator.binding import text_functions
 from aggregator.functions.search_query import Bounds, Substring, Term, Text
 from aggregator.statement import tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, comparisons, nested, types
+from aggregator.values import coercions, comparisons, nested, ordering, types
 from aggregator.values.context import Context, element_example
 from aggregator.values.types import Kind
 from aggregator.values.value import Elements, Value
@@ -50,6 +50,12 @@ _JSON_END: Final = (
 _JSON_BOOLEAN: Final = "CASE WHEN json_type(a0) = 'BOOLEAN' THEN CAST(a0 AS BOOLEAN) END"
 _JSON_INTEGER: Final = "CASE WHEN json_type(a0) LIKE '%BIGINT' THEN CAST(a0 AS HUGEINT) END"
 _JSON_FLOAT: Final = "CASE WHEN json_type(a0) = 'DOUBLE' THEN try_cast(a0 AS DOUBLE) END"
+_NUMBERS: Final = ("HUGEINT", _JSON_INTEGER), ("DOUBLE", _JSON_FLOAT)
+_LONG_NUMBERS: Final = (
+    ("BIGNUM", r"try_cast(regexp_extract(a0::VARCHAR, '^-?\d+$') AS BIGNUM)"),
+    ("DOUBLE", f"CASE WHEN {ordering.IS_JSON_FLOAT} THEN CAST(a0 AS DOUBLE) END"),
+)
+"""Slower, but also exact for integers beyond 64 bits."""
 _INTEGER_DIGITS_MAX: Final = 38
 
 
@@ -155,14 +161,21 @@ def _json_at(document: tree.Node, keys: Sequence[str]) -> tree.Node:
 
 def _of_json(context: Context, term: Term, document: Value, with_strings: bool) -> tree.Node:
     with context.variables([document]) as (variable,):
+        numbers = _LONG_NUMBERS if _has_long_number(term) else _NUMBERS
         scalars = [
-            Value(filled(_JSON_INTEGER, variable.node), types.named_type("HUGEINT")),
-            Value(filled(_JSON_FLOAT, variable.node), types.named_type("DOUBLE")),
+            *(Value(filled(sql, variable.node), types.named_type(name)) for name, sql in numbers),
             Value(filled(_JSON_BOOLEAN, variable.node), types.BOOLEAN),
             coercions.sent_string(variable) if with_strings else None,
         ]
         test = either(_of_scalar(context, term, one) for one in scalars if one)
     return _any_element(filled(_JSON_VALUES, document.node), variable, test)
+
+
+def _has_long_number(term: Term) -> bool:
+    test = term.test
+    texts = [text for _, text in test.bounds] if isinstance(test, Bounds) else []
+    texts += [test.text] if isinstance(test, Text) else []
+    return any(re.fullmatch(r"[+-]?\d{19,}", one) for one in texts)
 
 
 def _of_scalar(context: Context, term: Term, value: Value) -> tree.Node:
@@ -215,7 +228,7 @@ def _number(text: str, scale: int = 0) -> Value | None:
     number = coercions.spelled_number(text)
     if number is None:
         return None
-    if number.lstrip("+-").isdigit() and len(number) + scale <= _INTEGER_DIGITS_MAX:
+    if number.lstrip("+-").isdigit() and (not scale or len(number) + scale <= _INTEGER_DIGITS_MAX):
         return Value(comparisons.number_literal(str(int(number))), types.NUMBER)
     # With an exponent it is a DOUBLE. DuckDB may fail to cast a column to a decimal's type.
     double = repr(float(number))

@@ -1,32 +1,34 @@
-"""Checks views and saved queries for the names that :mod:`aggregator.binding.outer_names` finds.
+"""Checks views and saved queries for the names of :mod:`aggregator.statement.ambiguities`.
 
-A saved query counts only if it depends on its reader, since it then chooses a tenant's rows.
+A definition that depends on its reader chooses a tenant's rows, so it is held to stricter rules.
 """
 
 from dataclasses import replace
 
 from aggregator.commands.model import Server
 from aggregator.execution.model import Run
-from aggregator.statement import tree
+from aggregator.statement.ambiguities import Ambiguity
 from alder.catalog.definitions import Version
 from alder.common_errors import invalid
 from alder.contract.plan_classes import PlanClass
 from alder.v1 import query_pb2
 
 
-async def advice_for(run: Run, server: Server, version: Version, is_view: bool) -> str:
-    """What to change about a version's first ambiguous name; "" if none. Raises AlderError."""
-    parsed = await server.queries.statement(version.sql)
-    if sum("from_table" in one for one in tree.walk(parsed.statement.node)) < 2:
-        return ""
+async def advice_for(run: Run, server: Server, version: Version, is_view: bool) -> tuple[str, bool]:
+    """What to change about a version's names, or ""; and whether it depends on its reader."""
     request = query_pb2.ExecuteRequest(plan_class=PlanClass.GATHER)
     request.parameters.extend(run.request.parameters)
-    run = replace(run, sql=version.sql, version=version, request=request)
+    run = replace(run, sql=version.sql, version=replace(version, strict=False), request=request)
     found = (await server.queries.prepare(run)).plan.ambiguities
-    return found[0] if found and (is_view or run.depends_on_reader) else ""
+    counted = {Ambiguity.OUTER, Ambiguity.CONTESTED} if is_view or run.depends_on_reader else set()
+    if run.depends_on_reader and not version.is_bound:
+        counted = set(Ambiguity)
+    return next((advice for kind, advice in found if kind in counted), ""), run.depends_on_reader
 
 
-async def refuse(run: Run, server: Server, version: Version, is_view: bool) -> None:
-    """Raises AlderError(INVALID_ARGUMENT) if a new version has an ambiguous name."""
-    if advice := await advice_for(run, server, version, is_view):
+async def checked(run: Run, server: Server, version: Version, is_view: bool) -> Version:
+    """A new version, ready to be stored. Raises AlderError(INVALID_ARGUMENT) if it is ambiguous."""
+    advice, depends_on_reader = await advice_for(run, server, version, is_view)
+    if advice:
         raise invalid(advice)
+    return replace(version, strict=depends_on_reader and not version.is_bound)

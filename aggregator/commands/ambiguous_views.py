@@ -64,4 +64,4 @@ class AmbiguousViews:
         server = self._server
         request = await server.queries.with_parser(lambda parser: example_request(parser, version))
         run = Run("status", request, version.sql, time.monotonic() + WAIT_S_MAX)
-        return await advice_for(run, server, version, is_view)
+        return (await advice_for(run, server, version, is_view))[0]

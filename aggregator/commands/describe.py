@@ -13,7 +13,8 @@ from aggregator.statement import member_schema
 from aggregator.statement.names import SYSTEM_TYPES, Names
 from alder.catalog.field_types import quote
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
-from alder.sql.inner_strings import HAS_WIDE, integers_key, structure_key
+from alder.sql.inner_strings import structure_key
+from alder.sql.integer_widths import numbers_key
 from alder.sql.tokens import Token
 
 
@@ -69,14 +70,14 @@ class Describe:
             keys = {path: structure_key(path) for path, tags in fields.items() if "json" in tags}
             keys = {} if state.schema.overflow else keys
             entries = Names(state.schema).by_path()
-            numbers = [integers_key(path) for path, entry in entries if entry.mixes_numbers]
+            numbers = [numbers_key(path) for path, entry in entries if entry.may_round]
             known = None
             if wanted := [*keys.values(), *numbers]:
                 known = await queries.scatter.spellings_of(route, wanted, queries.left_s(run))
             found = []
             for path, entry in entries:
-                if known and entry.mixes_numbers and known.paths[integers_key(path)] == HAS_WIDE:
-                    entry = entry.unrounded()
+                if known and entry.may_round:
+                    entry = entry.unrounded(known.paths[numbers_key(path)])
                 found.append((path, entry.sql_type.strip('"'), sorted(fields[path])))
                 if known is not None and path in keys:
                     found += member_schema.described(known.paths[keys[path]], path)

@@ -99,8 +99,7 @@ class CreateQuery:
                 f"{', '.join(without)}; if NULL causes this error, declare a default value for "
                 "the check to use instead)",
             ) from error
-        await ambiguous_names.refuse(run, server, version, is_view=False)
-        return version
+        return await ambiguous_names.checked(run, server, version, is_view=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,7 +45,7 @@ class CreateView:
         sql = await server.queries.with_parser(partial(with_explicit_user, self.sql))
         version, schema = await server.queries.bound(run, Version(0, sql, self.columns))
         self._check_names(schema.names)
-        await ambiguous_names.refuse(run, server, version, is_view=True)
+        version = await ambiguous_names.checked(run, server, version, is_view=True)
         return await self.creation.define(run, server, version)
 
     def _check_names(self, selected: Sequence[str]) -> None:

@@ -48,7 +48,7 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     parsed = await (
         statements.statement(run.sql) if run.node is None else statements.of_tree(run.node)
     )
-    if run.version is not None and run.version.tables:
+    if run.version is not None and (run.version.tables or run.version.strict):
         parsed = await statements.marked(parsed, run.version)
     if run.rights.node:
         pinned = await _views(run, parsed, metadata)

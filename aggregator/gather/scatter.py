@@ -35,7 +35,8 @@ from alder.common_errors import over_memory, unavailable
 from alder.contract.fragment_answer import Take
 from alder.contract.interfaces import NodeDirectory
 from alder.errors import AlderError, Reason
-from alder.sql.inner_strings import is_about_integers, merged_for, structure_path
+from alder.sql import integer_widths
+from alder.sql.inner_strings import merged_for, structure_path
 from alder.sql.spellings import NONE
 from alder.v1 import leaf_pb2
 
@@ -192,7 +193,7 @@ class Scatter:
         kind = collection.collection_id, "spellings"
         call = Call(ask, kind, delay_s_max=timeout_s * LATE_SHARE)
         found = dict.fromkeys(paths, NONE)
-        of_members = any(structure_path(one) or is_about_integers(one) for one in paths)
+        of_members = any(structure_path(one) or integer_widths.is_key(one) for one in paths)
         for answer in await self._hedger.ask_all(route, call):
             if not (answer.knows_members if of_members else answer.knows_spellings):
                 return None

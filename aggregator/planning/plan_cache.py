@@ -300,7 +300,7 @@ class PlanCache:
             instants=bound.instants,
             warnings=bound.bindings.warnings(),
             members=tuple(bound.bindings.assumptions.resolved),
-            ambiguities=tuple(bound.bindings.ambiguities),
+            ambiguities=tuple(bound.bindings.ambiguities.found.items()),
             is_filter=spec.incremental and len(plan.reads) == 1 and is_filter(fixed),
             now_us=now_us if security.reads_clock(bound.node) else None,
         )

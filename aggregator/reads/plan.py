@@ -9,6 +9,7 @@ import pyarrow as pa
 from aggregator.reads.direct_finish import DirectFinish
 from aggregator.reads.distribution import TopSearch
 from aggregator.reads.join_reduction import Reduction
+from aggregator.statement.ambiguities import Ambiguity
 from aggregator.statement.assumptions import KnownSpellings, StringPath
 from aggregator.statement.table_name import TableName
 from alder.catalog.positions import PositionVector
@@ -103,8 +104,8 @@ class Plan:
     instead of partials. In a plan of the class `partials`, that table is named `rows`.
     ``warnings``: what the statement probably gets wrong, although it can run. ``members``: the
     members of lists to which a view with this statement is bound. ``is_filter``: a subscription
-    may run the plan over the changed rows alone. ``ambiguities``: advice for each name in a
-    subquery that may mean a field of an inner collection or of an outer table.
+    may run the plan over the changed rows alone. ``ambiguities``: advice about the names
+    that a view with this statement should not have.
     """
 
     plan_class: PlanClass
@@ -121,7 +122,7 @@ class Plan:
     whole_sql: str = ""
     warnings: tuple[str, ...] = ()
     members: tuple[str, ...] = ()
-    ambiguities: tuple[str, ...] = ()
+    ambiguities: tuple[tuple[Ambiguity, str], ...] = ()
     is_filter: bool = False
     now_us: int | None = None
     """The value of now(), if the statement reads the clock. Such a plan must not be cached."""

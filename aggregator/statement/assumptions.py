@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from alder.catalog import members
-from alder.sql.inner_strings import integers_key, is_about_integers, structure_key
+from alder.sql import integer_widths
+from alder.sql.inner_strings import structure_key
 from alder.sql.spellings import ANY, Spellings
 
 StringPath = tuple[str, str]
@@ -59,10 +60,10 @@ class Assumptions:
         self.consulted.add((collection, path))
         return found
 
-    def has_wide_integers(self, collection: str, path: str) -> bool | None:
-        """Whether a field has integers that a DOUBLE would round; None if that is not known."""
-        found = self.spellings(collection, integers_key(path))
-        return None if found >= ANY else bool(found)
+    def widths(self, collection: str, key: str) -> Spellings | None:
+        """The flags under a key of :mod:`alder.sql.integer_widths`; None if they are not known."""
+        found = self.spellings(collection, key)
+        return None if found >= ANY else found
 
     def about_members(self, collection: str) -> dict[str, frozenset[str]]:
         """What leaves must check about a collection's integers and the members of its lists."""
@@ -70,7 +71,7 @@ class Assumptions:
         found = {
             key: flags
             for key, flags in used.items()
-            if members.is_member(key) or is_about_integers(key)
+            if members.is_member(key) or integer_widths.is_key(key)
         }
         for one, path in self.consulted:
             if one == collection:

@@ -18,6 +18,8 @@ from alder.catalog.definitions import BoundTable
 from alder.catalog.field_types import EMPTY_LIST, NULL_TYPE, sql_type
 from alder.catalog.schema import Schema
 from alder.errors import AlderError, Reason
+from alder.sql.integer_widths import LONG
+from alder.sql.spellings import Spellings
 
 SYSTEM_TYPES: Final = {
     "_id": "VARCHAR",
@@ -59,13 +61,16 @@ class Field:
     members: tuple[tuple[str, "Field"], ...] = ()
 
     @property
-    def mixes_numbers(self) -> bool:
-        """True if integers are read as DOUBLE, because the field or its lists also have floats."""
-        return self.sql_type in _UNROUNDED and len({*self.types} - {EMPTY_LIST}) > 1
+    def may_round(self) -> bool:
+        """True if the SQL type would round some integers that the stored types can hold."""
+        is_double = self.sql_type in _UNROUNDED and len({*self.types} - {EMPTY_LIST}) > 1
+        return is_double or (self.sql_type == "VARIANT" and "json" in self.types)
 
-    def unrounded(self) -> "Field":
-        """A field that :attr:`mixes_numbers`, read as mixed values that keep all digits."""
-        return replace(self, sql_type=_UNROUNDED[self.sql_type])
+    def unrounded(self, widths: Spellings | None) -> "Field":
+        """A field that :attr:`may_round`, in a type that keeps the digits of these integers."""
+        if self.sql_type == "VARIANT":
+            return Field(self.path, "JSON") if widths and widths >= LONG else self
+        return replace(self, sql_type=_UNROUNDED[self.sql_type]) if widths else self
 
 
 @dataclass(slots=True)
@@ -101,6 +106,9 @@ class Names:
         self.overflow = schema.overflow
         self.are_open = schema.is_empty
         self.hides_fields = False
+        self.respelled = {
+            paths.split(one)[0] for one in schema.declared if one not in schema.fields
+        }
         self._schema = schema
         self._restricted: dict[BoundTable, Names] = {}
         self._changes = changes
@@ -138,10 +146,13 @@ class Names:
                     if name not in order
                 ):
                     ranks[path] = [order.get(name, len(order)) for name in prefixes]
+            for path in order.keys() & self._schema.declared.keys():
+                ranks.setdefault(path, [order[path]])  # Another spelling must not displace it.
             if self._paths and not ranks:
                 raise needs_publishing(bound.name)
             fields = {
-                path: self._schema.fields[path] for path in sorted(ranks, key=ranks.__getitem__)
+                path: self._schema.fields.get(path, frozenset())
+                for path in sorted(ranks, key=ranks.__getitem__)
             }
             schema = Schema(fields=fields, overflow=self.overflow, declared=self._schema.declared)
             names = Names(schema, self._changes)

@@ -34,6 +34,8 @@ MEMBERS: Final = "published_members"
 """The key under which a ``*`` or an UNNEST carries the members of lists that it may expand."""
 OF_VIEW: Final = "of_view"
 """The key that marks the query of a view, where it stands in a statement that reads the view."""
+STRICT: Final = "strict_names"
+"""The key that marks a query which must fail if one of its names is ambiguous."""
 _TABLES: Final = ("BASE_TABLE", "SUBQUERY", "JOIN")
 
 
@@ -44,6 +46,8 @@ def marked(query: tree.Node, version: Version) -> tree.Node:
     and which names are reserved. An ``EXCLUDE (table.column)`` gets an empty mark.
     """
     query = _with_marked_stars(query)
+    if version.strict and not version.is_bound:
+        query = {**query, STRICT: True}
     bound = {one.name: one for one in version.tables}
     if not bound:
         return query
@@ -119,12 +123,14 @@ def marks(query: tree.Node) -> tuple[str, ...]:
 
     Cache keys must include them, because the query's SQL text does not show them.
     """
-    found = tuple(
-        part.get(MARK) or part.get(RULE) or IS_POSTGRES * part.get(IS_POSTGRES, False)
-        for part in tree.walk(query)
-        if part.get("type") in _TABLES or RULE in part or IS_POSTGRES in part
-    )
-    return found if any(found) else ()
+    found: list[str] = []
+    for part in tree.walk(query):
+        if part.get("type") in _TABLES or RULE in part or IS_POSTGRES in part:
+            is_postgres = part.get(IS_POSTGRES, False)
+            found.append(part.get(MARK) or part.get(RULE) or IS_POSTGRES * is_postgres)
+        if STRICT in part:
+            found.append(STRICT)
+    return tuple(found) if any(found) else ()
 
 
 def bound_tables(

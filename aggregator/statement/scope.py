@@ -12,6 +12,7 @@ from typing import Final
 
 from aggregator.functions.text_statistics import Statistic, Statistics
 from aggregator.statement import tree
+from aggregator.statement.ambiguities import Ambiguities, Ambiguity
 from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.names import Field, Names
 from aggregator.statement.table_name import TableName
@@ -48,7 +49,7 @@ class Bindings:
     """Collects the references of one statement, and generates unique names for their columns.
 
     ``missing_statistics``: the text statistics that the SQL function `score` needs, but that are
-    not in ``statistics``. ``ambiguities``: see :mod:`aggregator.binding.outer_names`.
+    not in ``statistics``.
     """
 
     def __init__(
@@ -61,7 +62,7 @@ class Bindings:
         self.assumptions = assumptions or Assumptions()
         self.statistics = statistics
         self.missing_statistics: list[Statistic] = []
-        self.ambiguities: dict[str, None] = {}
+        self.ambiguities = Ambiguities()
         self.references: list[Reference] = []
         self.collections = collections
         self.prefix = "__c"
@@ -158,7 +159,9 @@ class Bindings:
         read = {""}
         for one in self.references:
             read.update(one.columns.values(), one.members.values())
-        return tuple(text for text, names in self._warnings.items() if names & read)[:WARNINGS_MAX]
+        found = [text for text, names in self._warnings.items() if names & read]
+        shadowed = self.ambiguities.found.get(Ambiguity.SHADOWED)
+        return tuple([shadowed, *found] if shadowed else found)[:WARNINGS_MAX]
 
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings of the strings at a path, which leaves then check for the plan.

@@ -27,7 +27,9 @@ _CARRIERS: Final = re.compile(
 )
 """Functions that pass dynamic values on, or whose purpose is to look at their representation."""
 _KEEP_INTEGERS: Final = frozenset({"+", "-", "*", "%", "//", "@", "sum", "product", "sign"})
-_NEED_ALL_DIGITS: Final = frozenset({"+", "-", "%", "//"})
+_NEED_ALL_DIGITS: Final = frozenset(
+    {"+", "-", "%", "//", "@", "abs", "round", "floor", "ceil", "trunc"}
+)
 _NANOSECONDS: Final = frozenset({"epoch_ns", "nanosecond"})
 _ONE_IF_TIME: Final = "CASE WHEN a0 LIKE '____-__-__%' THEN 1 END"
 
@@ -119,7 +121,10 @@ def _chosen(
             raise refusal(call)
         made.append(passed)
     if call.name in _NEED_ALL_DIGITS or (call.distinct and call.name in {"sum", "avg"}):
-        wide_numbers.warn_of_rounding(context, call.arguments)
+        pairs = zip(call.arguments, made, strict=True)
+        wide_numbers.warn_of_rounding(
+            context, [one for one, own in pairs if own.kind is Kind.NUMBER]
+        )
     node = call.build(made)
     result = result or (choice.result if choice else None)
     if result is None:

@@ -53,8 +53,8 @@ class Context:
         """Whether values have stored integers that a DOUBLE would round; None if not known."""
         if known.integers is None:
             return None
-        found = {self._bindings.assumptions.has_wide_integers(*one) for one in known.integers}
-        return True in found or (None if None in found else False)
+        found = {self._bindings.assumptions.widths(*one) for one in known.integers}
+        return any(found) or (None if None in found else False)
 
     def reads_nanoseconds(self) -> bool:
         """True if the statement, as far as it is bound, reads timestamps with nanoseconds."""

@@ -237,7 +237,7 @@ def _one_of(context: Context, call: Call) -> Value:
         if target is None or target.kind is Kind.NUMBER:
             target = types.NUMBER
         is_wide = target.kind is Kind.NUMBER and any(
-            one.kind is Kind.MIXED and wide_numbers.is_wide(context, one.type) for one in values
+            coercions.is_flexible(one) and wide_numbers.is_wide(context, one.type) for one in values
         )
         values = [
             wide_numbers.as_numbers(context, one)

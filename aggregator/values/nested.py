@@ -12,7 +12,7 @@ from typing import Final
 
 from aggregator.statement import templates, tree
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, number_columns, time_zones, types
+from aggregator.values import coercions, number_columns, time_zones, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, position_of
 from aggregator.values.value import Elements, Value
@@ -149,7 +149,13 @@ def map_key(context: Context, value: Value, key: Value) -> Value:
     if known.sql == "JSON" and known.schema and key.kind is Kind.TEXT:
         context.measure(value.node)
         return Value(filled(_STRING_KEY, key.node, value.node), known)
-    return coercions.to(context, key, known)
+    is_numeric = known.kind is Kind.NUMBER and key.literal is None
+    exact = (
+        is_numeric
+        and not wide_numbers.is_small(key.node)
+        and wide_numbers.converted(context, key, known)
+    )
+    return exact or coercions.to(context, key, known)
 
 
 def _may_be_string(value: Value) -> bool:

@@ -231,7 +231,15 @@ def _with_entries(made: Value, entries: Iterable[Type]) -> Value:
 def _reads_map(context: Context, call: Call) -> Value:
     value, *keys = call.arguments
     if not nested.is_map_of_members(value):
-        return by_signature(context, call)
+        known = (
+            value.type.fields().get("key", types.NULL) if value.kind is Kind.OTHER else types.NULL
+        )
+        keys = (
+            [nested.map_key(context, value, one) for one in keys]
+            if known.kind is Kind.NUMBER
+            else keys
+        )
+        return by_signature(context, call.having(value, *keys))
     entry = value.type.fields()
     results = {
         "map_keys": types.list_of(entry["key"]),

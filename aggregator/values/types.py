@@ -66,8 +66,8 @@ class Type:
     whose text and equality are also those of the JSON text. ``members``: the number of types
     inside a struct.
 
-    ``integers``: the stored fields that all integers among the values come from; None if there may
-    be others, and empty if all are below 2^53 anyway. ``numeric``: mixed values that are all
+    ``integers``: the keys under which leaves report on all integers among the values; None if there
+    are others, and empty if all are below 2^53 anyway. ``numeric``: mixed values that are all
     numbers. ``decimals``: mixed values that include decimals with more digits than a DOUBLE has.
 
     Values in stored lists are mixed values, because results have them as JSON. ``schema``: what is
@@ -220,7 +220,7 @@ class Type:
         return self.fields().values() if self.element is None else (self.element,)
 
     def holding(self, integers: frozenset[tuple[str, str]] | None) -> "Type":
-        """The type in which the integers, also those in lists, come from these fields."""
+        """The type in which the integers, also those in lists, are those under these keys."""
         if self.kind is Kind.LIST and self.element:
             return replace(self, element=self.element.holding(integers))
         return self if integers == self.integers else replace(self, integers=integers)

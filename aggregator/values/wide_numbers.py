@@ -12,20 +12,22 @@ from dataclasses import replace
 from decimal import Decimal
 from typing import Final
 
-from aggregator.statement import memberships, tree
+from aggregator.statement import memberships, templates, tree
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
-from alder.catalog.members import OTHER
+from alder.catalog.members import ELEMENTS, OTHER
 from alder.sql import text_times
-from alder.sql.inner_strings import WIDE_MIN
+from alder.sql.integer_widths import WIDE_MIN
 
 _DIGITS_IN_DOUBLE: Final = 15
 _DECIMAL: Final = re.compile(r"DECIMAL\((\d+),(\d+)\)")
 _FLOATS: Final = frozenset({"DOUBLE", "FLOAT"})
 _SMALL_INTEGERS: Final = frozenset(one for one in types.INTEGERS if not re.search("BIG|HUGE", one))
+_LONGEST: Final = frozenset({"UHUGEINT", "BIGNUM"})
+_DECIMAL_END: Final = 10**38
 KINDS: Final = frozenset({Kind.NUMBER, Kind.TEXT, Kind.MIXED})
 _INTEGER_KEY: Final = Type(Kind.NUMBER, wide=True)
 _DECIMAL_KEY: Final = Type(Kind.NUMBER, "DECIMAL", wide=True)
@@ -89,6 +91,11 @@ def _as_constant(value: Value) -> Value:
 def sized(context: Context, value: Value) -> Value:
     """A number, or a list of numbers, with its SQL type."""
     inner = value.type.innermost
+    if (
+        abs(constant(value.node) or 0) >= _DECIMAL_END
+        and (tree.literal(value.node) or ("",))[0] == "INTEGER"
+    ):
+        return replace(value, type=types.named_type("BIGNUM"))
     if inner.kind is not Kind.NUMBER or inner.sql:
         return value
     sql = context.engine_type(value.node).sql
@@ -102,11 +109,11 @@ def comparison_type(context: Context, left: Type, right: Type) -> Type | None:
         return _DECIMAL_KEY
     names = {one.sql for one in both}
     if left.kind is right.kind is Kind.NUMBER:
-        # DuckDB has no common type for these two, and takes DOUBLE.
-        if names <= _FLOATS or not (names & _FLOATS or names == {"HUGEINT", "UHUGEINT"}):
-            return None
-        if "FLOAT" in names and names & types.INTEGERS:
+        # DuckDB would round these to a common type, or fail to cast them.
+        if len(names) > 1 and (names & _LONGEST or ("FLOAT" in names and names & types.INTEGERS)):
             return _INTEGER_KEY
+        if names <= _FLOATS or not names & _FLOATS:
+            return None
     if any(map(_is_short, both)) or any(is_narrow(context, one) for one in both):
         return None
     return _INTEGER_KEY if any(may_be_rounded(context, one) for one in both) else None
@@ -145,9 +152,9 @@ def may_be_rounded(context: Context, known: Type) -> bool:
     if known.schema and known.schema.is_member and known.tags and OTHER not in known.tags:
         strings = frozenset(one for one in known.origins if isinstance(one, tuple))
         return bool(known.alternatives) or text_times.has_numbers(context.spellings(strings))
-    if context.has_wide_integers(known) is not False:
+    if known.integers is None or text_times.has_numbers(context.spellings(known.origins)):
         return True
-    return text_times.has_numbers(context.spellings(known.origins))
+    return context.has_wide_integers(known) is not False
 
 
 def own_type(context: Context, known: Type) -> Type | None:
@@ -187,7 +194,7 @@ def _terms(value: Value, with_fraction: bool) -> list[tree.Node]:
     double = coercions.number(value)
     if value.kind is Kind.NUMBER:
         # Equal decimals of different scales become the same DOUBLE only by way of their text.
-        is_long = not value.type.sql or has_long_fractions(value.type)
+        is_long = value.type.sql in {"", *_LONGEST} or has_long_fractions(value.type)
         double = tree.cast(tree.cast(double, "VARCHAR") if is_long else double, "DOUBLE")
         is_decimal = is_exact and value.type.sql not in types.INTEGERS
         integer = filled(OF_DECIMAL if is_decimal else _OF_NUMBER, value.node)
@@ -262,7 +269,7 @@ def among(context: Context, value: Value, options: Sequence[Value]) -> tree.Node
         return None
     value = sized(context, value)
     is_exact = value.kind is Kind.NUMBER and value.type.sql not in _FLOATS
-    if is_exact and all(one and abs(one) < 10**38 for one in wide):
+    if is_exact and all(one and abs(one) < _DECIMAL_END for one in wide):
         if not any(is_float(context, one) for one in options):
             return tree.one_of(value.node, [one.node for one in options])
         # One float in the list would make DuckDB compare all of it as DOUBLE.
@@ -275,16 +282,21 @@ def among(context: Context, value: Value, options: Sequence[Value]) -> tree.Node
 
 def is_wide(context: Context, known: Type) -> bool:
     """True if some of the values are known to be wide integers."""
+    sources = known.schema.sources if known.schema and known.schema.is_member else ()
+    # Elements also have this tag if the field has lists of scalars.
+    if OTHER in known.tags and any(not path.endswith(ELEMENTS) for _, path in sources):
+        return True
     return known.wide or context.has_wide_integers(known) is True
 
 
 def warn_of_rounding(context: Context, values: Sequence[Value]) -> None:
-    """Warns if arithmetic whose last digits matter reads wide integers in mixed values."""
+    """Warns if arithmetic whose last digits matter reads wide integers as DOUBLE."""
     for value in values:
-        if value.kind is Kind.MIXED and not value.type.scalar and is_wide(context, value.type):
+        is_rounded = coercions.is_flexible(value) and value.type.scalar != "BIGINT"
+        if is_rounded and is_wide(context, value.type):
             name = context.label(value) or "value"
             context.warn(
-                f"{name} has mixed types, so arithmetic reads it as DOUBLE, which rounds its "
+                f"{name} has strings or mixed types, so it is read as DOUBLE, which rounds its "
                 f"integers beyond 2^53; to keep their digits, write TRY_CAST({name} AS HUGEINT)"
             )
 
@@ -297,7 +309,21 @@ def is_float(context: Context, value: Value) -> bool:
     return sized(context, value).type.innermost.typed.sql in _FLOATS
 
 
+def converted(context: Context, value: Value, target: Type) -> Value | None:
+    """The value in a numeric type, where that has it exactly; None if DuckDB's cast is enough."""
+    value = sized(context, value)
+    known = value.kind in KINDS and comparison_type(context, value.type, target)
+    if not known or not coercions.can_repeat(value.node):
+        return None
+    double, integer, *_ = terms(value, known)
+    text = filled(f"CASE WHEN {_IS_NARROW} THEN a0::VARCHAR ELSE a1::VARCHAR END", double, integer)
+    cast = Value(templates.cast(text, target.sql, attempt=True), target)
+    return Value(
+        tree.when(compared(context, "COMPARE_EQUAL", value, cast, known), cast.node), target
+    )
+
+
 def as_numbers(context: Context, value: Value) -> Value:
-    """A mixed value where it is a number or parses as one, with all its digits."""
+    """A string or mixed value where it is a number or parses as one, with all its digits."""
     node = of_key(key(context, value, _INTEGER_KEY).node, _INTEGER_KEY)
     return Value(tree.cast(node, "JSON"), types.WIDE_NUMBERS)

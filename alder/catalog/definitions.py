@@ -57,6 +57,7 @@ class Version:
       published without authentication; users then gain no privileges by querying it.
     - ``tables``: how column names were resolved in the tables of ``reads``. A table has no entry
       until its column names are resolved.
+    - ``strict``: until then, the statement fails if a table's first rows make a name ambiguous.
     """
 
     number: int
@@ -66,6 +67,7 @@ class Version:
     reads: tuple[str, ...] = ()
     publisher: Publisher | None = None
     tables: tuple[BoundTable, ...] = ()
+    strict: bool = False
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.DefinitionVersion) -> "Version":
@@ -85,6 +87,7 @@ class Version:
                 BoundTable(one.name, tuple(one.paths), tuple(one.reserved), one.by_position)
                 for one in message.tables
             ),
+            message.strict,
         )
 
     def to_proto(self) -> catalog_pb2.DefinitionVersion:
@@ -100,6 +103,7 @@ class Version:
             reads=self.reads,
             publisher=asdict(self.publisher) if self.publisher else None,
             tables=[asdict(one) for one in self.tables],
+            strict=self.strict,
         )
 
     @property

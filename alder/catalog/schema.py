@@ -37,8 +37,9 @@ class Schema:
     fields. Fields that an older release stored have no such entry. They keep their existing order,
     and come before all other fields.
 
-    ``declared`` has the types of the declared columns that have no value yet. ``only_declared``:
-    there are no other fields, and no row has had even these.
+    ``declared`` has the types of the declared columns that have no value yet. Those that
+    documents have in another letter case are not among the ``fields``. ``only_declared``: there
+    are no other fields, and no row has had even these.
     """
 
     version: int = 0
@@ -127,7 +128,7 @@ class Schema:
             stored = below.get(name) or below.get(paths.matching(name, undeclared) or "", [])
             fields |= {path: self.fields.get(path, frozenset()) for path in stored or [own]}
             # Beyond the field limit, a field without a column may still have values.
-            if stored in ([], [own]) and not (fields[own] or self.overflow):
+            if not (self.overflow or self.fields.get(own) or set(below.get(name, ())) - {own}):
                 declared[own] = declared_tags(sql_type)
         first_seen = {path: one for path, one in self.first_seen.items() if path not in fields}
         return replace(

@@ -2,9 +2,8 @@
 
 They are kept apart from those of the path's own strings, under a key that no path can have. The
 structure of a field's lists (:mod:`alder.catalog.members`) is requested and checked like spellings,
-under another such key, and so is whether a field has integers that a DOUBLE would round. Only
-aggregators of release 0.2.0 request the spellings inside JSON, and those of all members that have
-one name.
+under another such key. Only aggregators of release 0.2.0 request the spellings inside JSON, and
+those of all members that have one name.
 """
 
 import json
@@ -17,18 +16,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import column_name, split_column_name
+from alder.sql import integer_widths
 from alder.sql.spellings import DIGIT, NONE, NUMBER, Spellings, merged, spellings_of
 from alder.sql.time_formats import BYTES_MAX
 
 JSON_SCALARS: Final[Spellings] = frozenset({NUMBER, DIGIT})
 """The spellings of JSON's numbers, which are read as text just as its strings are."""
 
-WIDE_MIN: Final = 1 << 53
-"""From this magnitude on, a DOUBLE stands for several integers."""
-HAS_WIDE: Final[Spellings] = frozenset({"wide"})
-
-_INTEGERS: Final = "\\#"
-_INTEGER_TAGS: Final = ("int", "list<int>", "decimal(38,0)")
 _INSIDE: Final = "\\["
 _STRUCTURE: Final = "\\{"
 _TAGS: Final = ("list<string>", "json")
@@ -60,24 +54,9 @@ def structure_path(key: str) -> str:
     return key.removeprefix(_STRUCTURE) if key.startswith(_STRUCTURE) else ""
 
 
-def integers_key(path: str) -> str:
-    """The key that has HAS_WIDE if a field, or its lists of numbers, has a wide integer."""
-    return _INTEGERS + path
-
-
-def is_about_integers(key: str) -> bool:
-    """True for a result of :func:`integers_key`."""
-    return key.startswith(_INTEGERS)
-
-
-def width_of(low: int, high: int) -> Spellings:
-    """What integers between these bounds have under an :func:`integers_key`."""
-    return HAS_WIDE if max(-low, high) >= WIDE_MIN else NONE
-
-
 def merged_for(key: str, a: Spellings, b: Spellings) -> Spellings:
     """Combines what two sets of rows have under a key."""
-    return a | b if structure_path(key) else merged(a, b)
+    return a | b if structure_path(key) or integer_widths.is_key(key) else merged(a, b)
 
 
 def is_inner(key: str) -> bool:
@@ -91,9 +70,7 @@ def key_for(path: str, tags: Container[str]) -> str:
 
 
 def columns_of(key: str) -> list[str]:
-    """The stored columns that have the strings for a path or an inner key, or the integers."""
-    if is_about_integers(key):
-        return [column_name(tag, key.removeprefix(_INTEGERS)) for tag in _INTEGER_TAGS]
+    """The stored columns that have the strings for a path or an inner key."""
     path, member = split_key(key)
     tags = ("json",) if member else _TAGS if is_inner(key) else ("string",)
     return [column_name(tag, path) for tag in tags]
@@ -102,15 +79,11 @@ def columns_of(key: str) -> list[str]:
 def spellings_inside(
     column: str, values: pa.Array | pa.ChunkedArray, member: str = ""
 ) -> Spellings:
-    """The spellings of a stored column of integers, lists or JSON. Those of JSON may be too wide.
+    """The spellings of a stored column of lists or JSON. Those of JSON may be too wide.
 
     Those of a ``member`` include JSON_SCALARS if it has values other than strings and null.
     """
-    tag = split_column_name(column)[0]
-    if tag in _INTEGER_TAGS:
-        bounds = pc.min_max(pc.list_flatten(values) if tag == "list<int>" else values).as_py()
-        return width_of(bounds["min"] or 0, bounds["max"] or 0)
-    if tag != "json":
+    if split_column_name(column)[0] != "json":
         return spellings_of(pc.list_flatten(values))
     chunks = values.chunks if isinstance(values, pa.ChunkedArray) else [values]
     batches = (

@@ -312,7 +312,7 @@ class BoundTable(_message.Message):
     def __init__(self, name: _Optional[str] = ..., paths: _Optional[_Iterable[str]] = ..., reserved: _Optional[_Iterable[str]] = ..., by_position: _Optional[bool] = ...) -> None: ...
 
 class DefinitionVersion(_message.Message):
-    __slots__ = ("version", "sql", "columns", "parameters", "reads", "publisher", "tables")
+    __slots__ = ("version", "sql", "columns", "parameters", "reads", "publisher", "tables", "strict")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     SQL_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
@@ -320,6 +320,7 @@ class DefinitionVersion(_message.Message):
     READS_FIELD_NUMBER: _ClassVar[int]
     PUBLISHER_FIELD_NUMBER: _ClassVar[int]
     TABLES_FIELD_NUMBER: _ClassVar[int]
+    STRICT_FIELD_NUMBER: _ClassVar[int]
     version: int
     sql: str
     columns: _containers.RepeatedScalarFieldContainer[str]
@@ -327,7 +328,8 @@ class DefinitionVersion(_message.Message):
     reads: _containers.RepeatedScalarFieldContainer[str]
     publisher: _access_pb2.Publisher
     tables: _containers.RepeatedCompositeFieldContainer[BoundTable]
-    def __init__(self, version: _Optional[int] = ..., sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., parameters: _Optional[_Iterable[_Union[QueryParameter, _Mapping]]] = ..., reads: _Optional[_Iterable[str]] = ..., publisher: _Optional[_Union[_access_pb2.Publisher, _Mapping]] = ..., tables: _Optional[_Iterable[_Union[BoundTable, _Mapping]]] = ...) -> None: ...
+    strict: bool
+    def __init__(self, version: _Optional[int] = ..., sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., parameters: _Optional[_Iterable[_Union[QueryParameter, _Mapping]]] = ..., reads: _Optional[_Iterable[str]] = ..., publisher: _Optional[_Union[_access_pb2.Publisher, _Mapping]] = ..., tables: _Optional[_Iterable[_Union[BoundTable, _Mapping]]] = ..., strict: _Optional[bool] = ...) -> None: ...
 
 class Definition(_message.Message):
     __slots__ = ("name", "kind", "versions", "accelerate")

@@ -14,7 +14,7 @@ import xxhash
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
-from alder.sql.inner_strings import spellings_inside, width_of
+from alder.sql.inner_strings import spellings_inside
 from alder.sql.spellings import Spellings, spellings_of
 from leaf.format import keyspace
 from leaf.format.buffers import numbers_of, validity
@@ -207,18 +207,14 @@ class Segment:
         return self._bounds[column]
 
     def spellings(self, column: str) -> Spellings:
-        """The spellings of a column of strings, integers, lists or JSON.
+        """The spellings of a string, list or JSON column. Raises AlderError(CORRUPT).
 
         If the segment has no note of them, the first call reads the dictionary or the column.
-        Raises AlderError(CORRUPT).
         """
         if column not in self._spellings:
             meta = self._meta.columns[column]
             if column.startswith("list<string>:") and meta.has(Index.TERMS):
                 self._spellings[column] = spellings_of(self.blocks.terms(column, meta))
-            elif column.startswith("int:"):
-                bounds = self.bounds(column)
-                self._spellings[column] = width_of(int(bounds.low or 0), int(bounds.high or 0))
             elif not column.startswith("string:"):
                 self._spellings[column] = spellings_inside(column, self.column(column, None))
             elif meta.spellings is not None:

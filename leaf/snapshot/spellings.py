@@ -8,15 +8,17 @@ from functools import cache, partial, reduce
 from math import inf
 from typing import Final, NamedTuple
 
+import pyarrow as pa
+
 from alder.catalog import members
 from alder.catalog.field_types import EMPTY_LIST, column_name
 from alder.catalog.schema import Schema
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
+from alder.sql import integer_widths
 from alder.sql.inner_strings import (
     columns_of,
     inner_key,
-    is_about_integers,
     key_for,
     merged_for,
     spellings_inside,
@@ -24,13 +26,15 @@ from alder.sql.inner_strings import (
     structure_key,
     structure_path,
 )
-from alder.sql.spellings import ANY, NONE, Spellings, merged, spellings_of
+from alder.sql.spellings import ANY, NONE, Spellings, has_numbers, merged, spellings_of
 from alder.v1 import leaf_pb2
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import parts_of
 from leaf.snapshot.view import ShardView
 
 _PARSED: Final = frozenset({"json", EMPTY_LIST})
+_WIDTH: Final = "]"
+"""In place of a member, whose name can't have this character: the width of the integers."""
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
 _MEMBERS_MAX: Final = 65_536
@@ -57,7 +61,10 @@ class StoredSpellings:
         found: set[Spellings] = set()
         _, member = split_key(key)
         for view in views:
-            if view.schema.overflow and not is_about_integers(key):
+            if integer_widths.is_key(key):
+                found.update(self._widths(view, key))
+                continue
+            if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
             if structure_path(key) or members.is_member(key):
                 found.update(_of_members(view, key))
@@ -74,12 +81,30 @@ class StoredSpellings:
         """Raises AlderError(SCHEMA_CHANGED) if a column has spellings that its plan excludes."""
         check_assumptions(columns, cache(partial(self.of, views)))
 
+    def _widths(self, view: ShardView, key: str) -> Iterator[Spellings]:
+        for column in integer_widths.columns_of(key):
+            yield from (self._width(one, column) for one in view.segments if one.has(column))
+            yield from (one.spellings for one in self._of_tail(view, column, _WIDTH))
+        path = integer_widths.numbers_path(key)
+        for part in parts_of(view) if "json" in view.schema.fields.get(path, ()) else ():
+            structure = part.members(path).structure if part.has(column_name("json", path)) else ()
+            if column_name(members.OTHER, path) in structure:
+                yield integer_widths.LONG
+
+    def _width(self, segment: Segment, column: str) -> Spellings:
+        if column.startswith("int:"):
+            bounds = segment.bounds(column)
+            return integer_widths.of_bounds(int(bounds.low or 0), int(bounds.high or 0))
+        if column.startswith("string:") and not has_numbers(segment.spellings(column)):
+            return NONE
+        return self._of_segment(segment, column, _WIDTH)
+
     def _of_segment(self, segment: Segment, column: str, member: str) -> Spellings:
         if not member:
             return segment.spellings(column)
         found = self._members.get((segment.scope, column, member))
         if found is None:
-            found = spellings_inside(column, segment.column(column, None), member)
+            found = _examined(column, segment.column(column, None), member)
             self._members.put((segment.scope, column, member), found)
         return found
 
@@ -99,12 +124,17 @@ class StoredSpellings:
             rows = sum(one.rows for one in parts)
             if rows < chunk.rows and chunk.has(column):
                 new = chunk.table.column(column).slice(rows)
-                is_text = column.startswith("string:")
-                own = spellings_of(new) if is_text else spellings_inside(column, new, member)
-                found = merged(found, own)
+                found = merged(found, _examined(column, new, member))
             examined.append(_Examined(chunk.first_block, chunk.rows, found))
         self._tails.put((view.replica, column, member), examined)
         return examined
+
+
+def _examined(column: str, values: pa.Array | pa.ChunkedArray, member: str) -> Spellings:
+    if member == _WIDTH:
+        return integer_widths.of_values(values)
+    is_text = column.startswith("string:")
+    return spellings_of(values) if is_text else spellings_inside(column, values, member)
 
 
 def _of_members(view: ShardView, key: str) -> Iterator[Spellings]:
@@ -139,7 +169,7 @@ def check_assumptions(
                 found = stored(structure_key(members.field_path(path)))
                 found = found if found == ANY else members.narrowed(found, path)
                 what = f"the lists in {members.field_path(path)!r} have members or types"
-            elif is_about_integers(key):
+            elif integer_widths.is_key(key):
                 found, what = stored(key), "a field has integers of a size"
             else:
                 found, name = stored(key), members.shown(split_key(key)[0])

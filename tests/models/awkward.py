@@ -27,6 +27,7 @@ SCALARS = {
     "digits": (TEXTS, []),
     "floats": (FLOATS, []),
     "huge": (HUGE, [1.5]),
+    "longest": ([2**127, 2**127 + 1, 10**38 + 1, 10**38 + 2], [42, "demo"]),
     "late_text": (IDS, ["demo", str(ID)]),
     "late_float": (IDS, [42.0, float(ID)]),
     "late_id": ([7, 42, 1.5, 42.0], [ID, ID + 1]),
@@ -64,9 +65,12 @@ class Field:
     def kinds(self, documents):
         """The types that a server knows the path to hold.
 
-        In a list, strings and integers beyond 64 bits count as mixed values.
+        In a list, strings and integers beyond 64 bits count as mixed values. Those of 39
+        digits always do.
         """
         found = values.kinds(map(self.of, documents))
+        if self.keys[-1] == "longest":
+            return values.MIXED
         is_known = found == {"number"} and self.keys[-1] != "huge"
         return values.MIXED if "items" in self.keys and not is_known else found
 

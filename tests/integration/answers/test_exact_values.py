@@ -14,7 +14,7 @@ ROUNDED, LONG = int(float(ID)), 10**44
 DOCUMENTS = [
     {"id": 1, "n": ID, "s": str(ID), "f": float(ID), "m": ID, "l": [ID], "g": LONG, "k": 1},
     {"id": 2, "n": ID + 1, "s": str(ID + 1), "f": 1.5, "m": ID + 1, "l": [1.5], "g": LONG + 1},
-    {"id": 3, "n": ROUNDED, "m": 1.5, "k": 2.5},
+    {"id": 3, "n": ROUNDED, "m": 1.5, "k": 2.5, "g": 5},
 ]
 
 
@@ -53,6 +53,9 @@ def admin(server):
         (f"g = {LONG} OR g = '{LONG + 2}'", [1]),
         ("id = '02'", [2]),
         ("id = 003", [3]),
+        (f"search('g:{LONG + 1}')", [2]),
+        (f"greatest(s, 0) = {ID}", [1]),
+        (f"map([{ID}], [1])[s] = 1 OR map_contains(map([{ID + 1}], [1]), f)", [1]),
         (f"search('m:{ID}')", [1]),
     ],
 )
@@ -87,7 +90,12 @@ def test_a_join_that_a_double_decides_has_no_wider_keys(admin, condition):
 
 
 def test_arithmetic_warns_where_it_rounds(admin):
-    for sql, count in {"m % 2": 1, "k % 2": 0, "TRY_CAST(m AS HUGEINT) % 2": 0}.items():
+    for sql, count in {
+        "m % 2": 1,
+        "abs(s)": 1,
+        "k % 2": 0,
+        "TRY_CAST(m AS HUGEINT) % 2": 0,
+    }.items():
         cursor = admin.execute(f"SELECT {sql} FROM t")
         cursor.fetchall()
         assert len(cursor.trailer.warnings) == count
@@ -151,7 +159,9 @@ def test_a_clear_name_is_accepted(admin, condition):
 
 @pytest.mark.usefixtures("members")
 def test_status_reports_a_stored_view_until_its_names_are_clear(admin):
-    with patch("aggregator.commands.ambiguous_names.refuse", AsyncMock()):
+    with patch(
+        "aggregator.commands.ambiguous_names.advice_for", AsyncMock(return_value=("", False))
+    ):
         admin.execute(f"CREATE VIEW old AS {AMBIGUOUS}")
     admin.execute("CREATE VIEW over_old AS FROM old WHERE id IN (SELECT id FROM old)")
     [problem] = admin.status().problems
@@ -159,3 +169,55 @@ def test_status_reports_a_stored_view_until_its_names_are_clear(admin):
     assert "write members.n or t.n" in problem.message
     admin.execute("CREATE OR REPLACE VIEW old AS SELECT id FROM t WHERE EXISTS (FROM members)")
     assert not admin.status().problems
+
+
+@pytest.mark.parametrize(
+    ("condition", "member", "order", "advice"),
+    [
+        (
+            "EXISTS (FROM {m} m WHERE m.tenant = o.tenant AND current_user IS NULL)",
+            {"tenant": "a", "o": {"tenant": "a"}},
+            {},
+            "give the table another alias",
+        ),
+        (
+            "o.tenant IN (SELECT m.tenant FROM {m} m WHERE current_user IS NULL)",
+            {"name": "ann"},
+            {"m": {"tenant": "b"}},
+            "has no such field",
+        ),
+        ("o.owner IS NOT DISTINCT FROM current_user", {}, {"Owner": None}, "another letter case"),
+    ],
+)
+def test_the_first_rows_do_not_change_what_a_tenant_view_means(
+    admin, condition, member, order, advice
+):
+    orders, members, view = (f"{name}{len(advice)}" for name in ("orders", "members", "view"))
+    admin.execute(f"CREATE TABLE {orders} (tenant text, owner text)")
+    admin.execute(f"CREATE TABLE {members}")
+    where = condition.format(m=members)
+    admin.execute(f"CREATE VIEW {view} AS SELECT o.tenant FROM {orders} o WHERE {where}")
+    admin.execute(f"FROM {members}", min_positions=admin.append(members, [member]))
+    token = admin.append(orders, [{"tenant": "b", **order}])
+    for _ in range(2):
+        with pytest.raises(Error, match=advice):
+            admin.execute(f"FROM {view}", min_positions=token).fetchall()
+    assert [one.collection for one in admin.status().problems] == [view]
+    admin.execute(f"DROP VIEW {view}")
+
+
+def test_a_tenant_view_keeps_a_declared_column_and_needs_a_clear_alias(admin):
+    admin.execute("CREATE TABLE kept (id int, owner text)")
+    with pytest.raises(Error, match=r"write kept\.who or the expression"):
+        admin.execute("CREATE VIEW v AS SELECT owner AS who FROM kept WHERE who = current_user")
+    admin.execute("INSERT INTO kept (id) VALUES (1)")
+    admin.execute("CREATE VIEW of_kept AS SELECT id, owner FROM kept")
+    token = admin.append("kept", [{"id": 2, "Owner": "ann"}])
+    assert sorted(admin.execute("FROM of_kept", min_positions=token)) == [(1, None), (2, None)]
+
+
+def test_a_field_that_hides_an_outer_table_gets_a_warning(admin):
+    admin.execute("CREATE TABLE inside AS SELECT {id: 1} AS t")
+    cursor = admin.execute("SELECT id FROM t WHERE EXISTS (FROM inside WHERE t.id = 1)")
+    assert len(cursor.fetchall()) == len(DOCUMENTS)
+    assert "not the outer table" in cursor.trailer.warnings[0]

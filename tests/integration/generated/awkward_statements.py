@@ -15,7 +15,8 @@ from every_way import Statement
 from values import Quoted
 
 SIGNS = ("=", "=", "=", "<>", "<", "<=", ">", ">=")
-CONSTANTS = [*awkward.IDS, *awkward.HUGE, *awkward.FLOATS, 1, *map(Quoted, awkward.TEXTS)]
+CONSTANTS = [*awkward.IDS, *awkward.HUGE, *awkward.FLOATS, 1, 2**127 + 1, 10**38 + 1]
+CONSTANTS += map(Quoted, [*awkward.TEXTS, str(2**127)])
 
 
 class ExactStatement(Statement):

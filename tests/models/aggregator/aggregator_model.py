@@ -48,9 +48,10 @@ from alder.contract.fragment_answer import FragmentAnswer, Take, joined
 from alder.contract.interfaces import LeafClient, TailerClient
 from alder.errors import AlderError, Reason
 from alder.runtime.lru import LruCache
+from alder.sql import integer_widths
 from alder.sql.inner_strings import (
     columns_of,
-    is_about_integers,
+    is_inner,
     spellings_inside,
     split_key,
     structure_path,
@@ -204,9 +205,15 @@ class LeafModel(Streaming):
 
     def spellings(self, numbers: Iterable[int], key: str) -> Spellings:
         """The spellings for a path or an inner key in these shards."""
-        if self.overflow and not is_about_integers(key):
-            return ANY
         rows = [self._physical(row[1]) for number in numbers for row in self.shards[number].rows]
+        if integer_widths.is_key(key):
+            columns = map(split_column_name, integer_widths.columns_of(key))
+            stored = (
+                pa.array([row.get(one) for row in rows], arrow_type(one[0])) for one in columns
+            )
+            return frozenset().union(*map(integer_widths.of_values, stored))
+        if self.overflow:
+            return ANY
         if structure_path(key) or members.is_member(key):
             path = members.field_path(structure_path(key) or key)
             values = (member_model.parsed(row, path) for row in rows)
@@ -224,7 +231,7 @@ class LeafModel(Streaming):
                 _, member = split_key(key)
                 own = (
                     spellings_inside(column, values, member)
-                    if tag != "string"
+                    if is_inner(key)
                     else spellings_of(values)
                 )
                 found = merged(found, own)

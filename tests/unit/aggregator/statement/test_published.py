@@ -100,7 +100,9 @@ def result(cluster: Cluster, sql: str, plan_class: str = "") -> list[object]:
 
 def earlier_release():
     """Accepts views with ambiguous names, which must keep their meaning once they are stored."""
-    return patch("aggregator.commands.ambiguous_names.refuse", AsyncMock())
+    return patch(
+        "aggregator.commands.ambiguous_names.advice_for", AsyncMock(return_value=("", False))
+    )
 
 
 def unbind(cluster: Cluster) -> None:

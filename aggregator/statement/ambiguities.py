@@ -1,0 +1,55 @@
+"""Collects the names of a statement whose meaning depends on which fields documents happen to have.
+
+A collection has no fixed columns, so a view must say what it means. Otherwise it could show one
+tenant the rows of another. :mod:`aggregator.binding.ambiguous_names` finds such names.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from enum import Enum, auto
+from typing import Final
+
+from alder.errors import AlderError, Reason
+
+
+class Ambiguity(Enum):
+    """The ways in which a name can be ambiguous."""
+
+    OUTER = auto()
+    """A subquery takes it from an outer table, because its own collection has no such field."""
+    CONTESTED = auto()
+    """A subquery takes it for a future field of its collection, and an outer table has it too."""
+    ALIAS = auto()
+    """It means an alias, beside a collection whose first rows may have such a field."""
+    SHADOWED = auto()
+    """It begins with the name of an outer table, but means an object in a subquery's collection."""
+    RESPELLED = auto()
+    """It names a declared column, which the documents have only in another letter case."""
+
+
+FROM_FIRST_ROWS: Final = frozenset({Ambiguity.OUTER, Ambiguity.SHADOWED, Ambiguity.RESPELLED})
+"""The kinds that can arise between the publication of a view and the binding of its names."""
+
+
+class Ambiguities:
+    """``found`` has advice for each kind, about the statement's own text but not its views."""
+
+    def __init__(self) -> None:
+        self.found: dict[Ambiguity, str] = {}
+        self._is_strict: bool | None = None
+
+    @contextmanager
+    def in_definition(self, is_strict: bool) -> Iterator[None]:
+        """While the query of a view or saved query is bound; see ``Version.strict``."""
+        before, self._is_strict = self._is_strict, is_strict
+        try:
+            yield
+        finally:
+            self._is_strict = before
+
+    def add(self, kind: Ambiguity, advice: str) -> None:
+        """Records a name. Raises AlderError(UNKNOWN_COLUMN) inside a strict definition."""
+        if self._is_strict is None:
+            self.found.setdefault(kind, advice)
+        elif self._is_strict and kind in FROM_FIRST_ROWS:
+            raise AlderError(Reason.UNKNOWN_COLUMN, f"{advice}, and publish the definition again")
