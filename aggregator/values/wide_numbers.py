@@ -90,12 +90,10 @@ def _as_constant(value: Value) -> Value:
 
 def sized(context: Context, value: Value) -> Value:
     """A number, or a list of numbers, with its SQL type."""
-    inner = value.type.innermost
-    if (
-        abs(constant(value.node) or 0) >= _DECIMAL_END
-        and (tree.literal(value.node) or ("",))[0] == "INTEGER"
-    ):
+    kind, text = tree.literal(value.node) or ("", "")
+    if kind == "INTEGER" and Decimal(text).copy_abs() >= _DECIMAL_END:
         return replace(value, type=types.named_type("BIGNUM"))
+    inner = value.type.innermost
     if inner.kind is not Kind.NUMBER or inner.sql:
         return value
     sql = context.engine_type(value.node).sql
