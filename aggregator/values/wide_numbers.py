@@ -19,6 +19,7 @@ from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder.catalog.members import ELEMENTS, OTHER
+from alder.common_errors import over_limit
 from alder.sql import text_times
 from alder.sql.integer_widths import WIDE_MIN
 
@@ -27,6 +28,8 @@ _DECIMAL: Final = re.compile(r"DECIMAL\((\d+),(\d+)\)")
 _FLOATS: Final = frozenset({"DOUBLE", "FLOAT"})
 _SMALL_INTEGERS: Final = frozenset(one for one in types.INTEGERS if not re.search("BIG|HUGE", one))
 _LONGEST: Final = frozenset({"UHUGEINT", "BIGNUM"})
+_DIGITS_MAX: Final = 4_300
+"""As in Python. Converting longer integers takes quadratic time."""
 _DECIMAL_END: Final = 10**38
 KINDS: Final = frozenset({Kind.NUMBER, Kind.TEXT, Kind.MIXED})
 _INTEGER_KEY: Final = Type(Kind.NUMBER, wide=True)
@@ -91,6 +94,8 @@ def _as_constant(value: Value) -> Value:
 def sized(context: Context, value: Value) -> Value:
     """A number, or a list of numbers, with its SQL type."""
     kind, text = tree.literal(value.node) or ("", "")
+    if kind == "INTEGER" and len(text) > _DIGITS_MAX:
+        raise over_limit(f"an integer has more than {_DIGITS_MAX} digits; compare it as a string")
     if kind == "INTEGER" and Decimal(text).copy_abs() >= _DECIMAL_END:
         return replace(value, type=types.named_type("BIGNUM"))
     inner = value.type.innermost
