@@ -165,7 +165,8 @@ class CollectionTable(Table):
             are_long = any(map(wide_numbers.has_long_fractions, stored))
             known = replace(known, numeric=numeric, decimals=are_long)
         names = {one.sql for one in stored}
-        has_decimals = any(one.startswith("DECIMAL") for one in names - _INTEGERS)
+        large = {one.sql for one in stored if not wide_numbers.is_short(one)}
+        has_decimals = any(one.startswith("DECIMAL") for one in large - _INTEGERS)
         is_known = known.sql in {*_INTEGERS, "VARCHAR", "VARIANT"} and stored
         if not is_known or has_decimals or entry.overflow:
             return known

@@ -28,7 +28,7 @@ from aggregator.reads.plan import PartialsMerge
 from alder.catalog.field_types import quote
 from alder.runtime import duckdb_engine
 
-_ARRIVES_CHANGED = re.compile(r"\b(BIT|UNION|GEOMETRY|BIGNUM|TIME WITH TIME ZONE)\b")
+_ARRIVES_CHANGED = re.compile(r"\b(BIT|UNION|GEOMETRY|TIME WITH TIME ZONE)\b")
 _GATHERED: Final = "gathered"
 
 
@@ -85,6 +85,8 @@ def _finished(
     if any(_ARRIVES_CHANGED.search(sql_type) for sql_type in types.values()):
         return None
     keys = [*split.keys, *split.distinct_keys]
+    if any("BIGNUM" in types[key] for key in keys):
+        return None  # Arrow carries it as an opaque type, by which it can't group.
     states = [split.marker] if split.marker else []
     states += [aggregate.column for aggregate in split.aggregates if aggregate.is_sent]
     own = {

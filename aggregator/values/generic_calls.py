@@ -116,7 +116,9 @@ def _extreme(context: Context, call: Call) -> Value:
         found = finished(context, call.having(key), types.list_of(key.type))
         return context.mapped(found, unpack)
     if value.kind is Kind.MIXED:
-        return ordering.extreme(context, value, lambda one: Value(call.build([one]), one.type))
+        return ordering.extreme(
+            context, value, lambda one: Value(call.build([one]), one.type), call.name == "max"
+        )
     key, unpack = ordering.packed(context, value)
     node = instants.converted_like(key.node, call.build([time_zones.unconverted(key)]))
     return unpack(Value(node, key.type))

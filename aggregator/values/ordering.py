@@ -180,19 +180,17 @@ def packed(
     return Value(tree.when(_is_present(value), pair), types.OTHER), unpack
 
 
-def extreme(context: Context, value: Value, aggregate: Callable[[Value], Value]) -> Value:
+def extreme(
+    context: Context, value: Value, aggregate: Callable[[Value], Value], greatest: bool
+) -> Value:
     """The least or greatest of mixed values: a number if any, else a string, else another value.
 
-    ``aggregate`` applies ``min`` or ``max`` to an expression.
+    ``aggregate`` applies ``max`` to an expression if ``greatest`` is true, else ``min``.
     """
     if not value.type.ordered.is_dynamic:
         key, unpack = packed(context, coercions.typed(value))
         return coercions.from_typed(unpack(aggregate(key)).node, replace(value.type, sql="VARIANT"))
-    if target := wide_numbers.own_type(context, value.type):
-        key = aggregate(wide_numbers.key(context, value, target))
-        found = [wide_numbers.of_key(key.node, target)]
-    else:
-        found = [aggregate(Value(coercions.number(value), types.NUMBER)).node]
+    found = [wide_numbers.extreme(context, value, aggregate, greatest)]
     if string := coercions.sent_string(value):
         key, unpack = packed(context, string)
         found.append(unpack(aggregate(key)).node)

@@ -7,7 +7,7 @@ magnitude. Leaves report which fields have wide integers, so other fields are co
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from typing import Final
@@ -117,7 +117,7 @@ def comparison_type(context: Context, left: Type, right: Type) -> Type | None:
             return _INTEGER_KEY
         if names <= _FLOATS or not names & _FLOATS:
             return None
-    if any(map(_is_short, both)) or any(is_narrow(context, one) for one in both):
+    if any(map(is_short, both)) or any(is_narrow(context, one) for one in both):
         return None
     return _INTEGER_KEY if any(may_be_rounded(context, one) for one in both) else None
 
@@ -128,7 +128,7 @@ def has_long_fractions(known: Type) -> bool:
     return bool(found and int(found[1]) > _DIGITS_IN_DOUBLE and int(found[2]))
 
 
-def _is_short(known: Type) -> bool:
+def is_short(known: Type) -> bool:
     """True for numbers that are below 2^53 whatever the documents hold."""
     found = _DECIMAL.fullmatch(known.sql)
     if found and int(found[1]) - int(found[2]) <= _DIGITS_IN_DOUBLE:
@@ -141,7 +141,7 @@ def _is_short(known: Type) -> bool:
 def is_narrow(context: Context, known: Type) -> bool:
     """True for numbers that are all below 2^53, by their type or by what leaves report."""
     is_number = known.kind is Kind.NUMBER
-    return _is_short(known) or (is_number and context.has_wide_integers(known) is False)
+    return is_short(known) or (is_number and context.has_wide_integers(known) is False)
 
 
 def may_be_rounded(context: Context, known: Type) -> bool:
@@ -155,8 +155,6 @@ def may_be_rounded(context: Context, known: Type) -> bool:
     if known.schema and known.schema.is_member and known.tags and OTHER not in known.tags:
         strings = frozenset(one for one in known.origins if isinstance(one, tuple))
         return bool(known.alternatives) or text_times.has_numbers(context.spellings(strings))
-    if known.integers is None or text_times.has_numbers(context.spellings(known.origins)):
-        return True
     return context.has_wide_integers(known) is not False
 
 
@@ -185,11 +183,15 @@ def meet_floats(context: Context, values: Sequence[Value]) -> bool:
 
 def terms(value: Value, target: Type) -> list[tree.Node]:
     """The terms of a number's key, which are all NULL if the value is no number."""
+    each = (_terms(one, target.sql == _DECIMAL_KEY.sql) for one in _parts(value))
+    return [tree.first_of(list(nodes)) for nodes in zip(*each, strict=True)]
+
+
+def _parts(value: Value) -> list[Value]:
+    """The stored columns that may hold a value's numbers; the value itself if it has none."""
     value = coercions.typed(value)
     parts = [Value(one, types.named_type(sql)) for sql, one in value.parts.items()]
-    parts = [one for one in parts if one.kind in {Kind.NUMBER, Kind.TEXT}] or [value]
-    each = (_terms(one, target.sql == _DECIMAL_KEY.sql) for one in parts)
-    return [tree.first_of(list(nodes)) for nodes in zip(*each, strict=True)]
+    return [one for one in parts if one.kind in {Kind.NUMBER, Kind.TEXT}] or [value]
 
 
 def _terms(value: Value, with_fraction: bool) -> list[tree.Node]:
@@ -232,7 +234,24 @@ def key(context: Context, value: Value, target: Type) -> Value:
     return Value(filled("a0[1]", context.mapped(listed, packed).node), types.OTHER)
 
 
-def of_key(node: tree.Node, target: Type) -> tree.Node:
+def extreme(
+    context: Context, value: Value, aggregate: Callable[[Value], Value], greatest: bool
+) -> tree.Node:
+    """The least or greatest number among mixed values. ``aggregate`` is ``min`` or ``max``."""
+    target = own_type(context, value.type)
+    if not target:
+        return aggregate(Value(coercions.number(value), types.NUMBER)).node
+    # A column of numbers has the right order, so only its extreme needs a key.
+    keys = [
+        key(context, aggregate(one), target).node
+        if one.kind is Kind.NUMBER
+        else aggregate(key(context, one, target)).node
+        for one in _parts(value)
+    ]
+    return _of_key(tree.function("greatest" if greatest else "least", *keys), target)
+
+
+def _of_key(node: tree.Node, target: Type) -> tree.Node:
     """The number that a key stands for, as a VARIANT."""
     if target.sql != _DECIMAL_KEY.sql:
         return filled(_OF_KEY, node)
@@ -328,5 +347,5 @@ def converted(context: Context, value: Value, target: Type) -> Value | None:
 
 def as_numbers(context: Context, value: Value) -> Value:
     """A string or mixed value where it is a number or parses as one, with all its digits."""
-    node = of_key(key(context, value, _INTEGER_KEY).node, _INTEGER_KEY)
+    node = _of_key(key(context, value, _INTEGER_KEY).node, _INTEGER_KEY)
     return Value(tree.cast(node, "JSON"), types.WIDE_NUMBERS)
