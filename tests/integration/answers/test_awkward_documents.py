@@ -142,6 +142,25 @@ def test_subscriptions(admin, rng):
         one.close()
 
 
+def test_leaves_compute_the_extremes_of_every_field(admin, rng):
+    docs = Docs(admin, rng)
+    docs.append_late()
+    for field in awkward.FIELDS:
+        calls = f"min({field.sql}), max({field.sql}), arg_max(id, {field.sql})"
+        [(plan,), *_] = admin.execute(f"EXPLAIN SELECT part, {calls} FROM {docs.name} GROUP BY 1")
+        assert plan.startswith("class partials"), field.sql
+
+
+def test_aggregates_of_long_integers_combine_across_leaves(admin, rng):
+    docs, first = Docs(admin, rng), 10**50
+    numbers, n = range(first, first + DOCUMENTS), f"'{first}'::BIGNUM + id::BIGNUM"
+    sql = f"SELECT min({n}), max({n}), sum({n}), arg_max({n}, id) FROM {docs.name}"
+    expected = numbers[0], numbers[-1], sum(numbers), numbers[-1]
+    assert admin.execute(sql).fetchall() == [tuple(map(str, expected))]
+    groups = admin.execute(f"SELECT {n} FROM {docs.name} GROUP BY 1 ORDER BY 1")
+    assert groups.fetchall() == [(str(one),) for one in numbers]
+
+
 def test_rollups(admin, rng):
     docs, seeds = Docs(admin, rng), [rng.random() for _ in range(volume.size(8, 60))]
     views = {f"{docs.name}_{number}": seed for number, seed in enumerate(seeds)}
@@ -152,8 +171,7 @@ def test_rollups(admin, rng):
             admin.execute(f"ALTER VIEW {view} SET (accelerate = true)")
     differences, engines = [], set()
     for _ in range(2):
-        ready = lambda: all(one[4] == one[5] for one in admin.execute("SHOW VIEWS"))  # noqa: E731
-        eventually(ready, "rollups")
+        eventually(lambda: all(one[4] == one[5] for one in admin.execute("SHOW VIEWS")), "rollups")
         for view, seed in views.items():
             statement = replace(docs.statements(seed).grouped(), sql=f"FROM {view}")
             differences += docs.difference(statement)

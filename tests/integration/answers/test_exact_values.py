@@ -89,6 +89,22 @@ def test_a_join_that_a_double_decides_has_no_wider_keys(admin, condition):
     assert "BIGNUM" in plan("a.n = b.f")
 
 
+def test_mixed_values_without_wide_integers_are_ordered_as_doubles(admin):
+    def ordered():
+        sql = "SELECT code::VARCHAR FROM codes ORDER BY code"
+        has_keys = "BIGNUM" in str(admin.execute(f"EXPLAIN {sql}").fetchall())
+        return [code for (code,) in admin.execute(sql)], has_keys
+
+    admin.execute("CREATE TABLE codes")
+    token = admin.append("codes", [{"code": one} for one in ("500", 404, "n/a")])
+    admin.execute("FROM codes", min_positions=token)
+    assert ordered() == (["404", "500", "n/a"], False)
+    token = admin.append("codes", [{"code": f"{ID + 1}"}, {"code": f"{ID}"}])
+    admin.execute("SELECT count(*) FROM codes", min_positions=token)
+    assert admin.execute("SELECT max(code) FROM codes").fetchall() == [(ID + 1,)]
+    assert ordered() == (["404", "500", f"{ID}", f"{ID + 1}", "n/a"], True)
+
+
 def test_arithmetic_warns_where_it_rounds(admin):
     for sql, count in {
         "m % 2": 1,
