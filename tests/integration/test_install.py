@@ -15,6 +15,7 @@ from importlib.metadata import distribution
 
 import pytest
 from conda_forge import installed
+from fork_server import FRESH_VARIABLE
 from manual import ROOT, commands, terminal
 from packaging.requirements import Requirement
 
@@ -145,7 +146,8 @@ def test_the_wheel_works_on_the_python_of_conda_forge(version, repository, tmp_p
     with terminal(tmp_path, alder=[str(programs / "alder")]) as shell:
         run_the_start_of_the_readme(shell)
     tests = "--tier", "quick", "-n", "4", "--dist", "loadscope"
-    run(programs / "pytest", *tests, cwd=ROOT)
+    as_in_make_test = {name: one for name, one in os.environ.items() if name != FRESH_VARIABLE}
+    run(programs / "pytest", *tests, cwd=ROOT, env=as_in_make_test)
 
 
 def test_the_distributions_agree_and_never_depend_on_our_names():

@@ -15,16 +15,15 @@ from http_client import Http
 from postgres_client import connected, fails_with
 from waiting import eventually
 
-from aggregator.engine import engine
 from aggregator.gather import scatter
 from alder.auth.quotas import Quotas
 from alder.cli.main import cli
 from alder.client import Error, producers
 from alder.errors import Reason
+from alder.sql import engine_errors
 from alder.v1.alert_pb2 import CreateAlertRequest
 from alder.v1.query_pb2 import DescribeStatementRequest
 from alder_server.guard import append_quotas, storage_quotas
-from leaf.engine import duckdb_pool
 
 NUMBERS = count()
 SLOW = "SELECT sum(hash(range)) FROM range(10000000000)"
@@ -143,14 +142,18 @@ LARGE = {
 
 @pytest.mark.parametrize("where", LARGE)
 def test_the_memory_quota_lowers_each_limit_for_its_user_only(site, where, monkeypatch):
-    module = {"aggregator": engine, "leaf": duckdb_pool, "gathered": scatter}[where]
+    module, limit = {
+        "aggregator": (engine_errors, "more memory than the server"),
+        "leaf": (engine_errors, "more memory than a leaf"),
+        "gathered": (scatter, "gathers more data"),
+    }[where]
     monkeypatch.setattr(module, "over_memory", Mock(wraps=module.over_memory))
     token = user_with(site, query_memory_bytes=32 << 20)
     with site.connect(token.secret) as user, site.connect() as admin:
         user.execute("SET code_kernels = false")
         with exceeds("query_memory_bytes", Reason.LIMIT):
             user.execute(LARGE[where], timeout_s=30)
-        assert module.over_memory.called, "another limit stopped the query"
+        assert limit in str(module.over_memory.call_args), "another limit stopped the query"
         assert admin.execute(LARGE[where], timeout_s=30).fetchall()
         joined = "SELECT count(*) FROM events a JOIN events b USING (n)"
         assert user.execute(joined).fetchall() == [(1_000,)]
