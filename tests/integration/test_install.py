@@ -145,6 +145,9 @@ def test_the_wheel_works_on_the_python_of_conda_forge(version, repository, tmp_p
     run(*pip, "install", f"{wheel}{extras}", env=pinned)
     with terminal(tmp_path, alder=[str(programs / "alder")]) as shell:
         run_the_start_of_the_readme(shell)
+    # Tests import the benchmarks' generators, which are not in the wheel.
+    [packages] = tmp_path.glob(f"env/lib/python{version}/site-packages")
+    (packages / "bench").symlink_to(ROOT / "bench")
     tests = "--tier", "quick", "-n", "4", "--dist", "loadscope"
     as_in_make_test = {name: one for name, one in os.environ.items() if name != FRESH_VARIABLE}
     run(programs / "pytest", *tests, cwd=ROOT, env=as_in_make_test)

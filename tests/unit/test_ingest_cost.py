@@ -16,6 +16,7 @@ from log_scenario import Clock, append, message
 from tailer_world import FakeDirectory
 from waiting import WAIT_S_MAX, until
 
+import alder
 from alder.catalog.model import Collection, Node, Shard
 from alder.catalog.positions import PositionVector
 from alder.catalog.slots import SLOTS
@@ -27,7 +28,7 @@ from leaf.settings import LeafSettings
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(alder.__file__).parents[1]
 PACKAGES = tuple(
     f"{ROOT / name}/" for name in ("alder", "alder_log", "controller", "tailer", "leaf")
 )

@@ -51,6 +51,8 @@ class ByteStream(io.RawIOBase):
         self._file = file
         self._position = 0
         self._step = 0
+        # Python calls close() even if the file fails to open, and prints any error of that call.
+        self._stream: _Opened = io.BytesIO()
         self._stream = self._open()
 
     def read(self, size: int = -1) -> bytes:
