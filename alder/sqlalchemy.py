@@ -53,7 +53,8 @@ _TYPES: Final[dict[str, types.TypeEngine[Any]]] = {
     "TIMESTAMP WITH TIME ZONE": types.TIMESTAMP(timezone=True),
 }
 _WRITES: Final = re.compile(
-    r"(POSTGRES )?(INSERT|UPDATE|DELETE|ALTER TABLE|(CREATE|DROP) (TABLE|COLLECTION))"
+    r"(POSTGRES )?(INSERT|UPDATE|DELETE|TRUNCATE|ALTER TABLE"
+    r"|(CREATE|CREATE OR REPLACE|DROP) (TABLE|COLLECTION))"
 )
 
 
@@ -175,7 +176,7 @@ class AlderDialect(DefaultDialect):
 
     def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
         """Refuses to write, because SQLAlchemy would assume that it can roll the change back."""
-        if _WRITES.match(" ".join(one.word for one in islice(tokens(statement), 3))):
+        if _WRITES.match(" ".join(one.word for one in islice(tokens(statement), 5))):
             raise alder.NotSupportedError(
                 Reason.UNSUPPORTED, "this dialect is read-only; write through the PostgreSQL port"
             )

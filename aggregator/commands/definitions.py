@@ -38,19 +38,21 @@ class Creation:
     def parse(
         cls, sql: str, first: Sequence[Token], what: str, form: str
     ) -> "tuple[Creation, TokenReader] | None":
-        """Parses the start of a CREATE for ``what``, which is VIEW or QUERY.
+        """Parses the start of a CREATE for ``what``, which is VIEW, MATERIALIZED VIEW or QUERY.
 
         Returns the Creation and a token reader that is positioned after the name. Returns None for
         other statements.
         """
         begin = [token.word for token in first]
-        if begin[:2] != ["CREATE", what] and begin[:4] != ["CREATE", "OR", "REPLACE", what]:
+        words = what.split()
+        starts = ["CREATE", *words], ["CREATE", "OR", "REPLACE", *words]
+        if not any(begin[: len(one)] == one for one in starts):
             return None
         reader = reader_after(sql, "CREATE", form)
         or_replace = reader.accept_all("OR", "REPLACE")
-        reader.expect(what)
+        reader.expect_all(*words)
         if_not_exists = not or_replace and reader.accept_all("IF", "NOT", "EXISTS")
-        return cls(KINDS[what], plain_name(reader), or_replace, if_not_exists), reader
+        return cls(KINDS[words[-1]], plain_name(reader), or_replace, if_not_exists), reader
 
     async def define(self, run: Run, server: Server, version: Version) -> Answer:
         """Stores a new version of the view or saved query in the catalog. Raises AlderError.

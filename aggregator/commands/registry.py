@@ -20,7 +20,16 @@ from aggregator.commands import (
 from aggregator.commands.erasure import statements as erase
 from aggregator.commands.model import Command, Parse
 from aggregator.commands.parsing import TOKENS_MAX
-from aggregator.commands.writes import create, delete, drop, export, insert, rename, update
+from aggregator.commands.writes import (
+    add_columns,
+    create,
+    delete,
+    drop,
+    export,
+    insert,
+    rename,
+    update,
+)
 from alder.common_errors import unsupported
 from alder.sql.postgres_dialect import PREFIX, without_prefix
 from alder.sql.tokens import CHANGING_VERBS, tokens
@@ -33,6 +42,7 @@ _PARSERS: Final[Sequence[Parse]] = (
     delete.parse,
     erase.parse,
     create.parse,
+    add_columns.parse,
     rename.parse,
     drop.parse,
     export.parse,
@@ -68,6 +78,7 @@ def command_of(sql: str) -> Command | None:
             | delete.Delete()
             | erase.Erase()
             | create.CreateCollection()
+            | add_columns.AddColumns()
             | export.Export()
         ) if command.sql:
             return replace(command, sql=PREFIX + (without_prefix(command.sql) or command.sql))

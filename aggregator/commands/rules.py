@@ -11,7 +11,8 @@ from aggregator.commands.model import Command
 from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQueries
 from aggregator.commands.saved_queries import CreateQuery, Execute, ShowSavedQueries
-from aggregator.commands.views import AlterView, CreateView, ShowCreateView, ShowViews
+from aggregator.commands.views import AlterView, CreateView, RefreshView, ShowCreateView, ShowViews
+from aggregator.commands.writes.add_columns import AddColumns
 from aggregator.commands.writes.create import CreateCollection, CreateIndex
 from aggregator.commands.writes.delete import Delete
 from aggregator.commands.writes.drop import Drop
@@ -60,7 +61,9 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return [(Right.QUERY, name)]
         case CreateView(creation=creation) | CreateQuery(creation=creation):
             return [(Right.DEFINE, creation.name)]
-        case AlterView(name=name) | Drop(name=name) | CreateIndex(name=name):
+        case (
+            AlterView(name=name) | RefreshView(name=name) | Drop(name=name) | CreateIndex(name=name)
+        ):
             return [(Right.DEFINE, name)]
         case Update(name=name) | Delete(name=name):
             return [(Right.DELETE, name), (Right.APPEND, name), (Right.QUERY, name)]
@@ -70,6 +73,8 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return [(Right.APPEND, name)]
         case CreateCollection(request=request, fills=fills):
             return [(Right.DEFINE, request.name), *[(Right.APPEND, request.name)] * fills]
+        case AddColumns(name=name):
+            return [(Right.DEFINE, name), (Right.QUERY, name)]  # Errors show the types of fields.
         case Rename(name, new_name):
             # The caller may have more privileges on the new name, and so could read the rows.
             return [(Right.DEFINE, name), (Right.QUERY, name), (Right.DEFINE, new_name)]

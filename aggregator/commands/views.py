@@ -1,15 +1,15 @@
-"""Commands for views: CREATE VIEW, ALTER VIEW, SHOW VIEWS and SHOW CREATE VIEW."""
+"""Commands for views: CREATE, ALTER, REFRESH, SHOW VIEWS and SHOW CREATE VIEW."""
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar, Final
 
 from aggregator.commands import ambiguous_names
 from aggregator.commands.definitions import DEFINED, Creation, select_text, wait_for_revision
 from aggregator.commands.model import Answer, Columns, Command, Server
-from aggregator.commands.parsing import only_table, reader_after
+from aggregator.commands.parsing import only_table, plain_name, reader_after
 from aggregator.execution.model import Run
 from aggregator.statement import privileges, views
 from aggregator.statement.reader_values import with_explicit_user
@@ -19,22 +19,29 @@ from alder.catalog.definitions import Definition, Version
 from alder.catalog.field_types import quote
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
-from alder.sql.tokens import Token
+from alder.sql.tokens import Token, tokens
 from alder.v1 import catalog_pb2
 
-_CREATE_FORM: Final = "CREATE [OR REPLACE] VIEW [IF NOT EXISTS] NAME [(COLUMNS)] AS SELECT ..."
+_CREATE_FORM: Final = (
+    "CREATE [OR REPLACE] [MATERIALIZED] VIEW [IF NOT EXISTS] NAME [(COLUMNS)] AS SELECT ..."
+)
+_REFRESH_FORM: Final = "REFRESH MATERIALIZED VIEW [CONCURRENTLY] NAME"
 _ALTER_FORM: Final = "ALTER VIEW NAME SET (accelerate = true) or (accelerate = false)"
 
 
 @dataclass(frozen=True, slots=True)
 class CreateView:
-    """Creates a new version of a view. The names in ``columns`` rename the first result columns."""
+    """Creates a new version of a view. The names in ``columns`` rename the first result columns.
+
+    A ``materialized`` view is accelerated if its query allows that.
+    """
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = DEFINED
     creation: Creation
     columns: tuple[str, ...]
     sql: str
+    materialized: bool = False
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the name and the new version number."""
@@ -46,7 +53,24 @@ class CreateView:
         version, schema = await server.queries.bound(run, Version(0, sql, self.columns))
         self._check_names(schema.names)
         version = await ambiguous_names.checked(run, server, version, is_view=True)
-        return await self.creation.define(run, server, version)
+        name = self.creation.name
+        stays = self.creation.if_not_exists and name in server.follower.snapshot.definitions
+        answer = await self.creation.define(run, server, version)
+        if self.materialized and not stays:
+            return replace(answer, warnings=await self._accelerate(run, server))
+        return answer
+
+    async def _accelerate(self, run: Run, server: Server) -> list[str]:
+        """Returns a warning if that fails, because the view exists and works all the same."""
+        name = self.creation.name
+        try:
+            await AlterView(name, accelerate=True).run(run, server)
+        except AlderError as error:
+            if error.reason is not Reason.UNSUPPORTED:
+                return [f"{name} was created, but may not be accelerated: {error.message}"]
+            await AlterView(name, accelerate=False).run(run, server)  # For a replaced view.
+            return [f"{name} is a plain view, which each query computes: {error.message}"]
+        return []
 
     def _check_names(self, selected: Sequence[str]) -> None:
         if len(self.columns) > len(selected):
@@ -92,6 +116,24 @@ class AlterView:
         if self.accelerate:
             await server.accelerator.keep(view, server.queries.left_s(run))
         return Answer.of_rows(self.result, [(view.name, self.accelerate)])
+
+
+@dataclass(frozen=True, slots=True)
+class RefreshView:
+    """``REFRESH MATERIALIZED VIEW``, which does nothing because every view is always current."""
+
+    always_runs: ClassVar[bool] = True
+    result: ClassVar[Columns] = [("name", "VARCHAR")]
+    name: str
+
+    async def run(self, run: Run, server: Server) -> Answer:
+        """Returns one row with the view's name."""
+        if (view := (await server.queries.views([self.name])).get(self.name)) is None:
+            raise AlderError(
+                Reason.UNKNOWN_COLLECTION,
+                f"{self.name} is a collection; REFRESH works only on views",
+            )
+        return Answer.of_rows(self.result, [(view.name,)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,11 +197,32 @@ def parse(sql: str, first: Sequence[Token]) -> Command | None:
             return ShowCreateView(only_table(sql, "SHOW CREATE VIEW"))
         case ["ALTER", "VIEW", *_]:
             return _alter_view(sql)
+        case ["REFRESH", *_]:
+            sql = _without_data_clause(sql)
+            reader = reader_after(sql, "REFRESH MATERIALIZED VIEW", _REFRESH_FORM)
+            reader.accept("CONCURRENTLY")
+            name = plain_name(reader)
+            reader.end()
+            return RefreshView(name)
+    if begun := Creation.parse(sql, first, "MATERIALIZED VIEW", _CREATE_FORM):
+        creation, reader = begun
+        columns = reader.names()
+        select = _without_data_clause(select_text(reader))
+        return CreateView(creation, tuple(columns), select, materialized=True)
     if begun := Creation.parse(sql, first, "VIEW", _CREATE_FORM):
         creation, reader = begun
         columns = reader.names()
         return CreateView(creation, tuple(columns), select_text(reader))
     return None
+
+
+def _without_data_clause(sql: str) -> str:
+    """Removes PostgreSQL's final ``WITH [NO] DATA``. A view has its rows in either case."""
+    last = list(deque((one for one in tokens(sql) if one.text != ";"), maxlen=3))
+    for clause in (["WITH", "DATA"], ["WITH", "NO", "DATA"]):
+        if [one.word for one in last[-len(clause) :]] == clause:
+            return sql[: last[-len(clause)].begin].rstrip()
+    return sql
 
 
 def _alter_view(sql: str) -> AlterView:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import reduce
 from typing import Final
 
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, DeclaredColumn
 from alder.catalog.schema import Schema
 from alder.runtime.lru import LruCache
 from alder.v1 import leaf_pb2
@@ -57,6 +57,7 @@ class _CollectionState:
         default_factory=lambda: LruCache(ROUTES_MAX)
     )
     newest: Schema = field(default_factory=Schema)
+    declared: tuple[DeclaredColumn, ...] = ()
 
 
 class Schemas:
@@ -73,12 +74,15 @@ class Schemas:
     def union(self, collection: Collection, parts: Sequence[LeafSchema]) -> Schema:
         """The union of the schemas of some leaves, with the collection's declared columns."""
         known, settings = self._known[collection.collection_id], collection.settings
+        # Columns are only ever added, and a query that began earlier may still have fewer.
+        if len(settings.columns) > len(known.declared):
+            known.declared, known.unions = settings.columns, LruCache(ROUTES_MAX)
         union = known.unions.get(tuple(parts))
         if union is None:
             merged = reduce(Schema.merged, (one.schema for one in parts), Schema())
             # Declared columns describe records, which these settings turn into other documents.
-            if settings.columns and not (settings.transform_sql or settings.envelope):
-                merged = merged.with_declared({one.name: one.sql_type for one in settings.columns})
+            if known.declared and not (settings.transform_sql or settings.envelope):
+                merged = merged.with_declared({one.name: one.sql_type for one in known.declared})
             if _columns(merged) != _columns(known.newest):
                 known.newest = replace(merged, version=next(self._versions))
             union = known.newest
@@ -92,4 +96,4 @@ class Schemas:
 
 
 def _columns(schema: Schema) -> object:
-    return schema.fields, schema.overflow, schema.in_order(), schema.is_empty
+    return schema.fields, schema.overflow, schema.in_order(), schema.is_empty, schema.declared

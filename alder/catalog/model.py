@@ -35,6 +35,8 @@ PROTOCOL_DELETIONS: Final = 2
 """The first version of that protocol with deletion and erasure records."""
 PROTOCOL_CONNECTORS: Final = 3
 """The first version of that protocol with sources that append to the log."""
+COLUMNS_MAX: Final = 1_600
+"""The maximum number of declared columns of a collection."""
 HISTORY_SHARE: Final = 8
 """If ``history`` is not set, it is 1/N of the retention period."""
 _DEBEZIUM_DELETED: Final = "__deleted"

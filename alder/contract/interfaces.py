@@ -130,6 +130,10 @@ class CatalogClient(AlertCatalog, Protocol):
         self, request: catalog_pb2.RebuildRequest, timeout_s: float | None = None
     ) -> catalog_pb2.RebuildResponse: ...
 
+    async def add_columns(
+        self, request: catalog_pb2.AddColumnsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.AddColumnsResponse: ...
+
     async def allow_deletions(
         self, request: catalog_pb2.AllowDeletionsRequest, timeout_s: float | None = None
     ) -> catalog_pb2.AllowDeletionsResponse: ...

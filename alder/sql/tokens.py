@@ -38,7 +38,9 @@ class Token:
 
 
 ROW_VERBS: Final = frozenset({"INSERT", "UPDATE", "DELETE", "ERASE"})
-CHANGING_VERBS: Final = ROW_VERBS | {"ALTER", "CANCEL", "COPY", "CREATE", "DROP", "RELEASE"}
+CHANGING_VERBS: Final = ROW_VERBS | {
+    "ALTER", "CANCEL", "COPY", "CREATE", "DROP", "RELEASE", "TRUNCATE",
+}  # fmt: skip
 """The first words of the statements that have side effects."""
 _BLANK: Final = re.compile(r"(?:\s|--[^\n\r]*)+")
 _COMMENT_EDGE: Final = re.compile(r"/\*|\*/")

@@ -167,6 +167,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.Watch": Rule(_needs(), trim=visible.snapshot),
     "Catalog.CreateCollection": Rule(_create, "name", is_change=True),
     "Catalog.DropCollection": Rule(_needs(DEFINE), "name", is_change=True),
+    "Catalog.AddColumns": Rule(_needs(DEFINE), "collection", is_change=True),
     "Catalog.Define": Rule(_define, "name", is_change=True),
     "Catalog.Undefine": Rule(_needs(DEFINE), "name", is_change=True),
     "Catalog.Accelerate": Rule(_needs(DEFINE), "name", is_change=True),

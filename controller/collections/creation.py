@@ -1,10 +1,12 @@
 """Computes the catalog change that creates a collection. Does no I/O."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, LogTrimming, Snapshot
 from alder.common_errors import over_limit
+from alder.rpc.caller import IDENTITY
 from alder.v1 import catalog_pb2, log_pb2
 from controller.changes import CatalogState, Change, PutCollection
 from controller.collections import connectors, requests
@@ -55,6 +57,18 @@ def created(
     )
     connectors.check_added(state.snapshot, collection, request.source_urls)
     return (PutCollection(collection),)
+
+
+def check_replacement(
+    state: CatalogState, request: catalog_pb2.CreateCollectionRequest, settings: ControllerSettings
+) -> None:
+    """Raises the errors that the creation would raise once the old collection is dropped."""
+    collections = state.snapshot.collections
+    others = {name: one for name, one in collections.items() if one.log_topic != request.name}
+    IDENTITY.get().check_count("collections", {one.log_topic for one in others.values()})
+    topic = log_pb2.CreateTopicResponse(partitions=requests.log_partitions(request, settings))
+    dropped = replace(state, snapshot=replace(state.snapshot, collections=others))
+    created(dropped, request, topic, settings)
 
 
 def _spread(snapshot: Snapshot) -> int:

@@ -25,6 +25,7 @@ from alder.v1 import catalog_pb2, common_pb2, erasure_pb2, log_pb2
 from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import (
+    columns,
     connectors,
     definitions,
     deletions,
@@ -35,7 +36,7 @@ from controller.collections import (
     sources,
     verdicts,
 )
-from controller.collections.creation import created
+from controller.collections.creation import check_replacement, created
 from controller.collections.partitions import registered
 from controller.collections.rebuild_start import checked_copy
 from controller.collections.transformations import checked_ordinal_bits
@@ -91,7 +92,7 @@ class CollectionRequests:
     ) -> catalog_pb2.CreateCollectionResponse:
         """Creates a collection and its log topic, and assigns the shards to leaves.
 
-        Waits if no leaf is live.
+        Waits if no leaf is live. With ``or_replace``, it drops the old collection after all checks.
 
         If the topic exists but the collection does not, an earlier attempt failed halfway. The
         existing topic is then reused, because records may have been appended to it.
@@ -102,14 +103,21 @@ class CollectionRequests:
         self._catalog.check_open()
         connectors.complete_request(request)
         requests.check_create(request, self._settings)
-        if request.name in self.snapshot.collections:
+        if request.name in self.snapshot.collections and not request.or_replace:
             raise requests.already_exists(request.name)
         definitions.check_unused(self.snapshot, request.name)
         bits = await checked_ordinal_bits(request.settings.transform_sql)
         request.settings.ordinal_bits = bits
         requests.check_transformed(CollectionSettings.from_proto(request.settings))
         await self._wait_for_leaf(timeout_s)
-        collection, revision = await self._catalog.uninterrupted(self._create(request, timeout_s))
+        create = self._create
+        if request.or_replace and (old := self.snapshot.collections.get(request.name)):
+            check_replacement(self._catalog.state, request, self._settings)
+            # The topic exists, so the log only checks the number of partitions.
+            await self._create_topic(request, timeout_s)
+            await connectors.release(self._reach, old, [one.name for one in old.sources])
+            create = self._replace
+        collection, revision = await self._catalog.uninterrupted(create(request, timeout_s))
         return catalog_pb2.CreateCollectionResponse(
             collection=collection.to_proto(), revision=revision
         )
@@ -129,6 +137,18 @@ class CollectionRequests:
         await connectors.release(self._reach, collection, [one.name for one in collection.sources])
         revision = await self._catalog.uninterrupted(self._drop(request, timeout_s))
         return catalog_pb2.DropCollectionResponse(revision=revision)
+
+    async def add_columns(
+        self, request: catalog_pb2.AddColumnsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.AddColumnsResponse:
+        """Declares further columns of a collection; see :func:`columns.added`."""
+        self._catalog.check_open()
+        state = await self._redefine(
+            lambda now: columns.added(
+                now.snapshot, self._collection(now, request.collection), request
+            )
+        )
+        return catalog_pb2.AddColumnsResponse(revision=state.snapshot.revision)
 
     async def define(
         self, request: catalog_pb2.DefineRequest, timeout_s: float | None = None
@@ -335,17 +355,25 @@ class CollectionRequests:
             definitions.check_unused(self.snapshot, request.name)
             names = {one.log_topic for one in self.snapshot.collections.values()}
             IDENTITY.get().check_count("collections", names)
-            topic = await self._log.create_topic(
-                log_pb2.CreateTopicRequest(
-                    topic=request.name,
-                    partitions=requests.log_partitions(request, self._settings),
-                ),
-                timeout_s,
-            )
+            topic = await self._create_topic(request, timeout_s)
             state = await self._catalog.change(
                 lambda state: created(state, request, topic, self._settings)
             )
         return state.snapshot.collections[request.name], state.snapshot.revision
+
+    async def _create_topic(
+        self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None
+    ) -> log_pb2.CreateTopicResponse:
+        partitions = requests.log_partitions(request, self._settings)
+        topic = log_pb2.CreateTopicRequest(topic=request.name, partitions=partitions)
+        return await self._log.create_topic(topic, timeout_s)
+
+    async def _replace(
+        self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None
+    ) -> tuple[Collection, int]:
+        drop = catalog_pb2.DropCollectionRequest(name=request.name, keep_readers=True)
+        await self._drop(drop, timeout_s)
+        return await self._create(request, timeout_s)
 
     async def _drop(
         self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None

@@ -6,25 +6,36 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
+import pyarrow as pa
+
 from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns
-from aggregator.commands.writes.appending import WRITTEN, append_rows, converted
+from aggregator.commands.writes.appending import (
+    WRITTEN,
+    append_rows,
+    as_documents,
+    check_required,
+    converted,
+    whole,
+)
 from aggregator.commands.writes.insert import source_rows
 from aggregator.execution.model import Run
+from aggregator.statement.privileges import resolved
 from alder.catalog import paths
-from alder.catalog.model import Collection
+from alder.catalog.model import COLUMNS_MAX, RULES_NEWEST, Collection
 from alder.catalog.periods import parse_period
+from alder.client import documents
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.token_reader import TokenReader
 from alder.sql.tokens import Token
+from alder.v1.catalog_pb2 import Collection as CollectionMessage
 from alder.v1.catalog_pb2 import CreateCollectionRequest, DropCollectionRequest
 
-COLUMNS_MAX: Final = 1_600
 _FORM: Final = (
-    "CREATE TABLE [IF NOT EXISTS] NAME [(COLUMN TYPE [NOT NULL] [PRIMARY KEY], ...)] "
+    "CREATE [OR REPLACE] TABLE [IF NOT EXISTS] NAME [(COLUMN TYPE [NOT NULL] [PRIMARY KEY], ...)] "
     "[WITH (OPTION = VALUE, ...)] [AS SELECT ...]"
 )
 _OPTIONS: Final = {
@@ -39,7 +50,8 @@ _REFUSED: Final = (
     "DEFAULT", "UNIQUE", "CHECK", "REFERENCES", "FOREIGN", "GENERATED", "COLLATE", "LIKE", "SERIAL",
     "BIGSERIAL", "SMALLSERIAL",
 )  # fmt: skip
-_AFTER_TYPE: Final = frozenset({",", ")", "NOT", "NULL", "PRIMARY", *_REFUSED})
+CONSTRAINTS: Final = ("NOT", "PRIMARY", "CONSTRAINT", *_REFUSED)
+_AFTER_TYPE: Final = frozenset({",", ")", ";", "NULL", *CONSTRAINTS})
 _DROP_S_MAX: Final = 10.0
 
 
@@ -59,7 +71,10 @@ class CreateCollection:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and their position; none if the name exists."""
-        if not (self.if_not_exists and self.request.name in server.follower.snapshot.collections):
+        name, snapshot = self.request.name, server.follower.snapshot
+        if self.request.or_replace and (known := resolved(name, snapshot)) != name:
+            raise invalid(f"{known} exists; to replace it, write its name in the exact letter case")
+        if not (self.if_not_exists and name in snapshot.collections):
             try:
                 return await (self._filled if self.fills else self._empty)(run, server)
             except AlderError as error:
@@ -68,9 +83,9 @@ class CreateCollection:
         return Answer.of_rows(WRITTEN, [])
 
     async def _empty(self, run: Run, server: Server) -> Answer:
-        fields = await server.queries.columns(replace(run, sql=self.sql)) if self.sql else []
-        for column, field in zip(self.request.settings.columns, fields, strict=True):
-            column.sql_type = columns.plain_type(columns.sql_type(field))
+        types = await declared_types(run, server, self.sql)
+        for column, sql_type in zip(self.request.settings.columns, types, strict=True):
+            column.sql_type = sql_type
         async with new_collection(run, server, self.request):
             return Answer.of_rows(WRITTEN, [(0, None)])
 
@@ -81,9 +96,50 @@ class CreateCollection:
             sql_type = columns.plain_type(columns.sql_type(field))
             self.request.settings.columns.add(name=field.name, sql_type=sql_type)
         rows = await converted(run, server, rows, rows.column_names, {})
+        # Whatever can refuse the rows belongs here, while a table that they replace still exists.
+        if rows.column_names != ["_doc"]:
+            check_required(_planned(self.request), rows)
+        if self.request.or_replace and self.request.name in server.follower.snapshot.collections:
+            await asyncio.to_thread(_check_documents, rows)
         async with new_collection(run, server, self.request) as collection:
             answer = await append_rows(run, server, collection, rows)
         return replace(answer, warnings=[*source.warnings, *answer.warnings])
+
+
+def _check_documents(rows: pa.Table) -> None:
+    """Raises AlderError if a row can't be written as a document, or is too large."""
+    if rows.column_names == ["_doc"]:
+        texts = (text for chunk in rows[0].drop_null().chunks for text in chunk.to_pylist())
+        batches = documents.batches(texts)
+    else:
+        batches = (one for pair in as_documents(rows) for one in documents.batches_of_rows(*pair))
+    for batch in batches:
+        whole(batch)
+
+
+def _planned(request: CreateCollectionRequest) -> Collection:
+    """The collection that a request will create, without its id, sources and shards."""
+    message = CollectionMessage(
+        name=request.name,
+        key_path=request.key_path,
+        time_path=request.time_path,
+        shard_by_path=request.shard_by_path,
+        settings=request.settings,
+        rules=RULES_NEWEST,
+    )
+    return Collection.from_proto(message)
+
+
+def select_types(types: Sequence[str]) -> str:
+    """Builds a query that has one column of each type; "" without types."""
+    items = ", ".join(f"CAST(NULL AS {one})" for one in types)
+    return items and f"SELECT {items}"
+
+
+async def declared_types(run: Run, server: Server, sql: str) -> list[str]:
+    """The types to store in the catalog for a query from :func:`select_types`."""
+    fields = await server.queries.columns(replace(run, sql=sql)) if sql else []
+    return [columns.plain_type(columns.sql_type(one)) for one in fields]
 
 
 @asynccontextmanager
@@ -136,14 +192,15 @@ def _create_index(sql: str) -> CreateIndex:
 
 def parse(sql: str, first: Sequence[Token]) -> CreateCollection | CreateIndex | None:
     """Parses CREATE COLLECTION, TABLE and INDEX; returns None for other statements."""
-    words = [token.word for token in first[:2]]
+    or_replace = [token.word for token in first[1:3]] == ["OR", "REPLACE"]
+    words = [token.word for token in first[: 4 if or_replace else 2]]
     if words == ["CREATE", "INDEX"]:
         return _create_index(sql)
-    if words not in (["CREATE", "TABLE"], ["CREATE", "COLLECTION"]):
+    if words[:1] != ["CREATE"] or words[-1] not in {"TABLE", "COLLECTION"}:
         return None
     reader = reader_after(sql, " ".join(words), _FORM)
-    if_not_exists = reader.accept_all("IF", "NOT", "EXISTS")
-    request = CreateCollectionRequest(name=plain_name(reader))
+    if_not_exists = not or_replace and reader.accept_all("IF", "NOT", "EXISTS")
+    request = CreateCollectionRequest(name=plain_name(reader), or_replace=or_replace)
     types: list[str] = []
     more = reader.accept("(")
     while more not in {"", ")"}:
@@ -156,8 +213,7 @@ def parse(sql: str, first: Sequence[Token]) -> CreateCollection | CreateIndex | 
     if not types and reader.accept("AS"):
         return CreateCollection(request, if_not_exists, blanked(sql, reader.take().begin), True)
     reader.end()
-    items = ", ".join(f"CAST(NULL AS {one})" for one in types)
-    return CreateCollection(request, if_not_exists, items and f"SELECT {items}", False)
+    return CreateCollection(request, if_not_exists, select_types(types), False)
 
 
 def _column_or_key(reader: TokenReader, request: CreateCollectionRequest) -> list[str]:
@@ -168,17 +224,24 @@ def _column_or_key(reader: TokenReader, request: CreateCollectionRequest) -> lis
     if reader.accept_all("PRIMARY", "KEY"):
         _set_key(request, reader.names())
         return []
-    column, words = request.settings.columns.add(name=reader.name()), []
-    while reader.next is not None and reader.next.text.upper() not in _AFTER_TYPE:
-        words.append(f"({reader.enclosed()})" if reader.next.text == "(" else reader.take().text)
+    column = request.settings.columns.add(name=reader.name())
+    sql_type = read_type(reader)
     while word := reader.accept("NOT", "NULL", "PRIMARY"):
         column.required |= word != "NULL"
         if word != "NULL" and reader.expect("NULL" if word == "NOT" else "KEY") == "KEY":
             _set_key(request, [column.name])
     _refuse_constraint(reader)
-    if not words:
+    if not sql_type:
         raise reader.unexpected("a type")
-    return [" ".join(words)]
+    return [sql_type]
+
+
+def read_type(reader: TokenReader) -> str:
+    """Consumes the type of a column, and returns it as it is written; "" if there is none."""
+    words = []
+    while reader.next is not None and reader.next.text.upper() not in _AFTER_TYPE:
+        words.append(f"({reader.enclosed()})" if reader.next.text == "(" else reader.take().text)
+    return " ".join(words)
 
 
 def _refuse_constraint(reader: TokenReader) -> None:

@@ -90,8 +90,15 @@ def _readers(name: str, snapshot: Snapshot) -> list[str]:
 def parse(sql: str, first: Sequence[Token]) -> Drop | None:
     """Parses DROP; returns None for other statements."""
     match [token.word for token in first]:
-        case ["DROP", "VIEW" | "QUERY" | "TABLE" | "COLLECTION" as what, *_]:
-            reader = reader_after(sql, f"DROP {what}", f"DROP {what} [IF EXISTS] NAME [CASCADE]")
+        case ["DROP", "VIEW" | "QUERY" | "TABLE" | "COLLECTION" as what, *_] | [
+            "DROP",
+            "MATERIALIZED",
+            "VIEW" as what,
+            *_,
+        ]:
+            reader = reader_after(sql, "DROP", f"DROP {what} [IF EXISTS] NAME [CASCADE]")
+            reader.accept("MATERIALIZED")
+            reader.expect(what)
             if_exists = reader.accept_all("IF", "EXISTS")
             name, cascade = plain_name(reader), reader.accept("CASCADE", "RESTRICT") == "CASCADE"
             reader.end()

@@ -29,7 +29,7 @@ _RPCS = {
     "Catalog": {
         "Watch ListAlerts": ANY_USER,
         "CreateAlert DropAlert": DEFINE,
-        "CreateCollection DropCollection Define Undefine Accelerate": DEFINE,
+        "CreateCollection DropCollection AddColumns Define Undefine Accelerate": DEFINE,
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
         "AllowDeletions Erase": ADMINS,

@@ -564,6 +564,12 @@ class CatalogModel:
         revision = self._change(definitions.accelerated(self.follower.snapshot, request))
         return catalog_pb2.AccelerateResponse(revision=revision)
 
+    async def add_columns(
+        self, request: catalog_pb2.AddColumnsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.AddColumnsResponse:
+        """Changes nothing."""
+        return catalog_pb2.AddColumnsResponse()
+
     def _change(self, changes: Sequence[Change]) -> int:
         state = CatalogState(self.follower.snapshot)
         if changes:

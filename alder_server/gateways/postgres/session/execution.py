@@ -180,6 +180,7 @@ class Executor:
         if query.change in ROW_VERBS:
             self._transaction.changes -= not rows
             return f"INSERT 0 {rows}" if query.change == "INSERT" else f"{query.change} {rows}"
+        self._transaction.changes -= query.change == "REFRESH MATERIALIZED VIEW"  # Does nothing.
         return f"SELECT {rows}" if rows and query.change == "CREATE TABLE" else query.change
 
     async def _control(self, statement: Control) -> str:

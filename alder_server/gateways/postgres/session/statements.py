@@ -123,8 +123,8 @@ _PHRASES: Final = {
     "transaction isolation level": "transaction_isolation",
     "session authorization": "session_authorization",
 }
-_WRITES: Final = ROW_VERBS | {"CREATE TABLE", "DROP TABLE", "ALTER TABLE"}
-_CHANGES: Final = "CREATE", "ALTER", "DROP", *ROW_VERBS
+_WRITES: Final = ROW_VERBS | {"CREATE TABLE", "DROP TABLE", "ALTER TABLE", "TRUNCATE TABLE"}
+_CHANGES: Final = "CREATE", "ALTER", "DROP", "REFRESH", "TRUNCATE", *ROW_VERBS
 _LISTS: Final = ("tables", "collections", "views", "queries", "erasures")
 """Alder's own SHOW commands. After SHOW, any other single word is the name of a setting."""
 _MODES: Final = (
@@ -165,8 +165,10 @@ def _change(verb: str, reader: TokenReader) -> Query:
     reader.accept_all("OR", "REPLACE")
     kinds = "TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX", "ALERT"
     what = "" if verb in ROW_VERBS else reader.accept(*kinds)
-    is_rename = verb == "ALTER" and any(one.word == "RENAME" for one in tokens(reader.sql))
-    if is_rename or (what == "COLLECTION" and verb != "ALTER"):
+    if not what and reader.accept_all("MATERIALIZED", "VIEW"):
+        what = "MATERIALIZED VIEW"
+    alters = verb == "ALTER" and any(one.word in {"RENAME", "ADD"} for one in tokens(reader.sql))
+    if alters or verb == "TRUNCATE" or (what == "COLLECTION" and verb != "ALTER"):
         what = "TABLE"
     return replace(_query(reader.sql), change=f"{verb} {what}".strip())
 

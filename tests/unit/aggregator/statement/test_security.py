@@ -74,7 +74,7 @@ NOT_SELECT = {
     "drop schema main": "DROP",
     "create temp table x (a int)": "CREATE",
     "create macro m() as 1": "CREATE",
-    "alter table ev add column x int": "ALTER",
+    "alter table ev drop column x": "ALTER",
     "set memory_limit = '1TB'": "SET",
     "reset memory_limit": "SET",
     "pragma version": "PRAGMA",

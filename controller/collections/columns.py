@@ -1,0 +1,46 @@
+"""Computes the catalog change that declares further columns of a collection. Does no I/O."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from alder.catalog.model import COLUMNS_MAX, Collection, DeclaredColumn, Snapshot
+from alder.common_errors import conflict, invalid, over_limit
+from alder.errors import AlderError, Reason
+from alder.v1 import catalog_pb2
+from controller.changes import Change, PutCollection
+from controller.collections.rebuild import check_serves
+from controller.collections.requests import TEXT_CHARACTERS_MAX
+
+
+def added(
+    snapshot: Snapshot, serving: Collection, request: catalog_pb2.AddColumnsRequest
+) -> Sequence[Change]:
+    """Adds the columns to a collection, and to the copy that a running rebuild will swap in.
+
+    Raises AlderError(ALREADY_EXISTS, CONFLICT, INVALID_ARGUMENT, LIMIT).
+    """
+    check_serves(serving)
+    if serving.collection_id != request.collection_id:
+        raise conflict(f"{serving.name} was rebuilt or replaced; repeat the statement")
+    columns = list(serving.settings.columns)
+    if len(columns) + len(request.columns) > COLUMNS_MAX:
+        raise over_limit(f"a table may declare at most {COLUMNS_MAX} columns")
+    names = {one.name.lower() for one in columns}
+    for column in request.columns:
+        if column.required:
+            raise invalid(f"the new column {column.name} can't be NOT NULL")
+        if max(len(column.name), len(column.sql_type)) > TEXT_CHARACTERS_MAX:
+            raise over_limit(f"a column's name or type has over {TEXT_CHARACTERS_MAX} characters")
+        if column.name.lower() in names:
+            raise AlderError(
+                Reason.ALREADY_EXISTS,
+                f"the column {column.name} of {serving.name} is already declared; choose another "
+                "name, or write ADD COLUMN IF NOT EXISTS",
+            )
+        names.add(column.name.lower())
+        columns.append(DeclaredColumn(column.name, column.sql_type))
+    return [
+        PutCollection(replace(one, settings=replace(one.settings, columns=tuple(columns))))
+        for one in snapshot.collections.values()
+        if one.log_topic == serving.name
+    ]
