@@ -128,11 +128,16 @@ class CollectionTable(Table):
         return self._value(member)
 
     def _parts(self, entry: Field) -> dict[str, tree.Node]:
-        """A column for each type of number, string and time, and one JSON column for the rest."""
+        """A column for each type of number, string, time and interval; one JSON for the rest."""
         tags: dict[str, list[str]] = {}
         for tag in entry.types:
             sql_type = single_sql_type(tag)
-            is_scalar = named_type(sql_type).kind in {Kind.NUMBER, Kind.TEXT, Kind.TIME}
+            is_scalar = named_type(sql_type).kind in {
+                Kind.NUMBER,
+                Kind.TEXT,
+                Kind.TIME,
+                Kind.INTERVAL,
+            }
             tags.setdefault(sql_type if is_scalar else "JSON", []).append(tag)
         return {
             sql_type: self._column(

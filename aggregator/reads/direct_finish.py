@@ -200,7 +200,7 @@ def finished(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.T
     """Builds the result from the gathered rows or groups. ``types`` are its SQL column types.
 
     Returns None if a column is missing, or if Arrow would sort differently from DuckDB. DuckDB
-    sorts NaN above every number.
+    sorts NaN above every number, and Arrow can't sort intervals.
     """
     there = {*groups.column_names, *plan.constants}
     if not all(name in there for name, _ in (*plan.columns, *plan.orders)):
@@ -209,6 +209,8 @@ def finished(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.T
         for name, _ in plan.orders:
             column = groups.column(name)
             if pa.types.is_nested(column.type) or (column.null_count and name in plan.nulls_first):
+                return None
+            if pa.types.is_interval(column.type):
                 return None
             if pa.types.is_floating(column.type) and pc.any(pc.is_nan(column)).as_py():
                 return None

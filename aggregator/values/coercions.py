@@ -108,6 +108,8 @@ def sent_string(value: Value) -> Value | None:
 
 def sent_rest(value: Value) -> tree.Node | None:
     """The JSON of a mixed value where it is no number, string or time; None if it never is."""
+    if interval := value.parts.get("INTERVAL"):
+        return tree.first_of([*filter(None, [value.parts.get("JSON")]), _to_json(interval)])
     if value.parts or value.type.scalar not in {"", "BOOLEAN"}:
         return value.parts.get("JSON")
     return filled(_JSON_REST, json(value))

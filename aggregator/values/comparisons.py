@@ -210,6 +210,8 @@ def _equal_text(value: Value) -> tree.Node:
     if value.parts:
         parts = (Value(one, types.named_type(sql)) for sql, one in value.parts.items())
         return tree.first_of([_equal_text(one) for one in parts])
+    if value.kind is Kind.INTERVAL:
+        return ordering.interval_text(value.node)
     if value.type.is_dynamic:
         return filled(_EQUAL_JSON, coercions.json(value))
     return ordering.number_text(value.type.sql, value.node) or coercions.text(value)
@@ -225,7 +227,11 @@ def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> t
         return found[0]
     rests = [coercions.sent_rest(one) for one in (left, right)]
     if all(rests):
-        keys = (ordering.tokens(one) for one in rests if one)
+        keys = (
+            ordering.rest_key(one, rest)
+            for one, rest in zip((left, right), rests, strict=True)
+            if rest
+        )
         found.append(tree.comparison(operator, *keys))
     strings = [
         Value(coercions.text(one), replace(types.TEXT, origins=one.type.origins))
@@ -242,7 +248,7 @@ def _among_literals(
         return among(context, value, numbers)
     if not (coercions.is_flexible(value) or value.kind is Kind.NUMBER):
         return tree.one_of(value.node, options)
-    if value.type.explicit:
+    if value.type.explicit or "INTERVAL" in value.parts:
         return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
     _warn_of_epoch(context, value, texts)
     texts = time_zones.literals_for(context, value, texts)
@@ -293,6 +299,9 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
     if value.type.explicit:
         value = Value(value.node, types.JSON)
     found: list[tree.Node] = []
+    if number is None and (interval := value.parts.get("INTERVAL")):
+        length = tree.cast(literal, "INTERVAL", attempt=True)
+        found.append(tree.comparison(operator, interval, length))
     if number is not None and value.kind is Kind.MIXED:
         sent = _sent_numbers(value, [_number(number)])
         found += [compared(context, operator, one, _number(number)) for one in sent]

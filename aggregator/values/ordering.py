@@ -52,6 +52,15 @@ _TO_VARIANT: Final = (
     f"CASE WHEN json_type(a0) = 'DOUBLE' AND NOT ({IS_JSON_FLOAT}) "
     "THEN a0::VARCHAR::BIGNUM::VARIANT ELSE a0::VARIANT END"
 )
+_INTERVAL_US: Final = (
+    "((year(a0) * 360 + month(a0) * 30 + day(a0))::HUGEINT * 86400000000 "
+    "+ hour(a0) * 3600000000 + minute(a0) * 60000000 + microsecond(a0))"
+)
+"""The length by which SQL compares intervals: a month has 30 days, and a day has 24 hours."""
+_CANONICAL_INTERVAL: Final = (
+    f"(to_days(({_INTERVAL_US} // 86400000000)::INTEGER) "
+    f"+ to_microseconds(({_INTERVAL_US} % 86400000000)::BIGINT))::VARCHAR"
+)
 _TIME_KEY_LENGTH: Final = len("2026-03-01T08:00:00.000000000Z")
 _UNPACKED_TEXT: Final = (
     f"CASE WHEN ends_with(a0, chr(0)) THEN a0[:-2] ELSE a0[{_TIME_KEY_LENGTH + 1}:] END"
@@ -82,9 +91,21 @@ def number_text(sql_type: str, node: tree.Node) -> tree.Node | None:
     return tree.cast(coercions.without_zeros(tree.function("to_json", node)), "VARCHAR")
 
 
+def interval_text(node: tree.Node) -> tree.Node:
+    """The text of an interval in days and hours, which is the same for equal intervals."""
+    return filled(_CANONICAL_INTERVAL, node)
+
+
 def tokens(json: tree.Node) -> tree.Node:
     """The sort key of a JSON list, object or boolean."""
     return filled(_TOKENS, json)
+
+
+def rest_key(value: Value, rest: tree.Node) -> tree.Node:
+    """The sort key of ``rest``, which is the value's :func:`coercions.sent_rest`."""
+    if interval := value.parts.get("INTERVAL"):
+        rest = tree.first_of([filled(f"{_INTERVAL_US}::VARCHAR::JSON", interval), rest])
+    return tokens(rest)
 
 
 def _string_of(value: Value) -> Value | None:
@@ -100,7 +121,7 @@ def _ranks(context: Context, value: Value) -> list[tree.Node | None]:
     return [
         wide_numbers.key(context, value, target).node if target else coercions.number(value),
         text_key(context, string.node, string.type.origins) if string else None,
-        rest and tokens(rest),
+        rest and rest_key(value, rest),
     ]
 
 
@@ -196,7 +217,7 @@ def extreme(
         found.append(unpack(aggregate(key)).node)
     if rest := coercions.sent_rest(value):
         key_and_text = "CASE WHEN a1 IS NOT NULL THEN row(a0, a1::VARCHAR) END"
-        pair = filled(key_and_text, tokens(rest), rest)
+        pair = filled(key_and_text, rest_key(value, rest), rest)
         found.append(filled("a0[2]::JSON", aggregate(Value(pair, types.OTHER)).node))
     return Value(tree.first_of([tree.cast(one, "VARIANT") for one in found]), _variant(value))
 
@@ -251,7 +272,7 @@ def _canonical(value: Value) -> tree.Node:
         if (text := number_text(sql, one))
         else tree.function("json_extract", one, tree.constant("STRING", "$"))
         if sql == "JSON"
-        else tree.function("to_json", one)
+        else tree.function("to_json", interval_text(one) if sql == "INTERVAL" else one)
         for sql, one in parts.items()
     ]
     return tree.first_of(found)

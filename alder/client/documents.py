@@ -90,7 +90,8 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
     """
     rows = tables.batches_of(documents)
     if rows is not None:
-        for texts, types in tables.documents_of(rows):
+        # A client may be newer than its server, which would refuse the declaration of an interval.
+        for texts, types in tables.documents_of(rows, intervals=False):
             yield from batches_of_rows(texts, types)
         return
     single = isinstance(documents, Mapping | str | bytes | TruncatedDocument)

@@ -6,6 +6,7 @@ documents can declare the real types in one JSON object that maps paths to tags 
 
 - ``base64``: binary data in Base64, while ``binary`` is escaped as in SQL (``\\xFF``).
 - ``float``: for NaN and infinities, which are written as strings.
+- ``interval``: a string such as ``1 year 2 months -3 days 04:05:06.5``; each part is optional.
 - ``json``: for a map, which is an object but a single value, and for an empty list where other
   documents have lists of objects.
 """
@@ -27,7 +28,8 @@ SIZE_BYTES_MAX: Final = 256 << 10
 BASE64: Final = "base64"
 _IN_JSON: Final = ("bool", "int", "string")
 _SCALAR: Final = re.compile(
-    r"date|time|timestamp|timestamp_ns|binary|base64|float|json|decimal\((\d{1,2}),(\d{1,2})\)"
+    r"date|time|timestamp|timestamp_ns|interval|binary|base64|float|json"
+    r"|decimal\((\d{1,2}),(\d{1,2})\)"
 )
 _LIST: Final = re.compile(r"list<(.+)>")
 _DIGITS_MAX: Final = 38
@@ -48,15 +50,21 @@ def declared_types(text: str) -> Mapping[str, str]:
     return told
 
 
-def types_of(names: Sequence[str], columns: Sequence[pa.Array], binary: str) -> str | None:
+def types_of(
+    names: Sequence[str], columns: Sequence[pa.Array], binary: str, intervals: bool = False
+) -> str | None:
     """Builds a type declaration for the columns whose types JSON can't express, such as dates.
 
     The declaration is a JSON object. It is sent along with the documents made from these columns.
     The argument ``binary`` is the type tag that says how the documents encode binary data. Returns
     None if no column needs a declaration, or if the declaration would be longer than
     ``SIZE_BYTES_MAX``.
+
+    Intervals are declared only if the flag ``intervals`` is set. Clients don't set it, because an
+    older server refuses that tag, and because their intervals are strings in existing collections.
     """
-    told = {path: tag for path, tag in _tags("", names, columns, binary) if tag is not None}
+    tags = _tags("", names, columns, binary, intervals)
+    told = {path: tag for path, tag in tags if tag is not None}
     text = orjson.dumps(told)
     return text.decode() if told and len(text) <= SIZE_BYTES_MAX else None
 
@@ -75,7 +83,7 @@ def _is_known_scalar(tag: str) -> bool:
 
 
 def _tags(
-    parent: str, names: Sequence[str], columns: Sequence[pa.Array], binary: str
+    parent: str, names: Sequence[str], columns: Sequence[pa.Array], binary: str, intervals: bool
 ) -> Iterator[tuple[str, str | None]]:
     for name, column in zip(names, columns, strict=True):
         path = paths.child(parent, name)
@@ -83,19 +91,22 @@ def _tags(
         if values.null_count == len(values):
             continue
         if pa.types.is_struct(values.type):
-            yield from _tags(path, values.type.names, values.flatten(), binary)
+            yield from _tags(path, values.type.names, values.flatten(), binary, intervals)
         elif is_list(values.type):
-            yield path, _list_tag(values, binary)
+            yield path, _list_tag(values, binary, intervals)
         else:
-            yield path, _scalar_tag(values, binary)
+            yield path, _scalar_tag(values, binary, intervals)
 
 
-def _scalar_tag(values: pa.Array, binary: str) -> str | None:
+def _scalar_tag(values: pa.Array, binary: str, intervals: bool) -> str | None:
     """Returns the type tag to declare for these values; None if their JSON form shows the type."""
     if pa.types.is_map(values.type):
         return "json"
     if pa.types.is_time(values.type):
         return "time"
+    if intervals and pa.types.is_interval(values.type):
+        # Not in scalar_tag, which also decides how the files of existing sources are stored.
+        return "interval"
     tag = scalar_tag(values.type)
     if tag == "float":
         return None if pc.all(pc.is_finite(values)).as_py() else tag
@@ -104,7 +115,7 @@ def _scalar_tag(values: pa.Array, binary: str) -> str | None:
     return None if tag in _IN_JSON else tag
 
 
-def _list_tag(lists: pa.Array, binary: str) -> str | None:
+def _list_tag(lists: pa.Array, binary: str, intervals: bool) -> str | None:
     """Returns the type tag to declare for a list column; None if its JSON form shows the type.
 
     A column with empty lists needs a tag, because an empty JSON list does not show its element
@@ -113,7 +124,7 @@ def _list_tag(lists: pa.Array, binary: str) -> str | None:
     if is_json(lists.type.value_type):
         return None
     values = plain(lists.flatten())
-    tag = None if pa.types.is_map(values.type) else _scalar_tag(values, binary)
+    tag = None if pa.types.is_map(values.type) else _scalar_tag(values, binary, intervals)
     if tag is None:
         if not values.null_count and pc.min(pc.list_value_length(lists)).as_py():
             return None

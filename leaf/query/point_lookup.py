@@ -221,7 +221,7 @@ class PointLookup:
         return table.take(pa.array(np.argsort(np.argsort(chosen))))
 
     def _sorted_places(self, found: Sequence[_MatchedRows]) -> NDArray[np.int64]:
-        """The indexes of the top-N rows, in order. Raises Unsupported for NaN."""
+        """The indexes of the top-N rows, in order. Raises Unsupported for NaN and intervals."""
         selection = self._fragment.selection
         columns = [
             pa.chunked_array(
@@ -230,7 +230,7 @@ class PointLookup:
             for values in self._orders
         ]
         for column, one in zip(columns, selection.orders, strict=True):
-            if column.null_count and one.nulls_first_column:
+            if pa.types.is_interval(column.type) or (column.null_count and one.nulls_first_column):
                 raise Unsupported
             if column.type == pa.float64() and pc.any(pc.is_nan(column)).as_py():
                 raise Unsupported

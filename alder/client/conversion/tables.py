@@ -85,13 +85,14 @@ def _is(value: object, module: str, name: str) -> bool:
 
 
 def documents_of(
-    batches: Iterable[pa.RecordBatch], database: Any = None
+    batches: Iterable[pa.RecordBatch], database: Any = None, intervals: bool = True
 ) -> Iterator[tuple[pa.Array, str | None]]:
     """Converts batches of rows to JSON documents.
 
     Yields pairs. The first item is an Arrow binary array with one document per row. The second item
     declares the column types that JSON can't express, such as dates. Raises DataError for a value
-    that JSON can't hold. ``database`` is a DuckDB connection, which saves opening one.
+    that JSON can't hold. ``database`` is a DuckDB connection, which saves opening one. Without the
+    flag ``intervals``, intervals are not declared, and so are stored as strings.
     """
     # Most programs that import this module never need DuckDB, which takes long to import.
     import duckdb
@@ -111,7 +112,7 @@ def documents_of(
                 engine.register("batch", pa.table(columns, names=names))
                 document = json_rows.json_object(schema, names, stored=True)
                 texts = engine.sql(f"SELECT {document} FROM batch").to_arrow_table()
-                types_lacking = types_of(batch.schema.names, batch.columns, BASE64)
+                types_lacking = types_of(batch.schema.names, batch.columns, BASE64, intervals)
                 for chunk in texts.column(0).cast(pa.binary()).chunks:
                     yield chunk, types_lacking
     except duckdb.Error as error:

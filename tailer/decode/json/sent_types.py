@@ -20,6 +20,10 @@ from tailer.decode.engine import Engine, one_array, sql_text
 from tailer.decode.json.sent_decimals import decimals
 from tailer.decode.model import Decoded, Mask, NewPath, make_table
 
+_INTERVAL: Final = (
+    r"(-?\d+ years? ?)?(-?\d+ months? ?)?(-?\d+ days? ?)?(-?\d+:\d\d:\d\d(\.\d{{1,6}})?)?"
+)
+"""The form in which DuckDB writes an interval. It also reads others, but may round them."""
 _READ: Final = {
     "date": "IF(contains({0}, ':'), NULL, try_cast({0} AS DATE))",
     # Arrow has no time 24:00, and a leaf would refuse the whole batch.
@@ -27,6 +31,10 @@ _READ: Final = {
     "timestamp": r"IF(length({0}) > 26 AND regexp_matches({0}, '\.\d{{7}}'), NULL,"
     " try_cast({0} AS TIMESTAMPTZ)::TIMESTAMP)",
     "timestamp_ns": "try_cast({0} AS TIMESTAMPTZ_NS)::TIMESTAMP_NS",
+    # Arrow stores the time of an interval as 64-bit nanoseconds, and DuckDB lets them overflow.
+    "interval": f"IF(regexp_full_match({{0}}, '{_INTERVAL}') AND "
+    r"try_cast('0' || regexp_extract({0}, '\d+:.*') AS INTERVAL) <= "
+    "INTERVAL '2562047:47:16.854775', try_cast({0} AS INTERVAL), NULL)",
     "binary": "try_cast({0} AS BLOB)",
     BASE64: "TRY(from_base64({0}))",
     "float": "IF({0} IN ('NaN', 'Infinity', '-Infinity'), {0}::DOUBLE, NULL)",

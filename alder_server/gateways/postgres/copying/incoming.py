@@ -9,12 +9,15 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
+import duckdb
 import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog import field_types, paths
 from alder.client import documents
+from alder.client.conversion import tables
+from alder.runtime import duckdb_engine
 from alder.v1 import query_pb2
 from alder_server.gateways.postgres.copying.options import Options
 from alder_server.gateways.postgres.copying.splitting import Splitter
@@ -27,10 +30,18 @@ _KEYS_BYTES_MAX: Final = 4 << 20
 _JSON: Final = pa.json_()
 _NUMBER: Final = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$"
 _TRUTH: Final = r"^(?i:t|f|true|false)$"
+_INTERVAL: Final = pa.month_day_nano_interval()
+_READ_INTERVAL: Final = (
+    "if(abs(hour(replace(x, '+', '')::INTERVAL)) >= 2562047, "
+    "error('an interval must have fewer than 2562047 hours; use days'), "
+    "replace(x, '+', '')::INTERVAL)"
+)
+"""DuckDB can't read the plus signs that PostgreSQL writes, and more hours overflow in Arrow."""
 _DECLARED: Final = {
     "BOOLEAN": pa.bool_(), "SMALLINT": pa.int16(), "INTEGER": pa.int32(), "BIGINT": pa.int64(),
     "FLOAT": pa.float32(), "DOUBLE": pa.float64(), "VARCHAR": pa.string(), "BLOB": pa.binary(),
     "DATE": pa.date32(), "TIME": pa.time64("us"), "TIMESTAMP": pa.timestamp("us"),
+    "INTERVAL": _INTERVAL,
 }  # fmt: skip
 _MIXED: Final = {
     "DOUBLE": pa.float64(),
@@ -78,13 +89,15 @@ class Reader:
             return
         names = self._splitter.names
         if names == [WHOLE_DOCUMENT]:
-            rows = (one.as_py() for one in columns[0].drop_null())
+            batches = documents.batches(one.as_py() for one in columns[0].drop_null())
         else:
             table = pa.table(list(map(self._typed, names, columns)), names=names)
             # A document includes the column names, so it may be far longer than its row.
             rows = table.to_reader(_KEYS_BYTES_MAX // sum(len(name) + 8 for name in names) + 1)
+            converted = tables.documents_of(tables.batches_of(rows) or ())
+            batches = (one for pair in converted for one in documents.batches_of_rows(*pair))
         self._rows += len(columns[0])
-        yield from documents.batches(rows)
+        yield from batches
 
     def _typed(self, name: str, column: pa.Array) -> pa.Array:
         if column.null_count == len(column):
@@ -97,6 +110,9 @@ class Reader:
         # A field that has had only integers so far may receive other numbers.
         if kind == _JSON or (kind == pa.int64() and not self.binary and _inferred(column) == _JSON):
             return _as_json(self._converted(name, column, pa.string()))
+        if kind in (_INTERVAL, pa.list_(_INTERVAL)):
+            as_text = pa.string() if kind == _INTERVAL else pa.list_(pa.string())
+            return _intervals(name, self._converted(name, column, as_text, oid_of(kind)))
         values = self._converted(name, column, kind)
         if pa.types.is_floating(kind) and pc.is_finite(values).false_count:
             raise PgError(
@@ -105,8 +121,9 @@ class Reader:
             )
         return values
 
-    def _converted(self, name: str, column: pa.Array, kind: pa.DataType) -> pa.Array:
-        oid = oid_of(kind)
+    def _converted(self, name: str, column: pa.Array, kind: pa.DataType, oid: int = 0) -> pa.Array:
+        """``oid`` is the type in which the values were sent, if it is not that of ``kind``."""
+        oid = oid or oid_of(kind)
         if oid == Oid.TEXT or (not self.binary and oid != Oid.BYTEA):
             with suppress(pa.ArrowInvalid, pa.ArrowNotImplementedError):
                 return column.cast(pa.string()).cast(kind)
@@ -124,6 +141,19 @@ class Reader:
                     f"valid {kind}",
                 ) from error
         return pa.array(values, kind).take(encoded.indices)
+
+
+def _intervals(name: str, texts: pa.Array) -> pa.Array:
+    """Parses strings, or lists of strings, as intervals. Arrow has no such cast."""
+    is_list = pa.types.is_list(texts.type)
+    value = f"list_transform(x, lambda x: {_READ_INTERVAL})" if is_list else _READ_INTERVAL
+    try:
+        with duckdb_engine.client_connection() as engine:
+            engine.register("texts", pa.table({"x": texts}))
+            return engine.sql(f"SELECT {value} FROM texts").to_arrow_table()[0].combine_chunks()
+    except (duckdb.DataError, duckdb.InvalidInputException) as error:
+        reason = str(error).splitlines()[0]
+        raise PgError(State.INVALID_TEXT, f"column {name!r}: {reason}") from error
 
 
 def _top_level(columns: Iterable[query_pb2.Column]) -> dict[str, pa.DataType | None]:

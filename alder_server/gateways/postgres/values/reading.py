@@ -145,6 +145,7 @@ _TEXT_READERS: Final[Mapping[int, Callable[[str], Value]]] = {
     Oid.BYTEA: _text_bytes,
     Oid.DATE: partial(_text_moment, datetime.datetime.date),
     Oid.TIME: lambda text: datetime.time.fromisoformat(text).replace(tzinfo=None),
+    Oid.INTERVAL: lambda text: text.replace("+", ""),  # DuckDB can't read '-1 days +02:00:00'.
 }
 _BINARY_READERS: Final[Mapping[int, Callable[[bytes], Value]]] = {
     **dict.fromkeys(

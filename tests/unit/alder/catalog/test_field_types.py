@@ -16,6 +16,7 @@ TAGS = {
     "timestamp_ns": (pa.timestamp("ns"), "TIMESTAMP_NS"),
     "date": (pa.date32(), "DATE"),
     "time": (pa.time64("us"), "TIME"),
+    "interval": (pa.month_day_nano_interval(), "INTERVAL"),
     "binary": (pa.binary(), "BLOB"),
     "decimal(38,0)": (pa.decimal128(38, 0), "DECIMAL(38,0)"),
     "decimal(5,2)": (pa.decimal128(5, 2), "DECIMAL(5,2)"),

@@ -50,6 +50,7 @@ VALUES = {
     pa.timestamp("us"): MICROS,
     pa.date32(): st.dates(),
     pa.time64("us"): st.times(),
+    pa.month_day_nano_interval(): st.tuples(st.integers(-99, 99), st.integers(-99, 99), INT64),
     pa.binary(): st.binary(max_size=20),
     pa.decimal128(10, 2): st.decimals(-1000, 1000, places=2),
     pa.list_(pa.int64()): st.lists(INT64, max_size=4),
