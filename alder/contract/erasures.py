@@ -7,9 +7,12 @@ which afterwards behaves as if the listed records had never been in their source
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import reduce
 from typing import Final
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 from google.protobuf.message import DecodeError
 from numpy.typing import NDArray
 
@@ -113,6 +116,16 @@ def sorted_union(*arrays: Offsets) -> Offsets:
     values = np.sort(np.concatenate(arrays))
     distinct: Offsets = values[np.diff(values, prepend=values[:1] - 1) != 0]
     return distinct
+
+
+def text_matches(condition: erasure_pb2.TextCondition, values: pa.Array) -> NDArray[np.bool_]:
+    """True for the values of records that meet the condition."""
+    if condition.pattern:
+        return np.asarray(pc.match_substring_regex(values, condition.pattern).fill_null(False))
+    if condition.all_of:
+        return reduce(np.logical_and, (text_matches(one, values) for one in condition.all_of))
+    none = np.zeros(len(values), np.bool_)
+    return reduce(np.logical_or, (text_matches(one, values) for one in condition.any_of), none)
 
 
 def erased_by(value: bytes) -> RecordSet | None:

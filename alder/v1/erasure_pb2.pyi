@@ -46,18 +46,26 @@ class Erasure(_message.Message):
     def __init__(self, number: _Optional[int] = ..., user: _Optional[str] = ..., started_us: _Optional[int] = ..., finished_us: _Optional[int] = ..., count: _Optional[int] = ..., records: _Optional[bytes] = ..., log_ends: _Optional[_Iterable[int]] = ..., waits_for: _Optional[str] = ..., remaining: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class EraseRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows")
+    __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows", "names_only_keys", "kept_matches", "conditional_patches", "has_untested_tombstones")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     HAS_REMOVED_ROWS_FIELD_NUMBER: _ClassVar[int]
+    NAMES_ONLY_KEYS_FIELD_NUMBER: _ClassVar[int]
+    KEPT_MATCHES_FIELD_NUMBER: _ClassVar[int]
+    CONDITIONAL_PATCHES_FIELD_NUMBER: _ClassVar[int]
+    HAS_UNTESTED_TOMBSTONES_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     records: RecordSet
     quarantined: int
     has_removed_rows: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., records: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ...) -> None: ...
+    names_only_keys: bool
+    kept_matches: int
+    conditional_patches: int
+    has_untested_tombstones: bool
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., records: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., names_only_keys: _Optional[bool] = ..., kept_matches: _Optional[int] = ..., conditional_patches: _Optional[int] = ..., has_untested_tombstones: _Optional[bool] = ...) -> None: ...
 
 class EraseResponse(_message.Message):
     __slots__ = ("number", "revision")
@@ -78,34 +86,48 @@ class TextCondition(_message.Message):
     def __init__(self, pattern: _Optional[str] = ..., all_of: _Optional[_Iterable[_Union[TextCondition, _Mapping]]] = ..., any_of: _Optional[_Iterable[_Union[TextCondition, _Mapping]]] = ...) -> None: ...
 
 class FindRecordsRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "at", "keys", "quarantined", "shards")
+    __slots__ = ("collection", "collection_id", "at", "keys", "quarantined", "shards", "key_search")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     AT_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
+    KEY_SEARCH_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     at: _common_pb2.PositionVector
     keys: _containers.RepeatedScalarFieldContainer[str]
     quarantined: TextCondition
     shards: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., quarantined: _Optional[_Union[TextCondition, _Mapping]] = ..., shards: _Optional[_Iterable[int]] = ...) -> None: ...
+    key_search: KeySearch
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., quarantined: _Optional[_Union[TextCondition, _Mapping]] = ..., shards: _Optional[_Iterable[int]] = ..., key_search: _Optional[_Union[KeySearch, _Mapping]] = ...) -> None: ...
+
+class KeySearch(_message.Message):
+    __slots__ = ("records", "only_deleted")
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    ONLY_DELETED_FIELD_NUMBER: _ClassVar[int]
+    records: RecordSet
+    only_deleted: bool
+    def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., only_deleted: _Optional[bool] = ...) -> None: ...
 
 class FindRecordsResponse(_message.Message):
-    __slots__ = ("records", "current", "quarantined", "has_removed_rows", "forgotten")
+    __slots__ = ("records", "current", "quarantined", "has_removed_rows", "forgotten", "keys", "has_keys_without_rows")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     CURRENT_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     HAS_REMOVED_ROWS_FIELD_NUMBER: _ClassVar[int]
     FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    HAS_KEYS_WITHOUT_ROWS_FIELD_NUMBER: _ClassVar[int]
     records: RecordSet
     current: RecordSet
     quarantined: int
     has_removed_rows: bool
     forgotten: _common_pb2.PositionVector
-    def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., current: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., forgotten: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
+    keys: _containers.RepeatedScalarFieldContainer[str]
+    has_keys_without_rows: bool
+    def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., current: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., forgotten: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., has_keys_without_rows: _Optional[bool] = ...) -> None: ...
 
 class ShardErasures(_message.Message):
     __slots__ = ("applied_until", "purged_until", "records", "hidden")

@@ -25,7 +25,11 @@ _STORE_CHARACTERS_MAX: Final = 1_024
 
 
 def requested(
-    request: erasure_pb2.EraseRequest, log: log_pb2.OffsetsResponse, user: str, now_us: int
+    collection: Collection,
+    request: erasure_pb2.EraseRequest,
+    log: log_pb2.OffsetsResponse,
+    user: str,
+    now_us: int,
 ) -> Erasure:
     """Makes an erasure that has no number yet. Raises AlderError(INVALID_ARGUMENT, LIMIT)."""
     if sum(len(one.steps) for one in request.records.partitions) > RECORDS_MAX:
@@ -39,6 +43,7 @@ def requested(
         unchecked.append(f"not checked: {request.quarantined:,} other records in quarantine")
     if request.has_removed_rows:
         unchecked.append("not checked: records whose rows retention or history had already removed")
+    unchecked += _without_rows(collection, request)
     return Erasure(0, user, now_us, len(records), records.encode(), remaining=tuple(unchecked))
 
 
@@ -129,6 +134,25 @@ def readers_of(snapshot: Snapshot, collection: Collection) -> list[Collection]:
 
 def _size_bytes(erasure: Erasure) -> int:
     return len(erasure.records) + sum(map(len, erasure.remaining))
+
+
+def _without_rows(collection: Collection, request: erasure_pb2.EraseRequest) -> Iterator[str]:
+    """Describes the parts of records that no row has, so that a query can't test them."""
+    settings = collection.settings
+    if request.kept_matches:
+        yield f"{request.kept_matches:,} records of the log that match, although their rows don't"
+    if settings.transform_sql:
+        yield "not checked: fields that the transformation drops or changes"
+    if request.names_only_keys:
+        return
+    if settings.envelope:
+        yield "not checked: before images and metadata of other change events"
+    elif settings.deleted_path:
+        yield "not checked: fields of other deletion records"
+    if request.conditional_patches or (settings.merge and collection.has_external_sources):
+        yield "not checked: other patches that had no effect"
+    if request.has_untested_tombstones:
+        yield "not checked: keys and headers of other tombstones"
 
 
 def _sources(collection: Collection, records: RecordSet) -> Iterator[str]:

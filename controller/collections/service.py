@@ -262,7 +262,8 @@ class CollectionRequests:
         self._catalog.check_open()
         name = request.collection
         log = await self._log.offsets(log_pb2.OffsetsRequest(topic=name), timeout_s)
-        new = erasures.requested(request, log, IDENTITY.get().user, time.time_ns() // 1_000)
+        collection, now_us = self._collection(self._catalog.state, name), time.time_ns() // 1_000
+        new = erasures.requested(collection, request, log, IDENTITY.get().user, now_us)
         state = await self._redefine(
             lambda now: erasures.begun(
                 now.snapshot, self._collection(now, name), request.collection_id, new

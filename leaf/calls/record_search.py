@@ -2,7 +2,8 @@
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
-from functools import partial, reduce
+from contextlib import closing
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -11,24 +12,25 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.positions import PartitionKey, PositionVector, cut
-from alder.contract.erasures import Offsets, RecordSet
-from alder.v1.erasure_pb2 import FindRecordsRequest, FindRecordsResponse, TextCondition
+from alder.contract.erasures import Offsets, RecordSet, text_matches
+from alder.v1.erasure_pb2 import FindRecordsRequest, FindRecordsResponse
 from leaf.calls.readiness import Readiness
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import Shards
 from leaf.node.repair import check_complete
 from leaf.node.threads import interruptible
 from leaf.rows import key_map
-from leaf.rows.erasure_state import records_of
+from leaf.rows.erasure_state import RecordRows, records_of
 from leaf.rows.late_upserts import KeyHistory
 from leaf.rows.row_ids import RowIds, cut_ends
-from leaf.rows.tombstones import Mask, alive, horizon
+from leaf.rows.tombstones import Mask, alive, chain_ends, horizon, is_member
 from leaf.shard.shard import Shard
 from leaf.snapshot.selection import are_stored, parts_of, rows_removed
 from leaf.snapshot.view import ShardView
 from leaf.verify.range_digests import Floor
 
 _RECORDS_AT_ONCE: Final = 64
+_KEYS_AT_ONCE: Final = 65_536
 
 
 async def find_records(
@@ -46,8 +48,9 @@ async def find_records(
         if len(held) < len(keys):
             raise readiness.refusal(request.collection, keys)
         check_complete(held)
+        find = _search_keys if request.HasField("key_search") else _search
         for shard in held.values():
-            search = partial(_search, shard, request, response, cancellation.check)
+            search = partial(find, shard, request, response, cancellation.check)
             await interruptible(threads, search, cancellation, timeout_s)
     return response
 
@@ -66,7 +69,7 @@ def _search(
     response.current.MergeFrom(records_of(view.streams, current).to_proto())
     for key, offsets, values in _quarantined(shard, at):
         check()
-        mask = _matches(request.quarantined, values)
+        mask = text_matches(request.quarantined, values)
         response.records.MergeFrom(RecordSet.of([(key, offsets[mask])]).to_proto())
         response.quarantined += int((~mask).sum())
     response.has_removed_rows |= rows_removed(view) > 0
@@ -75,6 +78,46 @@ def _search(
     response.forgotten.CopyFrom(
         PositionVector.from_proto(response.forgotten).merged(forgotten).to_proto()
     )
+
+
+def _search_keys(
+    shard: Shard,
+    request: FindRecordsRequest,
+    response: FindRecordsResponse,
+    check: Callable[[], None],
+) -> None:
+    """Reads the whole key map, because nothing else has the key of a deletion."""
+    view, entries = shard.all_key_entries()
+    search = request.key_search
+    wanted = RecordRows(view.streams, RecordSet.from_proto(search.records))
+    at = horizon(cut_ends(view.streams, PositionVector.from_proto(request.at)), view.tombstones)
+    stored = np.sort(
+        np.concatenate([np.empty(0, np.int64), *(one.row_ids() for one in parts_of(view))])
+    )
+
+    def among(row_ids: RowIds, ascending: RowIds) -> Mask:
+        return is_member(row_ids, ascending) if len(ascending) else np.zeros(len(row_ids), np.bool_)
+
+    every = view.tombstones.whole()
+    links = every.chosen(every.by_key)
+    latest = chain_ends(links)
+    after_wanted = np.sort(latest[wanted.mask(links.deleted)])
+    after_rows = np.sort(latest[among(links.deleted, stored)])
+    with closing(entries):
+        while chunk := list(islice(entries, _KEYS_AT_ONCE)):
+            check()
+            versions, owners = key_map.all_versions([entry for _, entry in chunk])
+            lasts = versions[:, key_map.ROW_ID]
+            has_row = among(lasts, stored) | among(lasts, after_rows)
+            response.has_keys_without_rows |= bool((alive(lasts, at) & ~has_row).any())
+            for number in np.unique(owners[wanted.mask(lasts) | among(lasts, after_wanted)]):
+                check()
+                key, entry = chunk[number]
+                own = np.asarray(KeyHistory.of(key_map.decode(entry), view.tombstones).row_ids)
+                current = own[alive(own, at) & among(own, stored)]
+                stays = len(current) if search.only_deleted else wanted.mask(current).any()
+                if not stays:
+                    response.keys.append(key.decode())
 
 
 def _versions(shard: Shard, keys: list[str], check: Callable[[], None]) -> tuple[ShardView, RowIds]:
@@ -102,12 +145,3 @@ def _quarantined(
         while records := list(islice(waiting, _RECORDS_AT_ONCE)):
             offsets = np.asarray([one.offset for one in records], np.int64)
             yield key, offsets, pa.array([one.value for one in records], pa.large_binary())
-
-
-def _matches(condition: TextCondition, values: pa.Array) -> Mask:
-    if condition.pattern:
-        return np.asarray(pc.match_substring_regex(values, condition.pattern))
-    if condition.all_of:
-        return reduce(np.logical_and, (_matches(one, values) for one in condition.all_of))
-    none = np.zeros(len(values), np.bool_)
-    return reduce(np.logical_or, (_matches(one, values) for one in condition.any_of), none)

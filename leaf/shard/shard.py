@@ -7,7 +7,7 @@ and never see a partly applied push. A failed commit leaves the view unchanged.
 """
 
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -323,6 +323,12 @@ class Shard:
         """The key map entries of these keys, and the snapshot that they belong to."""
         with self._replica.lock:
             return self.view, self._lookup(keys)
+
+    def all_key_entries(self) -> tuple[ShardView, Generator[tuple[bytes, bytes]]]:
+        """A snapshot, and a scan of the key map, which may be newer. Close the scan after use."""
+        with self._replica.lock:
+            self._writer.write_all()
+            return self.view, self._replica.store.scan(keyspace.KEYS)
 
     def checkpoint(self, target: Path) -> PositionVector:
         """Writes a checkpoint of all applied data to a new directory. Returns its positions."""

@@ -1,12 +1,18 @@
-"""Applies the simple parts of a condition to what has no row: quarantined records, and keys."""
+"""Applies the simple parts of a condition to what has no row: original records, and keys."""
 
 import json
 import re
 from collections.abc import Sequence
+from functools import reduce
 from typing import Final
+
+import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
 
 from aggregator.statement import tree
 from alder.catalog import paths
+from alder.contract.erasures import text_matches
 from alder.v1.erasure_pb2 import TextCondition
 
 _PATTERN_CHARACTERS_MAX: Final = 20_000
@@ -51,6 +57,38 @@ def named_keys(node: tree.Node, alias: str, key_path: str) -> list[str]:
     names, values = _equalities(node)
     key = paths.split(key_path)
     return values if names in (key, ["_id"], [alias, *key], [alias, "_id"]) else []
+
+
+def names_only_keys(node: tree.Node, alias: str, key_path: str) -> bool:
+    """True if the condition holds only for the keys that :func:`named_keys` returns."""
+    if node["type"] == "CONJUNCTION_OR":
+        return all(names_only_keys(one, alias, key_path) for one in node["children"])
+    count = len(node["children"]) - 1 if node["type"] == "COMPARE_IN" else 1
+    return len(named_keys(node, alias, key_path)) == count
+
+
+def document_matches(
+    node: tree.Node, alias: str, texts: pa.Array, documents: Sequence[object], depth: int = 0
+) -> NDArray[np.bool_]:
+    """Like :func:`text_condition` for parsed records, in which a field must be at its own path."""
+    if depth < _DEPTH_MAX and node["type"] in {"CONJUNCTION_AND", "CONJUNCTION_OR"}:
+        parts = (
+            document_matches(one, alias, texts, documents, depth + 1) for one in node["children"]
+        )
+        return reduce(np.logical_and if node["type"] == "CONJUNCTION_AND" else np.logical_or, parts)
+    names, values = _equalities(node)
+    if not names:
+        return text_matches(text_condition(node, _DEPTH_MAX), texts)
+    path, wanted = names[len(names) > 1 and names[0] == alias :], set(values)
+    fields = (reduce(member, path, one) for one in documents)
+    return np.array([type(one) in {str, int} and str(one) in wanted for one in fields], np.bool_)
+
+
+def member(document: object, name: str) -> object:
+    """The value of an object's field, whose letter case may differ; None if there is none."""
+    if not isinstance(document, dict):
+        return None
+    return document.get(name if name in document else paths.matching(name, document))
 
 
 def _equalities(node: tree.Node) -> tuple[list[str], list[str]]:

@@ -233,7 +233,7 @@ def test_versions_beyond_the_history_are_found_in_the_log(server):
 
     def has_removed_rows():
         server.append([{"who": "other"}], 0)
-        return server.erase("ERASE FROM t WHERE false")["remaining"]
+        return "retention" in str(server.erase("ERASE FROM t WHERE false")["remaining"])
 
     eventually(has_removed_rows, "the end of the history")
     server.deployment.restart("serve")  # Drops the tombstones, which still lead to old versions.

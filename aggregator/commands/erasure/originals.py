@@ -1,0 +1,133 @@
+"""Searches the parts of records that no row has, and which the query of an ERASE so can't test.
+
+These are the fields of deletion records, the ``before`` images of change events, conditional
+patches that had no effect, and the keys of tombstones. A match is erased with the other versions of
+its key, because erasing a deletion alone would bring back the deleted row.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+import numpy as np
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from aggregator.commands.erasure import conditions
+from aggregator.commands.model import Server
+from aggregator.execution.model import Run
+from aggregator.statement import tree
+from alder.catalog import paths
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.positions import PartitionKey, PositionVector
+from alder.client.documents import MESSAGE_BYTES_MAX
+from alder.contract import patch_modes
+from alder.contract.arrow_ipc import from_bytes
+from alder.contract.erasures import Offsets, RecordSet, text_matches
+from alder.contract.log_records import VALUE
+from alder.errors import AlderError
+from alder.v1 import log_pb2
+from alder.v1.erasure_pb2 import EraseRequest, FindRecordsRequest, FindRecordsResponse, KeySearch
+
+AskLeaves = Callable[[FindRecordsRequest], Awaitable[Sequence[FindRecordsResponse]]]
+_READ_WAIT_MS: Final = 500
+
+
+@dataclass(eq=False, repr=False)
+class Originals:
+    """The search for one statement. Call :meth:`keys`, and then :meth:`report`."""
+
+    run: Run
+    server: Server
+    collection: Collection
+    condition: tree.Node
+    alias: str
+    _matches: list[tuple[PartitionKey, Offsets]] = field(default_factory=list)
+    _conditional: list[tuple[PartitionKey, Offsets]] = field(default_factory=list)
+    _has_untested_tombstones: bool = False
+
+    async def keys(self, at: PositionVector, matched: RecordSet, ask: AskLeaves) -> list[str]:
+        """The further keys whose versions can be erased. ``matched`` are the matching rows."""
+        collection, settings = self.collection, self.collection.settings
+        if not collection.keyed:
+            return []
+        # After a transformation, the condition's names are not those of the records.
+        has_other_parts = settings.deleted_path or settings.envelope or settings.merge
+        if has_other_parts and not settings.transform_sql:
+            for (source, partition), end in at.offsets.items():
+                if source == LOG_SOURCE:
+                    await self._read_log(partition, end)
+        names = {
+            name.lower()
+            for one in tree.walk(self.condition)
+            for name in one.get("column_names", ())
+        }
+        key_names = {"_id", *(one.lower() for one in paths.split(collection.key_path))}
+        tests_keys = bool(names & key_names) and not self._names_only_keys()
+        self._has_untested_tombstones = bool(names & {*paths.RECORD_FIELDS})
+        records = RecordSet.of(self._matches) - matched
+        if not (records or tests_keys):
+            return []
+        search = KeySearch(records=records.to_proto(), only_deleted=collection.builds_on_earlier)
+        answers = await ask(FindRecordsRequest(at=at.to_proto(), key_search=search))
+        self._has_untested_tombstones |= tests_keys and any(
+            one.has_keys_without_rows for one in answers
+        )
+        return [key for one in answers for key in one.keys]
+
+    def report(self, request: EraseRequest) -> None:
+        """Adds to the request what its records leave behind."""
+        erased = RecordSet.from_proto(request.records)
+        request.names_only_keys = self._names_only_keys()
+        request.kept_matches = len(RecordSet.of(self._matches) - erased)
+        request.conditional_patches = len(RecordSet.of(self._conditional) - erased)
+        request.has_untested_tombstones = self._has_untested_tombstones
+
+    def _names_only_keys(self) -> bool:
+        key_path = self.collection.key_path
+        return bool(key_path) and conditions.names_only_keys(self.condition, self.alias, key_path)
+
+    async def _read_log(self, partition: int, end: int) -> None:
+        read = log_pb2.ReadRequest(
+            topic=self.collection.name,
+            partition=partition,
+            size_bytes_max=MESSAGE_BYTES_MAX,
+            wait_ms=_READ_WAIT_MS,
+        )
+        while read.offset < end:
+            try:
+                response = await self.server.log.read(read, self.server.queries.left_s(self.run))
+            except AlderError as error:
+                if (begin := int(error.metadata.get("begin_offset", 0))) <= read.offset:
+                    raise
+                read.offset = begin  # The earlier records were trimmed.
+                continue
+            if response.records:
+                values = from_bytes(response.records)[VALUE].combine_chunks()
+                own = values[: max(end - response.offset, 0)]
+                await asyncio.to_thread(self._search, (LOG_SOURCE, partition), response.offset, own)
+                read.offset = response.offset + len(values)
+
+    def _search(self, key: PartitionKey, first: int, values: pa.Array) -> None:
+        for mode in (patch_modes.CREATE, patch_modes.UPDATE) * self.collection.settings.merge:
+            has_mode = pc.starts_with(values, mode).fill_null(False)
+            self._conditional.append((key, first + np.flatnonzero(has_mode)))
+        rows = np.flatnonzero(text_matches(conditions.text_condition(self.condition), values))
+        if not len(rows):
+            return
+        texts = values.take(rows)
+        documents = list(map(_parsed, texts.to_pylist()))
+        if self.collection.settings.envelope:
+            events = (conditions.member(one, "payload") or one for one in documents)
+            documents = [conditions.member(one, "before") for one in events]
+        mask = conditions.document_matches(self.condition, self.alias, texts, documents)
+        self._matches.append((key, first + rows[mask]))
+
+
+def _parsed(text: bytes) -> object:
+    try:
+        return orjson.loads(text)
+    except orjson.JSONDecodeError:
+        return None
