@@ -16,7 +16,7 @@ from alder.contract.health import State
 from alder.errors import AlderError, Reason
 from alder_log.disk import closed
 from alder_log.place import StoredTopic
-from alder_log.topics import Partition, Topic
+from alder_log.topics import Partition, Topic, new_statement_number
 
 logger = logging.getLogger(__name__)
 
@@ -40,6 +40,8 @@ class Topics:
         self.by_name = {}
         for spec, bounds, histories, expired in stored:
             topic = self.by_name[spec.name] = before.pop(spec) if spec in before else Topic(spec)
+            # A statement whose write failed may be in the store.
+            topic.statement_number = new_statement_number()
             for partition in topic.partitions:
                 partition.history = histories[partition.number]
                 partition.expired = expired[partition.number] if expired else 0

@@ -35,6 +35,7 @@ from alder_log.producers import connector_key, producer_key
 from alder_log.reading import Reads
 from alder_log.registry import Topics
 from alder_log.settings import LogSettings
+from alder_log.statements import StatementCall
 from alder_log.storage import LogDirectory
 from alder_log.topics import Topic, TopicSpec
 from alder_log.trimming.starts import Starts
@@ -239,6 +240,7 @@ class EmbeddedLog:
         if self._place.is_shared and self._disk.failure is not None:
             # Readers may have the records of the failed write, or of another controller.
             raise self._disk.failure.with_traceback(None)
+        response.statement_number = topic.statement_number
         for partition in topic.partitions:
             bounds, history = partition.bounds, partition.history
             entry = response.partitions.add(
@@ -313,6 +315,9 @@ class EmbeddedLog:
             self.topics.check_open()
             if topic is None:
                 topic = self.topics.get(request.topic)
+                if request.HasField("statement"):
+                    log = self.settings, self.reads, self._writes, self._change, self._check_open
+                    return await StatementCall(topic, request, *log).run(aiter(requests))
             elif request.topic not in ("", topic.spec.name):
                 raise invalid(
                     f"an append call can write to only one topic, not to {topic.spec.name} and "
@@ -323,13 +328,18 @@ class EmbeddedLog:
         call.check()
         return call.response()
 
-    async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
-        if refusal := self._refusal(topic.spec.name):
+    def _check_open(self, topic: Topic, request: log_pb2.AppendRequest) -> None:
+        """Raises the error with which the topic refuses an append, if there is one."""
+        name = topic.spec.name
+        if refusal := self._refusal(name):
             raise refusal.with_traceback(None)
-        if request.topic_id and request.topic_id != str(topic.spec.topic_id):
-            raise AlderError(
-                Reason.IDENTITY_CHANGED, f"{topic.spec.name} was dropped and created again"
-            )
+        if self.topics.get(name) is not topic or (
+            request.topic_id and request.topic_id != str(topic.spec.topic_id)
+        ):
+            raise AlderError(Reason.IDENTITY_CHANGED, f"{name} was dropped and created again")
+
+    async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
+        self._check_open(topic, request)
         if request.partition == ANY_PARTITION:
             partition = topic.partition_for(len(request.records))
         else:

@@ -4,7 +4,9 @@ The begin and end offsets of a partition change only on the event loop. The end 
 after the new records are on disk.
 """
 
+import asyncio
 import json
+import secrets
 import uuid
 from dataclasses import asdict, dataclass
 from typing import Final
@@ -87,6 +89,11 @@ class Partition:
         await self._changed.wait()
 
 
+def new_statement_number() -> int:
+    """A number that no statement which began earlier can have read."""
+    return 1 + secrets.randbits(62)
+
+
 class Topic:
     """A topic and its partitions. A topic that is deleted and created again is a new object."""
 
@@ -99,6 +106,9 @@ class Topic:
         """The monotonic time until which a reader has asked that the topic is not trimmed."""
         self.warning = ""
         """Set if the topic keeps records that the operator probably expects to be gone."""
+        self.statement_number = new_statement_number()
+        self.statement_lock = asyncio.Lock()
+        """Held from the first commit of a statement to its last; see ``alder_log.statements``."""
         self.partitions = [Partition(self, number) for number in range(spec.partitions)]
         self._turn = 0
         self._turn_bytes = 0

@@ -56,6 +56,7 @@ from tailer.partition.redrive import RedrivenPartition, Redriver, ask_all_replic
 from tailer.partition.verdicts import PartitionVerdicts, VerdictStore
 from tailer.partition.workload import Workload
 from tailer.rows.factory import builder_of
+from tailer.rows.trial import Trials
 from tailer.settings import TailerSettings
 from tailer.sources.driver import Drivers, FollowedPartition, Opening
 from tailer.sources.model import PartitionSource
@@ -102,6 +103,7 @@ class Tailer:
         self._holds_lease = holds_lease
         self._is_replay = is_replay
         self._drivers = drivers or Drivers(self._settings, log)
+        self._trials = Trials(self._settings)
         self._connectors = Connectors(node_id, self._drivers, appends)
         self._ends = EndOffsets(self._drivers, self._settings)
         self._executor = ThreadPoolExecutor(self._settings.worker_threads, "tailer")
@@ -208,6 +210,16 @@ class Tailer:
             with self._rereading(collection, *key, frozenset(), is_redrive=False) as what:
                 found += [(key, one) async for one in offsets_of_keys(what, keys, end, executor)]
         return erasure_pb2.FindRecordsResponse(records=RecordSet.of(found).to_proto())
+
+    async def check_records(
+        self, request: tailer_pb2.CheckRecordsRequest, timeout_s: float | None = None
+    ) -> tailer_pb2.CheckRecordsResponse:
+        """Decodes records before a statement appends them. Raises AlderError."""
+        collection = Collection.from_proto(request.collection)
+        executor = self._workload.build_executor(collection, self._executor)
+        return await asyncio.get_running_loop().run_in_executor(
+            executor, self._trials.check, collection, request.records, request.with_keys
+        )
 
     async def reach(
         self, request: tailer_pb2.ReachRequest, timeout_s: float | None = None

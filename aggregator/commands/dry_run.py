@@ -14,6 +14,7 @@ import pyarrow as pa
 from aggregator.commands.diff import Diff
 from aggregator.commands.erasure.statements import Erase
 from aggregator.commands.explain import Explain
+from aggregator.commands.explain_change import ExplainChange
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
 from aggregator.commands.saved_queries import Execute
@@ -76,7 +77,8 @@ async def described(
     run, queries = replace(run), server.queries
     types: Mapping[str, str] = {}
     fields: list[pa.Field] = []
-    match command:
+    planned = command.change if isinstance(command, ExplainChange) else command
+    match planned:
         case None:
             types, fields = await _Select(run, queries).described()
         case Diff(sql):
@@ -91,10 +93,10 @@ async def described(
             | CreateCollection(sql=sql, fills=True)
         ) if "$" in sql or "?" in sql:
             types, _ = await _Select(replace(run, sql=sql), queries).described()
-            if isinstance(command, Insert | Update):
-                types = {**types, **await command.parameter_types(run, server)}
+            if isinstance(planned, Insert | Update):
+                types = {**types, **await planned.parameter_types(run, server)}
         case Execute():
-            await command.prepare(run, server)
+            await planned.prepare(run, server)
             fields = list(await queries.columns(run))
     if command is not None:
         fields += Answer.of_rows(command.result, []).rows.schema

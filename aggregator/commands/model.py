@@ -1,8 +1,10 @@
 """The interface of commands, which are the statements other than SELECT."""
 
+import asyncio
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar, Final, Protocol
+from weakref import WeakValueDictionary
 
 import pyarrow as pa
 
@@ -48,6 +50,8 @@ class Server:
     directory: NodeDirectory
     subscriptions: Subscriptions
     webhooks: Webhooks
+    write_turns: WeakValueDictionary[int, asyncio.Lock] = field(default_factory=WeakValueDictionary)
+    """By collection id, the lock of the statements that read and write the collection."""
 
 
 @dataclass(frozen=True, slots=True)

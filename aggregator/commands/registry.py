@@ -18,6 +18,7 @@ from aggregator.commands import (
     views,
 )
 from aggregator.commands.erasure import statements as erase
+from aggregator.commands.explain_change import ExplainChange
 from aggregator.commands.model import Command, Parse
 from aggregator.commands.parsing import TOKENS_MAX
 from aggregator.commands.writes import (
@@ -35,6 +36,7 @@ from alder.sql.postgres_dialect import PREFIX, without_prefix
 from alder.sql.tokens import CHANGING_VERBS, tokens
 
 _QUERY_WORDS: Final = frozenset({"AS", "SELECT", "VALUES"})
+_EXPLAINED_VERBS: Final = frozenset({"UPDATE", "DELETE", "TRUNCATE", "ERASE"})
 _PARSERS: Final[Sequence[Parse]] = (
     explain.parse,
     insert.parse,
@@ -60,9 +62,17 @@ _PARSERS: Final[Sequence[Parse]] = (
 
 def command_of(sql: str) -> Command | None:
     """Parses a command; None if the text is not one. Raises AlderError(SYNTAX) if malformed."""
-    if (postgres := without_prefix(sql)) is None:
-        return _command(sql)
-    match command := _command(_folded(postgres)):
+    postgres = without_prefix(sql)
+    command = _command(sql if postgres is None else _folded(postgres))
+    if isinstance(command, explain.Explain) and _changes_rows(command.sql):
+        if command.analyze:
+            raise unsupported("EXPLAIN ANALYZE would change the rows; EXPLAIN only counts them")
+        change = command_of(PREFIX * (postgres is not None) + command.sql)
+        assert isinstance(change, update.Update | delete.Delete | erase.Erase)
+        return ExplainChange(change)
+    if postgres is None:
+        return command
+    match command:
         case diff.Diff():
             raise unsupported("DIFF is not part of PostgreSQL's dialect; use the database alder")
         case explain.Explain() if _command(command.sql) is not None:
@@ -83,6 +93,10 @@ def command_of(sql: str) -> Command | None:
         ) if command.sql:
             return replace(command, sql=PREFIX + (without_prefix(command.sql) or command.sql))
     return command
+
+
+def _changes_rows(sql: str) -> bool:
+    return any(token.word in _EXPLAINED_VERBS for token in islice(tokens(sql), 1))
 
 
 def _folded(sql: str) -> str:

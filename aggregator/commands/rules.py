@@ -7,6 +7,7 @@ from aggregator.commands.describe import Describe, ShowTables
 from aggregator.commands.diff import Diff
 from aggregator.commands.erasure.statements import Erase, ShowErasures
 from aggregator.commands.explain import Explain
+from aggregator.commands.explain_change import ExplainChange
 from aggregator.commands.model import Command
 from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQueries
@@ -69,6 +70,8 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return [(Right.DELETE, name), (Right.APPEND, name), (Right.QUERY, name)]
         case Erase(name=name):
             return [(Right.DELETE, name), (Right.OPERATE, name), (Right.QUERY, name)]
+        case ExplainChange(change):
+            return _needs(change)
         case Insert(name=name):
             return [(Right.APPEND, name)]
         case CreateCollection(request=request, fills=fills):

@@ -15,7 +15,7 @@ from typing import Final
 
 from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
 from aggregator.execution.database_cut import database_cut
-from aggregator.execution.model import AggregatorSettings, Cut, Run, left_s, since_us
+from aggregator.execution.model import AggregatorSettings, Cut, LogEnd, Run, left_s, since_us
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
 from aggregator.gather import decisions
 from aggregator.gather.coverage import leaf_of
@@ -25,12 +25,12 @@ from aggregator.gather.scatter import Scatter
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.reads.plan import State
 from aggregator.statement.table_name import STORED, TableName
-from alder.catalog.model import Collection
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import forbidden
 from alder.contract.interfaces import LogClient
 from alder.errors import AlderError
-from alder.v1 import query_pb2
+from alder.v1 import log_pb2, query_pb2
 
 CATCH_UP_S_MAX: Final = 5.0
 """How long a query waits for a replica to catch up with the cut of an earlier result."""
@@ -93,6 +93,9 @@ class CutSelector:
             as_of_cuts |= await self._database_cuts(run, current)
         unique = {entry.collection_id: entry for entry in collections.values()}
         wanted = _min_positions(run.request, collections, as_of_cuts)
+        ends = await self._log_ends(run, collections, as_of_cuts) if run.writes_to else {}
+        for key, end in ends.items():
+            wanted[key] = wanted[key].merged(end.positions)
         await self.scatter.surveyor.refresh(unique.values())
         routes = self.scatter.router.routes(unique.values(), run.coverage)
         responses = await gather(
@@ -123,13 +126,35 @@ class CutSelector:
         served = self.scatter.served
         for key, one in by_id.items():
             served[key] = served[key].with_cut(one, states[key], newest[key])
+        own_end = None
+        for key, end in ends.items():
+            if by_id[key].name == run.writes_to:
+                # Later appends count as following the statement, so it must not see them.
+                newest[key] = PositionVector({**newest[key].offsets, **end.positions.offsets})
+                own_end = end
         positions = {
             name: as_of_cuts[name].resolve(newest[one.collection_id])
             if name in as_of_cuts
             else newest[one.collection_id]
             for name, one in covered.items()
         }
-        return Cut(covered, routes, states, positions, missing, lags_us)
+        return Cut(covered, routes, states, positions, missing, lags_us, own_end)
+
+    async def _log_ends(
+        self, run: Run, collections: Mapping[str, Collection], as_of_cuts: Mapping[str, AsOfCut]
+    ) -> dict[int, LogEnd]:
+        """By collection id, the ends of the logs whose current rows the statement reads."""
+        current = {
+            one.collection_id: one for name, one in collections.items() if name not in as_of_cuts
+        }
+        ends = await gather([self._log_end(run, one) for one in current.values()])
+        return dict(zip(current, ends, strict=True))
+
+    async def _log_end(self, run: Run, collection: Collection) -> LogEnd:
+        request = log_pb2.OffsetsRequest(topic=collection.log_topic)
+        log = await self.log.offsets(request, timeout_s=left_s(run, self.settings.margin_s))
+        ends = {(LOG_SOURCE, one.partition): one.end_offset for one in log.partitions}
+        return LogEnd(PositionVector(ends), log.statement_number)
 
     async def _as_of_cuts(
         self, run: Run, collections: Mapping[str, Collection]

@@ -88,6 +88,8 @@ class Run:
     """The views and saved query in this query whose names are not all bound to fields yet."""
     may_read_stored: bool = False
     """The statement is an ERASE, which alone may read rows beyond retention and history."""
+    writes_to: str = ""
+    """The collection that the statement changes. It then reads all acknowledged appends."""
     depends_on_reader: bool = False
     """The statement or one of its views calls ``current_user()`` or reads a claim."""
     incremental: bool = False
@@ -130,6 +132,14 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
+class LogEnd:
+    """The end of a collection's log, and its statement number then; 0 if the log has none."""
+
+    positions: PositionVector
+    statement_number: int
+
+
+@dataclass(frozen=True, slots=True)
 class Cut:
     """The shards that a query reads, and up to which positions.
 
@@ -137,7 +147,7 @@ class Cut:
     include an AS OF; the other fields are keyed by collection id. Each entry of ``collections``
     lists only the shards that are read; ``missing`` has the other shards, by shard number.
     ``lags_us``: how far the cut is behind the end of the log; set only if the query's policy limits
-    the lag.
+    the lag. ``log_end``: set if a statement reads the collection that it writes to.
     """
 
     collections: Mapping[str, Collection]
@@ -146,6 +156,7 @@ class Cut:
     positions: Mapping[str, PositionVector]
     missing: Mapping[int, Mapping[int, Missing]] = field(default_factory=dict)
     lags_us: Mapping[int, float] = field(default_factory=dict)
+    log_end: LogEnd | None = None
 
     def of(self, names: Sequence[str]) -> "Cut":
         """Returns the same cut, restricted to the given collections."""

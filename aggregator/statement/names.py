@@ -35,6 +35,8 @@ ANY_KEY: Final = "\\*"
 
 It can't collide with a real key, because no real key is escaped in this way.
 """
+STORED_AS: Final = "\\stored"
+"""Followed by a type and a path, it names that one stored column of a field, for UPDATE."""
 _RESERVED: Final = frozenset((*paths.SYSTEM_FIELDS, *paths.RECORD_FIELDS))
 _NEAREST_MAX: Final = 3
 _UNROUNDED: Final = {"DOUBLE": "VARIANT", "DOUBLE[]": "JSON"}
@@ -279,6 +281,11 @@ class Names:
         name = parts[0].lower()
         if self._changes and name == paths.CAUSES:
             return Field(name, "VARCHAR[]")
+        if name == STORED_AS and len(parts) == 3:
+            _, tag, path = parts
+            tags = self._schema.fields.get(path, frozenset())
+            others = tuple(sorted(tags - {tag}))
+            return Field(path, sql_type([tag]), (tag,), others=others) if tag in tags else None
         if name not in SYSTEM_TYPES:
             return None
         if len(parts) == 1:

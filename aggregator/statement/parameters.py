@@ -30,7 +30,7 @@ def literals(
     Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, LIMIT if a list is too
     long.
     """
-    values = _by_name(parameters)
+    values = by_name(parameters)
     missing = in_order(statement.parameters - values.keys())
     if missing:
         raise invalid(
@@ -56,7 +56,7 @@ def only(
 ) -> list[query_pb2.Parameter]:
     """Selects the parameters with these names. Positional ones are named by their number."""
     found = []
-    for name, parameter in _by_name(parameters).items():
+    for name, parameter in by_name(parameters).items():
         if name in names:
             named = query_pb2.Parameter()
             named.CopyFrom(parameter)
@@ -113,7 +113,8 @@ def _elements(node: tree.Node, nodes: Mapping[str, tree.Node]) -> list[tree.Node
     return tree.arguments(value) if value is not None and memberships.is_list(value) else None
 
 
-def _by_name(parameters: Sequence[query_pb2.Parameter]) -> dict[str, query_pb2.Parameter]:
+def by_name(parameters: Sequence[query_pb2.Parameter]) -> dict[str, query_pb2.Parameter]:
+    """The parameters by name. Positional ones are named by their number."""
     names = [parameter.name for parameter in parameters]
     if not any(names):
         return dict(zip(map(str, range(1, len(names) + 1)), parameters, strict=True))

@@ -297,6 +297,10 @@ class TailerClient(Protocol):
         self, request: erasure_pb2.FindRecordsRequest, timeout_s: float | None = None
     ) -> erasure_pb2.FindRecordsResponse: ...
 
+    async def check_records(
+        self, request: tailer_pb2.CheckRecordsRequest, timeout_s: float | None = None
+    ) -> tailer_pb2.CheckRecordsResponse: ...
+
     async def find_commit(
         self, request: tailer_pb2.FindCommitRequest, timeout_s: float | None = None
     ) -> tailer_pb2.FindCommitResponse: ...

@@ -35,6 +35,8 @@ TYPES: Final = pa.field("types", pa.string())
 """An optional column with the types in a record that JSON can't express (see ``sent_types``)."""
 TIMESTAMP: Final = pa.field(TIMESTAMP_US, pa.int64(), nullable=False)
 """The column that the log adds to the records that it returns from a read."""
+EMPTY_KEY: Final = b"\xffalder empty key"
+"""The key of a record that deletes the empty string, because an empty key means none."""
 FIXED_BYTES: Final = 24
 """Fixed bytes per record: the Arrow offsets of value and key, original size and timestamp."""
 _ALLOWED: Final = {field.name: field.type for field in (*SCHEMA, TYPES)}

@@ -36,7 +36,7 @@ class DeleteTopicResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id")
+    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id", "statement")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -44,6 +44,7 @@ class AppendRequest(_message.Message):
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     CONNECTOR_STATE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    STATEMENT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     records: bytes
@@ -51,15 +52,32 @@ class AppendRequest(_message.Message):
     sequence: int
     connector_state: bytes
     topic_id: str
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ...) -> None: ...
+    statement: StatementPart
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ..., statement: _Optional[_Union[StatementPart, _Mapping]] = ...) -> None: ...
+
+class StatementPart(_message.Message):
+    __slots__ = ("last", "number", "read_to", "key_path", "keys")
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    READ_TO_FIELD_NUMBER: _ClassVar[int]
+    KEY_PATH_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    last: bool
+    number: int
+    read_to: _common_pb2.PositionVector
+    key_path: str
+    keys: bytes
+    def __init__(self, last: _Optional[bool] = ..., number: _Optional[int] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., key_path: _Optional[str] = ..., keys: _Optional[bytes] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
-    __slots__ = ("token", "records")
+    __slots__ = ("token", "records", "statement_number")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
     token: _common_pb2.PositionVector
     records: int
-    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ...) -> None: ...
+    statement_number: int
+    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("topic", "partition", "offset", "size_bytes_max", "wait_ms", "topic_id", "types", "generation")
@@ -134,18 +152,20 @@ class LostRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class OffsetsResponse(_message.Message):
-    __slots__ = ("topic_id", "partitions", "ahead_us", "problem", "warning")
+    __slots__ = ("topic_id", "partitions", "ahead_us", "problem", "warning", "statement_number")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     AHEAD_US_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
+    STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
     topic_id: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionOffsets]
     ahead_us: int
     problem: _common_pb2.Problem
     warning: str
-    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ...) -> None: ...
+    statement_number: int
+    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ..., statement_number: _Optional[int] = ...) -> None: ...
 
 class ProducerRequest(_message.Message):
     __slots__ = ("topic", "producer", "forget", "connector")

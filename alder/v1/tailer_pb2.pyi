@@ -10,6 +10,26 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class CheckRecordsRequest(_message.Message):
+    __slots__ = ("collection", "records", "with_keys")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    WITH_KEYS_FIELD_NUMBER: _ClassVar[int]
+    collection: _catalog_pb2.Collection
+    records: bytes
+    with_keys: bool
+    def __init__(self, collection: _Optional[_Union[_catalog_pb2.Collection, _Mapping]] = ..., records: _Optional[bytes] = ..., with_keys: _Optional[bool] = ...) -> None: ...
+
+class CheckRecordsResponse(_message.Message):
+    __slots__ = ("refusal", "keys", "versions")
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    VERSIONS_FIELD_NUMBER: _ClassVar[int]
+    refusal: str
+    keys: bytes
+    versions: bytes
+    def __init__(self, refusal: _Optional[str] = ..., keys: _Optional[bytes] = ..., versions: _Optional[bytes] = ...) -> None: ...
+
 class FindCommitRequest(_message.Message):
     __slots__ = ("topic_id", "source", "lsn", "next_offset", "earliest")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]

@@ -52,6 +52,8 @@ def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None
     caller.require(APPEND, name)
     if request.HasField("connector_state"):
         _node()
+    if request.statement.number or request.statement.keys:
+        caller.require(QUERY, name)  # A conflict tells that a key was written.
     # The log accepts only uncompressed records, so a deletion record can't hide its marker.
     if MARKER in request.records:
         note_action("Log.Delete", name, is_change=False)
@@ -222,6 +224,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Tailer.Redrive": NODES_ONLY,
     "Tailer.Reach": NODES_ONLY,
     "Tailer.FindRecords": NODES_ONLY,
+    "Tailer.CheckRecords": NODES_ONLY,
     "Tailer.FindCommit": NODES_ONLY,
     "Tailer.ReleaseSource": NODES_ONLY,
 }

@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.paths import RECORD_FIELDS
+from alder.contract.log_records import EMPTY_KEY
 from tailer.decode.engine import Engine
 from tailer.rows.record_keys import document_keys
 from tailer.rows.rules import Rules
@@ -50,6 +51,8 @@ def split_deletes(raw: RawBatch, key_path: str, rules: Rules, engine: Engine) ->
     assert raw.keys is not None
     places = np.flatnonzero(deletes)
     own = raw.keys.take(pa.array(places))
+    if raw.columns is None:
+        own = pc.if_else(pc.equal(own, EMPTY_KEY), b"", own)
     keys = engine.map("TRY(decode(v))", own).cast(pa.string())
     reason = "the key of a delete is not valid UTF-8"
     if raw.columns is not None and key_path not in RECORD_FIELDS:

@@ -11,13 +11,17 @@ from functools import reduce
 from typing import Final
 
 from aggregator.commands.erasure.conditions import named_keys, text_condition
+from aggregator.commands.erasure.originals import Originals
 from aggregator.commands.model import Server
-from aggregator.commands.writes.delete import by_partition, matching_rows
-from aggregator.execution.model import Run
+from aggregator.commands.writes.appending import read_end, single
+from aggregator.commands.writes.delete import by_partition, matching_rows, query_of
+from aggregator.execution.model import LogEnd, Run
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import LeafCall, gather
 from aggregator.gather.routing import Route
 from aggregator.reads.plan import State
+from aggregator.statement import tree
+from aggregator.statement.security import is_volatile
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict, over_limit, unavailable, unsupported
@@ -37,15 +41,24 @@ class Search:
     server: Server
     collection: Collection
     keys: Sequence[str] = ()
+    read: LogEnd | None = None
+    is_repeatable: bool = True
+    """The condition means the same rows if it is tested again."""
 
     async def matching(self, sql: str) -> EraseRequest:
         """Finds the records to erase. ``sql`` selects the locations of the matching rows."""
         collection = self.collection
         query = await self.server.queries.literal_tree(replace(self.run, sql=sql))
         condition, alias = query["where_clause"], query["from_table"]["alias"]
+        self.is_repeatable = not any(
+            node.get("class") == "SUBQUERY" or is_volatile(node) for node in tree.walk(condition)
+        )
         matched, at = await self._stored_rows(sql)
+        originals = Originals(self.run, self.server, collection, condition, alias)
         if collection.keyed:
-            self.keys = sorted({*self.keys, *named_keys(condition, alias, collection.key_path)})
+            more = await originals.keys(at, matched, self._ask_leaves)
+            named = named_keys(condition, alias, collection.key_path)
+            self.keys = sorted({*self.keys, *more, *named})
         if len(self.keys) > KEYS_MAX:
             raise over_limit(f"ERASE may change at most {KEYS_MAX:,} keys; narrow its condition")
         request = FindRecordsRequest(at=at.to_proto(), quarantined=text_condition(condition))
@@ -62,6 +75,7 @@ class Search:
         )
         erasing.quarantined = sum(one.quarantined for one in answers)
         erasing.has_removed_rows = any(one.has_removed_rows for one in answers)
+        originals.report(erasing)
         return erasing
 
     async def newer_versions(self, erased_at: PositionVector) -> EraseRequest | None:
@@ -69,6 +83,17 @@ class Search:
         answers = await self._ask_leaves(FindRecordsRequest(at=erased_at.to_proto()), newest=True)
         found = RecordSet.union(RecordSet.from_proto(one.records) for one in answers)
         return self._erasing(found) if found else None
+
+    async def was_alone(self) -> bool:
+        """Fails the statements that have read the rows, so that none appends a copy of them.
+
+        Returns False if one has committed since the search began.
+        """
+        request = log_pb2.AppendRequest(topic=self.collection.name, partition=-1)
+        request.statement.last = True
+        log, timeout_s = self.server.log, self.server.queries.left_s(self.run)
+        number = (await log.append(single(request), timeout_s)).statement_number
+        return self.read is None or number in (0, self.read.statement_number + 1)
 
     def _erasing(self, records: RecordSet) -> EraseRequest:
         name, number = self.collection.name, self.collection.collection_id
@@ -80,22 +105,13 @@ class Search:
         if collection.source(LOG_SOURCE).paused:
             raise conflict(f"the log is paused; run `alder source {collection.name} resume` first")
         # With a run of its own, the query keeps no segments alive, and stays out of the logs.
-        run = replace(self.run, may_read_stored=True)
-        log = await server.log.offsets(
-            log_pb2.OffsetsRequest(topic=collection.name), timeout_s=server.queries.left_s(run)
-        )
-        ends = PositionVector(
-            {(LOG_SOURCE, one.partition): one.end_offset for one in log.partitions}
-        )
-        for own in run.request.min_positions:
-            if own.collection == collection.name:
-                ends = ends.merged(PositionVector.from_proto(own.positions))
-        run.request.min_positions.add(collection=collection.name, positions=ends.to_proto())
-        rows = (await matching_rows(run, server, collection, sql, ["_id"] * collection.keyed)).rows
+        run = replace(self.run, may_read_stored=True, writes_to=collection.name)
+        run.node = await query_of(run, server, collection, sql, ["_id"] * collection.keyed)
+        rows = await matching_rows(run, server, collection, sql)
+        self.read = read_end(run)
         if collection.keyed:
             self.keys = rows["_id"].unique()[: KEYS_MAX + 1].to_pylist()
         assert run.prepared is not None
-        assert run.node is not None
         at = run.prepared.at.positions[run.node["from_table"]["table_name"]]
         return RecordSet.of(
             (key, own["_offset"].to_numpy()) for key, _, own in by_partition(rows)

@@ -9,14 +9,15 @@ from aggregator.commands.erasure.search import Search
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import reader_after
 from aggregator.commands.writes.appending import WRITTEN, written
+from aggregator.commands.writes.attempts import turn_of
 from aggregator.commands.writes.delete import selection, table_of
 from aggregator.execution.model import Run
 from alder.auth.model import Right
 from alder.catalog.erasures import Erasure
-from alder.catalog.model import Snapshot
+from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import vectors_text
 from alder.common_errors import conflict
-from alder.contract.erasures import log_positions
+from alder.contract.erasures import RecordSet, log_positions
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1 import erasure_pb2
@@ -51,20 +52,9 @@ class Erase:
         run.sql = f"ERASE FROM {self.name} WHERE ..."  # Logs must not get the erased values.
         run.request.return_when_stored = False
         collection = await server.queries.collection(self.name)
-        search, name = Search(run, server, collection), collection.name
-        jobs = [await _hidden(run, server, await search.matching(self.sql))]
-        # A patch that arrived in between has copied the erased values to a new row.
-        while collection.builds_on_earlier and (
-            more := await search.newer_versions(log_positions(jobs[-1].log_ends))
-        ):
-            if len(jobs) == _ROUNDS_MAX:
-                raise AlderError(
-                    Reason.CONFLICT,
-                    "the rows were erased, but new patches keep copying their values; stop the "
-                    "writers of these keys, and repeat the statement",
-                    rows_stored=str(jobs[0].count),
-                )
-            jobs.append(await _hidden(run, server, more))
+        name = collection.name
+        async with turn_of(server, collection):
+            jobs = await self._hide_all(Search(run, server, collection))
         jobs = [
             await _awaited(run, server, name, one.number, lambda now: now.finished_us)
             for one in jobs
@@ -79,6 +69,38 @@ class Erase:
         return replace(
             Answer.of_rows(_RECEIPT, [_row(name, one) for one in jobs]), warnings=warnings
         )
+
+    async def _hide_all(self, search: Search) -> list[Erasure]:
+        """Also erases the rows to which an UPDATE or a patch has copied the values in between."""
+        jobs: list[Erasure] = []
+        erased, request = RecordSet(), await search.matching(self.sql)
+        while len(jobs) < _ROUNDS_MAX:
+            jobs.append(await _hidden(search.run, search.server, request))
+            erased = RecordSet.union([erased, RecordSet.from_proto(request.records)])
+            was_alone = await search.was_alone()
+            if search.collection.builds_on_earlier:
+                more = await search.newer_versions(log_positions(jobs[-1].log_ends))
+            elif was_alone or not erased:
+                more = None
+            elif search.is_repeatable:
+                more = await search.matching(self.sql)
+            else:
+                break
+            if more is None or not RecordSet.from_proto(more.records) - erased:
+                return jobs
+            request = more
+        raise AlderError(
+            Reason.CONFLICT,
+            "the rows were erased, but other writes may have copied their values meanwhile; stop "
+            "the writers of these rows, and erase any copies",
+            rows_stored=str(jobs[0].count),
+        )
+
+    async def count(self, run: Run, server: Server, collection: Collection) -> int:
+        """The number of records that the statement would erase."""
+        run.sql = f"EXPLAIN ERASE FROM {self.name} WHERE ..."
+        request = await Search(run, server, collection).matching(self.sql)
+        return len(RecordSet.from_proto(request.records))
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,33 +1,32 @@
-"""Appends the rows of a statement to a collection's log, as a client would."""
+"""Appends the records of a statement to a collection's log, after a tailer has tried them."""
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from dataclasses import replace
-from functools import cache
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-import duckdb
 import pyarrow as pa
 
 from aggregator.commands.model import Answer, Columns, Server
-from aggregator.commands.writes import columns
-from aggregator.engine.engine import Input
-from aggregator.execution.model import Run
+from aggregator.commands.writes import documents
+from aggregator.execution.model import LogEnd, Run
 from alder.auth.model import UNRESTRICTED
 from alder.catalog.field_types import quote
-from alder.catalog.model import Collection
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector, vectors_text
-from alder.client import documents
-from alder.client.conversion import json_type, tables
-from alder.common_errors import invalid, over_limit
+from alder.client.documents import Target, message
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
-from alder.runtime import duckdb_engine
-from alder.v1 import catalog_pb2, log_pb2, query_pb2
+from alder.v1 import catalog_pb2, log_pb2, query_pb2, tailer_pb2
 
 WRITTEN: Final[Columns] = [("rows", "BIGINT"), ("position", "VARCHAR")]
+ROWS_STORED: Final = "rows_stored"
+"""The key in an error's metadata that tells clients not to repeat the statement."""
 _WAIT_SHARE: Final = 0.8
 """How much of its remaining time a statement waits for its rows to become visible."""
+_KEPT_BYTES_MAX: Final = 64 << 20
+"""The parts of a larger statement are made twice, instead of staying in memory."""
 
 
 class Part(NamedTuple):
@@ -41,64 +40,97 @@ class Part(NamedTuple):
     rows: int
 
 
-async def converted(
-    run: Run, server: Server, rows: pa.Table, names: Sequence[str], types: Mapping[str, str]
-) -> pa.Table:
-    """The rows with the names and types of their fields. Raises AlderError(WRONG_TYPE)."""
-    sources = {f"c{at}": columns.sql_type(one) for at, one in enumerate(rows.schema)}
-    items = [
-        columns.conversion(source, types.get(name, "")).replace("a0", column)
-        for (column, source), name in zip(sources.items(), names, strict=True)
-    ]
-    if items != list(sources):
-        table = Input("inserted", tuple(sources.items()), rows.rename_columns(list(sources)))
-        sql = f"SELECT {', '.join(items)} FROM inserted"
-        rows = await server.queries.combined(sql, [table], run.zone)
-    return with_json_types(rows).rename_columns(names)
+@dataclass(eq=False, repr=False)
+class Records:
+    """The records of a statement. ``make`` yields them, and runs on another thread."""
+
+    make: Callable[[], Iterator[Part]]
+    warnings: list[str] = field(default_factory=list)
+    rows: list[int] = field(default_factory=list)
+    """After :meth:`check`, the number of rows of each part."""
+    keys: list[bytes] = field(default_factory=list)
+    versions: bytearray = field(default_factory=bytearray)
+    _kept: list[Part] = field(default_factory=list)
+
+    @classmethod
+    def of_rows(cls, collection: Collection, rows: pa.Table) -> "Records":
+        """A document for each row."""
+        documents.check_required(collection, rows)
+        target = Target(collection.name, None)
+
+        def make() -> Iterator[Part]:
+            for batch in documents.batches(rows):
+                yield Part(None, message(target, batch).records, len(batch.values))
+
+        return cls(make, documents.merge_warnings(collection, rows))
+
+    async def check(
+        self, run: Run, server: Server, collection: Collection, with_keys: bool = False
+    ) -> None:
+        """Makes all parts. Raises AlderError if one of their records would go to quarantine."""
+        request = tailer_pb2.CheckRecordsRequest(
+            collection=collection.to_proto(), with_keys=with_keys
+        )
+        # A tailer needs only the rules, and a collection may list thousands of files.
+        request.collection.ClearField("sources")
+        request.collection.ClearField("erasures")
+        size_bytes, can_check = 0, True
+        async for part in _on_thread(self.make()):
+            self.rows.append(part.rows)
+            if (size_bytes := size_bytes + len(part.records)) <= _KEPT_BYTES_MAX:
+                self._kept.append(part)
+            request.records = part.records
+            outcome = await _tried(run, server, request) if can_check else None
+            if outcome is None:
+                can_check = False
+            elif outcome.refusal:
+                raise invalid(
+                    f"nothing was written, because {collection.name} would put a row into "
+                    f"quarantine: {outcome.refusal}"
+                )
+            elif with_keys:
+                self.keys.append(outcome.keys)
+                self.versions += outcome.versions
+        if not can_check:
+            self.warnings.append("no tailer could check the rows, so they may go to quarantine")
+
+    async def parts(self) -> AsyncIterator[Part]:
+        """Yields the parts that were checked."""
+        if len(self._kept) < len(self.rows):
+            async for part in _on_thread(self.make()):
+                yield part
+        else:
+            for part in self._kept:
+                yield part
 
 
-def with_json_types(rows: pa.Table) -> pa.Table:
-    """Gives the JSON columns of a result Arrow's JSON type, so that they don't pass for strings."""
-    schema = pa.schema(map(json_type.marked, rows.schema))
-    batches = [json_type.with_schema(one, schema) for one in rows.to_batches()]
-    return pa.Table.from_batches(batches, schema)
+async def _on_thread(parts: Iterator[Part]) -> AsyncIterator[Part]:
+    while part := await asyncio.to_thread(next, parts, None):
+        yield part
 
 
-async def append_rows(run: Run, server: Server, collection: Collection, rows: pa.Table) -> Answer:
-    """Appends a document for each row."""
-    if rows.column_names == ["_doc"]:
-        texts = (text for chunk in rows[0].drop_null().chunks for text in chunk.to_pylist())
-        batches = documents.batches(texts)
-    else:
-        check_required(collection, rows)
-        batches = (one for pair in as_documents(rows) for one in documents.batches_of_rows(*pair))
-    target = documents.Target(collection.name, None)
-    parts = (
-        Part(None, documents.message(target, whole(one)).records, len(one.values))
-        for one in batches
-    )
-    return await append_parts(run, server, collection, parts, rows.num_rows)
+async def _tried(
+    run: Run, server: Server, request: tailer_pb2.CheckRecordsRequest
+) -> tailer_pb2.CheckRecordsResponse | None:
+    """The response of the first tailer that works; None if an INSERT goes on without one."""
+    failure = AlderError(Reason.UNAVAILABLE, "no tailer is running; start one")
+    for node in server.follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER):
+        try:
+            tailer = server.directory.tailer(node.node_id)
+            return await tailer.check_records(request, server.queries.left_s(run))
+        except AlderError as error:
+            if error.reason not in {Reason.UNAVAILABLE, Reason.UNSUPPORTED}:
+                raise
+            failure = error
+    # During an upgrade, statements keep working as the tailers' release made them work.
+    if failure.reason is Reason.UNSUPPORTED or read_end(run) is None:
+        return None
+    raise AlderError(failure.reason, f"nothing was written: {failure.message}")
 
 
-def as_documents(rows: pa.Table) -> Iterator[tuple[pa.Array, str | None]]:
-    """Yields the JSON of the rows in batches, each with the types that it does not show."""
-    try:
-        yield from tables.documents_of(tables.batches_of(rows) or (), _database())
-    except AlderError:
-        _database.cache_clear()  # After an internal error, DuckDB refuses all further queries.
-        raise
-
-
-@cache
-def _database() -> duckdb.DuckDBPyConnection:
-    return duckdb_engine.connect()
-
-
-def whole(batch: documents.Batch) -> documents.Batch:
-    """Raises AlderError(LIMIT) for a batch with a document that was cut off."""
-    if any(batch.original_sizes):
-        raise over_limit(f"a row has more than {documents.DOCUMENT_BYTES_MAX >> 20} MiB")
-    return batch
+def read_end(run: Run) -> LogEnd | None:
+    """The end of its own collection's log, if the statement has read the collection up to there."""
+    return run.prepared.at.log_end if run.prepared else None
 
 
 async def allow_deletions(run: Run, server: Server, collection: Collection) -> None:
@@ -108,22 +140,42 @@ async def allow_deletions(run: Run, server: Server, collection: Collection) -> N
         await server.catalog.allow_deletions(request, timeout_s=server.queries.left_s(run))
 
 
-async def append_parts(
-    run: Run, server: Server, collection: Collection, parts: Iterator[Part], total: int
-) -> Answer:
-    """Makes the parts on a thread and appends them. ``total`` is the number of all their rows."""
-    partition, position, stored = -1, PositionVector(), 0
+class Stored(NamedTuple):
+    """What a statement has appended."""
+
+    rows: int
+    position: PositionVector
+    warnings: Sequence[str]
+
+
+async def commit(run: Run, server: Server, collection: Collection, records: Records) -> Stored:
+    """Appends checked records, unless another write has changed what the statement read.
+
+    An error has :data:`ROWS_STORED` in its metadata unless it is certain that nothing was stored.
+    """
+    read, total, settings = read_end(run), sum(records.rows), collection.settings
+    if not (total or read):
+        return Stored(0, PositionVector(), records.warnings)
+    header = log_pb2.AppendRequest(
+        topic=collection.name, partition=-1, topic_id=collection.source(LOG_SOURCE).topic_id
+    )
+    header.statement.SetInParent()
+    if read:
+        header.statement.number = read.statement_number
+        header.statement.read_to.CopyFrom(read.positions.to_proto())
+        is_stored_as_sent = not (settings.transform_sql or settings.envelope)
+        header.statement.key_path = collection.key_path * is_stored_as_sent
+        if not read.statement_number:
+            records.warnings.append("writes can race until the controller is upgraded")
     try:
-        while part := await asyncio.to_thread(next, parts, None):
-            partition = partition if part.partition is None else part.partition
-            request = log_pb2.AppendRequest(
-                topic=collection.name, partition=partition, records=part.records
-            )
-            token = (await append(run, server, request)).token
-            partition, stored = token.positions[0].partition, stored + part.rows
-            position = position.merged(PositionVector.from_proto(token))
+        response = await server.guarded_log.append(
+            _messages(header, records), timeout_s=server.queries.left_s(run)
+        )
     except AlderError as error:
-        if not stored and error.reason not in {Reason.UNAVAILABLE, Reason.DEADLINE}:
+        stored = sum(records.rows[: int(error.metadata.get("parts_stored", 0))])
+        # Only the log can say how far a statement of several messages has come.
+        is_known = "parts_stored" in error.metadata or len(records.rows) <= 1
+        if is_known and not stored and error.reason not in {Reason.UNAVAILABLE, Reason.DEADLINE}:
             raise
         raise AlderError(
             error.reason,
@@ -131,30 +183,50 @@ async def append_parts(
             "before you repeat the statement",
             rows_stored=str(stored),
         ) from error
-    return await written(run, server, collection.name, stored, position)
+    return Stored(total, PositionVector.from_proto(response.token), records.warnings)
 
 
-def check_required(collection: Collection, rows: pa.Table, are_whole: bool = True) -> None:
-    """Refuses rows that would only go to quarantine, or that break a NOT NULL."""
-    settings = collection.settings
-    required = [one.name for one in settings.columns if one.required]
-    if not (settings.transform_sql or settings.envelope):
-        paths = collection.key_path, settings.version_path
-        required += [one for one in paths if one.isidentifier() and one[0] != "_"]
-    for name in required if rows.num_rows else ():
-        if rows[name].null_count if name in rows.column_names else are_whole:
-            raise invalid(f"every row of {collection.name} needs a value for {name}")
+async def _messages(
+    header: log_pb2.AppendRequest, records: Records
+) -> AsyncIterator[log_pb2.AppendRequest]:
+    """All keys go ahead of the records, so that a conflict is found before any is stored."""
+
+    def new_message(keys: bytes, is_last: bool) -> log_pb2.AppendRequest:
+        request = log_pb2.AppendRequest()
+        request.CopyFrom(header)
+        request.statement.keys, request.statement.last = keys, is_last
+        return request
+
+    for keys in records.keys[:-1]:
+        yield new_message(keys, False)
+    keys, left = b"".join(records.keys[-1:]), len(records.rows)
+    if not left:
+        yield new_message(b"", True)
+    async for part in records.parts():
+        left -= 1
+        request, keys = new_message(keys, not left), b""
+        request.records = part.records
+        if part.partition is not None:
+            request.partition = part.partition
+        yield request
 
 
 async def append(
     run: Run, server: Server, request: log_pb2.AppendRequest
 ) -> log_pb2.AppendResponse:
     """Appends one message with the caller's privileges and quota."""
+    return await server.guarded_log.append(single(request), timeout_s=server.queries.left_s(run))
 
-    async def stream() -> AsyncIterator[log_pb2.AppendRequest]:
-        yield request
 
-    return await server.guarded_log.append(stream(), timeout_s=server.queries.left_s(run))
+async def single(request: log_pb2.AppendRequest) -> AsyncIterator[log_pb2.AppendRequest]:
+    """A stream of one message."""
+    yield request
+
+
+async def visible(run: Run, server: Server, name: str, stored: Stored) -> Answer:
+    """The result of a statement with its warnings, once queries see its rows."""
+    answer = await written(run, server, name, stored.rows, stored.position)
+    return replace(answer, warnings=[*stored.warnings, *answer.warnings])
 
 
 async def written(run: Run, server: Server, name: str, rows: int, at: PositionVector) -> Answer:

@@ -1,19 +1,23 @@
-"""Decides which fields the columns of an INSERT go to, and how their values are converted."""
+"""Decides which fields the columns of a statement go to, and how their values are converted."""
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Final
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 
 from aggregator.statement import tree
+from aggregator.statement.names import SYSTEM_TYPES, Names
 from aggregator.values.types import INTEGERS, Kind, named_type
-from alder.catalog.paths import matching
+from alder.catalog import paths
+from alder.catalog.field_types import arrow_type, declared_tags
+from alder.catalog.schema import Schema
 from alder.common_errors import invalid
 from alder.contract.arrow_ipc import SQL_TYPE_KEY
 
-ANY_NUMBER: Final = "NUMBER"
-"""The type of a field that has had only integers so far. It accepts fractions too."""
 _PLAIN_TYPE: Final = re.compile(r"[A-Z_]+( WITH TIME ZONE|\(\d+,\d+\))?(\[\])?")
 _ELEMENTS: Final = (
     r"""list_transform(regexp_extract_all(a0, '(?s)"(?:[^"\\]|\\.)*"|[^\s,{}][^,{}]*'), """
@@ -24,6 +28,85 @@ _ELEMENTS: Final = (
 _BYTES: Final = (
     r"CASE WHEN regexp_full_match(a0, '\\x[[:xdigit:]]*') THEN unhex(a0[3:]) ELSE a0::BLOB END"
 )
+_PLAIN_NUMBER: Final = (
+    "CASE WHEN a0 = trunc(a0) THEN to_json(a0::HUGEINT) "
+    r"ELSE regexp_replace(rtrim(a0::VARCHAR, '0'), '^(-?)\.', '\10.')::JSON END"
+)
+"""A decimal as a JSON number. DuckDB omits the zero before the point in some types."""
+
+
+class Target(NamedTuple):
+    """The type of the field that gets a column. Only a declared type converts values."""
+
+    sql_type: str = ""
+    is_declared: bool = False
+
+
+AS_JSON: Final = Target("JSON", is_declared=True)
+
+
+@dataclass(frozen=True)
+class Fields:
+    """The declared columns of a collection with their types, and the fields that it has seen."""
+
+    declared: Mapping[str, str]
+    schema: Schema
+
+    @cached_property
+    def _names(self) -> Names:
+        return Names(self.schema)
+
+    @cached_property
+    def _top_level(self) -> list[str]:
+        return list(dict.fromkeys([*self.declared, *(one for one, _ in self._names.top_level())]))
+
+    def at(self, path: str) -> Target:
+        """The target for the values of a path."""
+        key, *inside = paths.split(path)
+        if (declared := self.declared.get(key)) and not inside:
+            if self.schema.fields.get(path, frozenset()) & {"string", "list<string>"}:
+                declared = declared.replace("INTERVAL", "VARCHAR")  # Earlier releases stored text.
+            return Target(declared, is_declared=True)
+        field = self._names.resolve(["_doc", key, *inside])
+        return Target(plain_type(field.sql_type) if field and field.types else "")
+
+    def of_keys(self, keys: Sequence[str]) -> list[Target]:
+        """The target for each top-level key. The name ``_doc`` stands for whole documents."""
+        return [AS_JSON if key == "_doc" else self.at(paths.join([key])) for key in keys]
+
+    def keys_of(self, listed: Sequence[str], count: int) -> list[str]:
+        """The key for each of ``count`` columns of INSERT. Raises AlderError(INVALID_ARGUMENT)."""
+        keys = list(map(self._key_of, listed)) or self._top_level[:count]
+        if len(keys) != count:
+            raise invalid(
+                f"INSERT has {count} values in each row, but knows {len(keys)} columns; list the "
+                "columns, as in INSERT INTO t (a, b)"
+            )
+        check_distinct(keys)
+        return keys
+
+    def _key_of(self, name: str) -> str:
+        if known := paths.matching(name, self._top_level):
+            return known
+        field = self._names.resolve([name]) if "\\" in name else None
+        keys = paths.split(field.path) if field else []
+        return keys[0] if len(keys) == 1 else name
+
+    def path_of(self, parts: Sequence[str], alias: str) -> str:
+        """The path that a dotted name after SET means: the same as in a query, or a new one."""
+        if len(parts) > 1 and parts[0].lower() == alias.lower():
+            parts = parts if self._names.resolve(parts[:1]) else parts[1:]
+        if (first := parts[0].lower()) in SYSTEM_TYPES:
+            return first
+        path = paths.join([paths.matching(parts[0], self.declared) or parts[0], *parts[1:]])
+        for end in range(len(parts), 0, -1):
+            if field := self._names.resolve(parts[:end]):
+                path = ".".join([field.path, *map(paths.escape, parts[end:])])
+                break
+        key, *inside = paths.split(path)
+        if inside and self.declared.get(key, "") not in {"", "JSON"}:
+            raise invalid(f"UPDATE can't set {path}, as {key} is declared as {self.declared[key]}")
+        return path
 
 
 def sql_type(field: pa.Field) -> str:
@@ -36,18 +119,6 @@ def plain_type(name: str) -> str:
     if name.startswith(("STRUCT", "MAP")) or name.endswith("[][]"):
         return "JSON"
     return name if _PLAIN_TYPE.fullmatch(name) and name != "VARIANT" else ""
-
-
-def target_names(listed: Sequence[str], known: Mapping[str, str], count: int) -> list[str]:
-    """The field for each of ``count`` columns. Raises AlderError(INVALID_ARGUMENT)."""
-    names = [matching(one, known) or one for one in listed] or list(known)[:count]
-    if len(names) != count:
-        raise invalid(
-            f"INSERT has {count} values in each row, but knows {len(names)} columns; list the "
-            "columns, as in INSERT INTO t (a, b)"
-        )
-    check_distinct(names)
-    return names
 
 
 def check_distinct(names: Sequence[str]) -> None:
@@ -64,43 +135,38 @@ def rows_of(query: tree.Node) -> list[list[tree.Node]]:
 
 
 def parameter_types(
-    rows: Sequence[Sequence[tree.Node]], listed: Sequence[str], known: Mapping[str, str]
+    rows: Sequence[Sequence[tree.Node]], targets: Sequence[Target]
 ) -> dict[str, str]:
-    """The type of the field for each of these values that is a parameter."""
-    names = target_names(listed, known, len(rows[0])) if rows else []
+    """The type of the field for each of these values that is a parameter.
+
+    A driver converts its value to that type, so undeclared numbers are requested as decimals.
+    """
     return {
-        node["identifier"]: known[name].replace(ANY_NUMBER, "DECIMAL")
+        node["identifier"]: sql_type if is_declared else sql_type.replace("BIGINT", "DECIMAL")
         for row in rows
-        for node, name in zip(row, names, strict=True)
-        if node["class"] == "PARAMETER" and name in known
+        for node, (sql_type, is_declared) in zip(row, targets, strict=True)
+        if node["class"] == "PARAMETER" and sql_type
     }
 
 
-def with_floats(query: tree.Node, types: Sequence[str]) -> tree.Node:
-    """Reads the fractions of a VALUES list as floats, unless their field has another type.
-
-    As decimals, they would be rounded to a common scale, and give a new field that scale.
-    """
-
-    def converted(node: tree.Node, target: str) -> tree.Node:
-        kind, text = tree.literal(node) or ("", "")
-        is_float = kind == "NUMERIC" and target in {"", ANY_NUMBER, "FLOAT", "DOUBLE"}
-        return tree.constant(kind, f"{float(text):.17e}") if is_float else node
-
-    rows = [list(map(converted, row, types)) for row in rows_of(query)]
-    return {**query, "from_table": {**query["from_table"], "values": rows}}
+def as_seen_decimals(values: pa.ChunkedArray, source: str, target: Target) -> pa.ChunkedArray:
+    """Gives exact numbers the type of a field's other decimals, if that changes none of them."""
+    element = source.removesuffix("[]")
+    is_exact = element in INTEGERS or element.startswith("DECIMAL")
+    if is_exact and target.sql_type.startswith("DECIMAL") and not target.is_declared:
+        [tag] = declared_tags(target.sql_type)
+        wide = pa.decimal256(76, 38)
+        with suppress(pa.ArrowInvalid, pa.ArrowNotImplementedError):
+            return values.cast(wide if element == source else pa.list_(wide)).cast(arrow_type(tag))
+    return values
 
 
-def conversion(source: str, target: str) -> str:
-    """SQL that converts the column ``a0`` for a field. ``target`` is from :func:`plain_type`."""
-    if target == ANY_NUMBER:
-        if source in INTEGERS - {"HUGEINT"} or source == "JSON":
-            return "a0"
-        # As JSON, each number keeps its own type.
-        return (
-            "CASE WHEN a0::DOUBLE = trunc(a0::DOUBLE) THEN to_json(a0::HUGEINT) "
-            "ELSE to_json(a0::DOUBLE) END"
-        )
+def conversion(source: str, field: Target) -> str:
+    """SQL that converts the column ``a0``, whose type is ``source``, for a field."""
+    target = field.sql_type * field.is_declared
+    is_decimal = re.fullmatch(r"U?HUGEINT|DECIMAL\(.*\)", source)
+    if is_decimal and not target and field.sql_type in {"BIGINT", "DOUBLE"}:
+        return _PLAIN_NUMBER  # The same number, in a form that keeps the field's type.
     # A stored timestamp is an instant, so a local time is read in the connection's zone.
     target = re.sub(r"^TIMESTAMP(?=\[|$)", "TIMESTAMP WITH TIME ZONE", target or plain_type(source))
     if target in {"", source} or (target == "JSON" and source != "VARCHAR"):

@@ -6,27 +6,17 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
-import pyarrow as pa
-
 from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns
-from aggregator.commands.writes.appending import (
-    WRITTEN,
-    append_rows,
-    as_documents,
-    check_required,
-    converted,
-    whole,
-)
-from aggregator.commands.writes.insert import source_rows
+from aggregator.commands.writes.appending import WRITTEN, Records, commit, visible
+from aggregator.commands.writes.insert import converted, source_rows
 from aggregator.execution.model import Run
 from aggregator.statement.privileges import resolved
 from alder.catalog import paths
 from alder.catalog.model import COLUMNS_MAX, RULES_NEWEST, Collection
 from alder.catalog.periods import parse_period
-from alder.client import documents
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.token_reader import TokenReader
@@ -90,31 +80,23 @@ class CreateCollection:
             return Answer.of_rows(WRITTEN, [(0, None)])
 
     async def _filled(self, run: Run, server: Server) -> Answer:
+        run.writes_to = self.request.name
         source = await source_rows(run, server, self.sql)
         rows = source.rows
         for field in rows.schema if rows.column_names != ["_doc"] else ():
             sql_type = columns.plain_type(columns.sql_type(field))
             self.request.settings.columns.add(name=field.name, sql_type=sql_type)
-        rows = await converted(run, server, rows, rows.column_names, {})
+        targets = [columns.Target()] * rows.num_columns
+        rows = await converted(run, server, rows, rows.column_names, targets)
         # Whatever can refuse the rows belongs here, while a table that they replace still exists.
-        if rows.column_names != ["_doc"]:
-            check_required(_planned(self.request), rows)
-        if self.request.or_replace and self.request.name in server.follower.snapshot.collections:
-            await asyncio.to_thread(_check_documents, rows)
+        planned = _planned(self.request)
+        records = Records.of_rows(planned, rows)
+        records.warnings[:0] = source.warnings
+        run.prepared = None  # What the query has read does not belong to the new table.
+        await records.check(run, server, planned)
         async with new_collection(run, server, self.request) as collection:
-            answer = await append_rows(run, server, collection, rows)
-        return replace(answer, warnings=[*source.warnings, *answer.warnings])
-
-
-def _check_documents(rows: pa.Table) -> None:
-    """Raises AlderError if a row can't be written as a document, or is too large."""
-    if rows.column_names == ["_doc"]:
-        texts = (text for chunk in rows[0].drop_null().chunks for text in chunk.to_pylist())
-        batches = documents.batches(texts)
-    else:
-        batches = (one for pair in as_documents(rows) for one in documents.batches_of_rows(*pair))
-    for batch in batches:
-        whole(batch)
+            stored = await commit(run, server, collection, records)
+        return await visible(run, server, collection.name, stored)
 
 
 def _planned(request: CreateCollectionRequest) -> Collection:

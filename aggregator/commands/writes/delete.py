@@ -1,7 +1,8 @@
-"""``DELETE FROM NAME [WHERE ...]``, and how it, UPDATE and ERASE find their rows."""
+"""``DELETE`` and ``TRUNCATE``, and how they, UPDATE and ERASE find their rows."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 from typing import ClassVar, Final
 
 import pyarrow as pa
@@ -9,7 +10,15 @@ import pyarrow.compute as pc
 
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import plain_name, reader_after
-from aggregator.commands.writes.appending import WRITTEN, Part, allow_deletions, append_parts
+from aggregator.commands.writes.appending import (
+    WRITTEN,
+    Part,
+    Records,
+    Stored,
+    allow_deletions,
+    commit,
+)
+from aggregator.commands.writes.attempts import until_stored
 from aggregator.commands.writes.insert import source_rows
 from aggregator.execution.model import Run
 from aggregator.functions.allowed import CHANGING_ROWS
@@ -19,7 +28,7 @@ from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey
 from alder.client.documents import MESSAGE_RECORDS_MAX
-from alder.common_errors import over_limit, unsupported
+from alder.common_errors import invalid, over_limit, unsupported
 from alder.contract import log_records
 from alder.contract.arrow_ipc import to_bytes
 from alder.contract.row_deletions import OFFSETS_MAX, RowDeletion
@@ -42,14 +51,24 @@ class Delete:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and the position after their deletion."""
-        collection = await server.queries.collection(self.name)
-        is_patched = collection.settings.merge
-        found = await matching_rows(run, server, collection, self.sql, ["_id"] * is_patched)
-        if found.rows.num_rows and not is_patched:
+        return await until_stored(run, server, self.name, partial(self._attempt, run, server))
+
+    async def count(self, run: Run, server: Server, collection: Collection) -> int:
+        """The number of rows that the statement would delete."""
+        return len(await self._rows(run, server, collection))
+
+    async def _rows(self, run: Run, server: Server, collection: Collection) -> pa.Table:
+        more = ["_id"] * collection.settings.merge
+        run.node = await query_of(run, server, collection, self.sql, more)
+        return await matching_rows(run, server, collection, self.sql)
+
+    async def _attempt(self, run: Run, server: Server, collection: Collection) -> Stored:
+        rows, is_patched = await self._rows(run, server, collection), collection.settings.merge
+        if rows.num_rows and not is_patched:
             await allow_deletions(run, server, collection)
-        parts = _by_key(found.rows) if is_patched else _by_location(found.rows)
-        answer = await append_parts(run, server, collection, parts, found.rows.num_rows)
-        return replace(answer, warnings=[*found.warnings, *answer.warnings])
+        records = Records(partial(_by_key if is_patched else _by_location, rows))
+        await records.check(run, server, collection, with_keys=is_patched)
+        return await commit(run, server, collection, records)
 
 
 def _by_location(rows: pa.Table) -> Iterator[Part]:
@@ -66,6 +85,7 @@ def _by_key(rows: pa.Table) -> Iterator[Part]:
     for _, partition, own in by_partition(rows):
         for batch in own.to_batches(MESSAGE_RECORDS_MAX):
             keys = batch["_id"].cast(pa.binary())
+            keys = pc.if_else(pc.equal(keys, b""), log_records.EMPTY_KEY, keys)
             records = pa.table(
                 {log_records.VALUE: pa.repeat(b"", len(keys)), log_records.KEY: keys}
             )
@@ -85,12 +105,11 @@ def by_partition(rows: pa.Table) -> Iterator[tuple[PartitionKey, int, pa.Table]]
         begin += count
 
 
-async def matching_rows(
-    run: Run, server: Server, collection: Collection, sql: str, more: Sequence[str]
-) -> Answer:
-    """Runs a query from :func:`selection`, with the system columns ``more`` added at its end."""
-    settings = collection.settings
-    if settings.ordinal_bits:
+async def query_of(
+    run: Run, server: Server, collection: Collection, sql: str, more: Sequence[str] = ()
+) -> tree.Node:
+    """Checks a query from :func:`selection`, and adds the system columns ``more`` at its end."""
+    if collection.settings.ordinal_bits:
         raise unsupported(
             f"the rows of {collection.name} can't be changed, because its transformation makes "
             "several from one record; filter them in the transformation, and rebuild"
@@ -104,14 +123,22 @@ async def matching_rows(
         stored = TableName(collection.name, as_of=AsOf(STORED, "")).encode()
         query = {**query, "from_table": tree.renamed_table(query["from_table"], stored)}
     items = [*query["select_list"], *map(tree.column, more)]
-    run.node = {**query, "select_list": items, "modifiers": [tree.limit(ROWS_MAX + 1)]}
+    return {**query, "select_list": items, "modifiers": [tree.limit(ROWS_MAX + 1)]}
+
+
+async def matching_rows(run: Run, server: Server, collection: Collection, sql: str) -> pa.Table:
+    """Runs the statement's query from :func:`query_of`. Its warnings are errors."""
     found = await source_rows(run, server, sql)
+    if found.warnings:
+        # The warning may name fields that a view hides from the caller.
+        why = f"it reads {run.lent_by} in a doubtful way" if run.lent_by else found.warnings[0]
+        raise invalid(f"nothing was changed, because the statement may be a mistake: {why}")
     if found.rows.num_rows > ROWS_MAX:
         raise over_limit(f"a statement may change at most {ROWS_MAX:,} rows; narrow its condition")
-    appends_patches = settings.merge and not run.may_read_stored
+    appends_patches = collection.settings.merge and not run.may_read_stored
     if appends_patches and pc.any(pc.not_equal(found.rows["_source"], LOG_SOURCE)).as_py():
         raise unsupported("all patches of a key must be in one source; change the row there")
-    return found
+    return found.rows
 
 
 def _multiplies_rows(node: tree.Node) -> bool:
@@ -150,10 +177,19 @@ def selection(reader: TokenReader, table: str, items: Sequence[str] = ()) -> str
 
 
 def parse(sql: str, first: Sequence[Token]) -> Delete | None:
-    """Parses DELETE; returns None for other statements."""
+    """Parses DELETE and TRUNCATE; returns None for other statements."""
     verb = first[0].word if first else ""
     if verb == "TRUNCATE":
-        raise unsupported("TRUNCATE is not supported; to delete all rows, write DELETE FROM NAME")
+        reader = reader_after(sql, verb, "TRUNCATE [TABLE] NAME")
+        reader.accept("TABLE", "COLLECTION")
+        reader.accept("ONLY")
+        name = plain_name(reader)
+        # There are neither sequences nor foreign keys, so these options make no difference.
+        if reader.accept("RESTART", "CONTINUE"):
+            reader.expect("IDENTITY")
+        reader.accept("CASCADE", "RESTRICT")
+        reader.end()
+        return Delete(name, selection(reader, quote(name)))
     if verb != "DELETE":
         return None
     reader = reader_after(sql, "DELETE FROM", "DELETE FROM NAME [ALIAS] [WHERE ...]")

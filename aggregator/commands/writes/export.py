@@ -17,9 +17,8 @@ import pyarrow as pa
 from aggregator.commands import diff
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import TOKENS_MAX, plain_name, reader_after
-from aggregator.commands.writes.appending import with_json_types
 from aggregator.commands.writes.columns import check_distinct
-from aggregator.commands.writes.insert import source_rows
+from aggregator.commands.writes.insert import source_rows, with_json_types
 from aggregator.execution.model import Run
 from alder.catalog.field_types import quote
 from alder.catalog.positions import PositionVector, vectors_text

@@ -1,22 +1,30 @@
 """``INSERT INTO NAME [(COLUMNS) | BY NAME] VALUES ... | SELECT ...``."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import ClassVar, Final
 
+import pyarrow as pa
+
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
-from aggregator.commands.writes import columns
-from aggregator.commands.writes.appending import WRITTEN, append_rows, converted
+from aggregator.commands.writes import columns, literals
+from aggregator.commands.writes.appending import WRITTEN, Records, Stored, commit, read_end
+from aggregator.commands.writes.attempts import until_stored
+from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
-from aggregator.statement.names import Names
+from aggregator.statement import parameters, tree
 from alder.auth.model import Right
 from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
+from alder.catalog.schema import Schema
+from alder.client.conversion import json_type
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token, tokens
+from alder.v1.query_pb2 import ExecuteRequest
 
 _FORM: Final = "INSERT INTO NAME [(COLUMNS) | BY NAME] VALUES (...) or SELECT ..."
 _QUERY_STARTS: Final = frozenset({"SELECT", "WITH", "VALUES", "FROM", "("})
@@ -36,29 +44,52 @@ class Insert:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and the position after them."""
-        collection = await server.queries.collection(self.name)
-        known = await field_types(run, server, collection)
         try:
-            query = (await server.queries.statement(self.sql)).statement.node
+            parsed = await server.queries.statement(self.sql)
         except AlderError as error:
             raise _explained(error, self.sql) from None
+        attempt = partial(self._attempt, run, server, parsed.statement.node)
+        return await until_stored(run, server, self.name, attempt, self.name in parsed.tables)
+
+    async def _attempt(
+        self, run: Run, server: Server, query: tree.Node, collection: Collection
+    ) -> Stored:
+        fields, targets = await fields_of(run, server, collection), None
         if (values := columns.rows_of(query)) and not self.by_name:
-            names = columns.target_names(self.listed, known, len(values[0]))
-            types = [known.get(one, "") for one in names]
-            run.node = await server.queries.with_parser(lambda _: columns.with_floats(query, types))
+            targets = fields.of_keys(fields.keys_of(self.listed, len(values[0])))
+            rewrite = partial(literals.as_written, values, targets, run.request.parameters)
+            rewritten, targets = await server.queries.with_parser(lambda _: rewrite())
+            table = {**query["from_table"], "values": rewritten}
+            run_instead(run, query, {**query, "from_table": table})
         source = await source_rows(run, server, self.sql)
-        rows = source.rows
-        listed = rows.column_names if self.by_name else self.listed
-        names = columns.target_names(listed, known, rows.num_columns)
-        rows = await converted(run, server, rows, names, {**known, "_doc": "JSON"})
-        answer = await append_rows(run, server, collection, rows)
-        return replace(answer, warnings=[*source.warnings, *answer.warnings])
+        listed = source.rows.column_names if self.by_name else self.listed
+        keys = fields.keys_of(listed, source.rows.num_columns)
+        rows = await converted(run, server, source.rows, keys, targets or fields.of_keys(keys))
+        records = Records.of_rows(collection, rows)
+        records.warnings[:0] = source.warnings
+        await records.check(run, server, collection, collection.keyed and bool(read_end(run)))
+        return await commit(run, server, collection, records)
 
     async def parameter_types(self, run: Run, server: Server) -> dict[str, str]:
         """The type of the field for each parameter that is a whole value of a VALUES list."""
-        known = await field_types(run, server, await server.queries.collection(self.name))
+        fields = await fields_of(run, server, await server.queries.collection(self.name))
         values = columns.rows_of((await server.queries.statement(self.sql)).statement.node)
-        return columns.parameter_types(values, self.listed, known)
+        keys = fields.keys_of(self.listed, len(values[0])) if values else []
+        return columns.parameter_types(values, fields.of_keys(keys))
+
+
+def run_instead(run: Run, query: tree.Node, rewritten: tree.Node) -> None:
+    """Makes a statement run a rewritten query, which may have replaced some parameters."""
+    run.node = rewritten
+    if given := run.request.parameters:
+        replaced = tree.parameters(query) - tree.parameters(rewritten)
+        request = ExecuteRequest()
+        request.CopyFrom(run.request)
+        request.ClearField("parameters")
+        request.parameters.extend(
+            parameters.only(given, parameters.by_name(given).keys() - replaced)
+        )
+        run.request = request
 
 
 async def source_rows(run: Run, server: Server, sql: str) -> Answer:
@@ -69,19 +100,43 @@ async def source_rows(run: Run, server: Server, sql: str) -> Answer:
     return Answer.of_query(await server.queries.answer(run))
 
 
-async def field_types(run: Run, server: Server, collection: Collection) -> dict[str, str]:
-    """The declared columns, then the other top-level fields, with the types that they keep."""
-    settings = collection.settings
-    known = {one.name: columns.plain_type(one.sql_type) for one in settings.columns}
+async def fields_of(run: Run, server: Server, collection: Collection) -> columns.Fields:
+    """The declared columns, and the other fields if the caller may know them."""
+    settings, schema = collection.settings, Schema()
     # The stored fields are not those of the records if these are transformed or unwrapped.
     is_stored_as_sent = not (settings.transform_sql or settings.envelope)
     if is_stored_as_sent and run.rights.may(Right.QUERY, collection.name):
         schema = await server.queries.schema(collection.name, server.queries.left_s(run))
-        for name, field in Names(schema).top_level():
-            is_integer = "int" in field.types and field.sql_type != "VARIANT"
-            own = columns.ANY_NUMBER if is_integer else columns.plain_type(field.sql_type)
-            known.setdefault(name, own)
-    return known
+    declared = {one.name: columns.plain_type(one.sql_type) for one in settings.columns}
+    return columns.Fields(declared, schema)
+
+
+async def converted(
+    run: Run,
+    server: Server,
+    rows: pa.Table,
+    names: Sequence[str],
+    targets: Sequence[columns.Target],
+) -> pa.Table:
+    """The rows with the names and types of their fields. Raises AlderError(WRONG_TYPE)."""
+    sources = {f"c{at}": columns.sql_type(one) for at, one in enumerate(rows.schema)}
+    items = [
+        columns.conversion(source, target).replace("a0", column)
+        for (column, source), target in zip(sources.items(), targets, strict=True)
+    ]
+    if items != list(sources):
+        table = Input("inserted", tuple(sources.items()), rows.rename_columns(list(sources)))
+        sql = f"SELECT {', '.join(items)} FROM inserted"
+        rows = await server.queries.combined(sql, [table], run.zone)
+    values = map(columns.as_seen_decimals, with_json_types(rows).columns, sources.values(), targets)
+    return pa.table(list(values), names=list(names))
+
+
+def with_json_types(rows: pa.Table) -> pa.Table:
+    """Gives the JSON columns of a result Arrow's JSON type, so that they don't pass for strings."""
+    schema = pa.schema(map(json_type.marked, rows.schema))
+    batches = [json_type.with_schema(one, schema) for one in rows.to_batches()]
+    return pa.Table.from_batches(batches, schema)
 
 
 def _explained(error: AlderError, sql: str) -> AlderError:

@@ -1,34 +1,36 @@
-"""``UPDATE NAME SET COLUMN = ... [WHERE ...]``: appends a changed copy of each document."""
+"""``UPDATE NAME SET FIELD = ... [WHERE ...]``: appends a changed copy of each document."""
 
 import json
-import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
+from itertools import permutations
 from typing import Any, ClassVar, Final
 
+import numpy as np
 import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import reader_after
-from aggregator.commands.writes import appending, columns, delete
-from aggregator.commands.writes.insert import field_types
+from aggregator.commands.writes import appending, columns, delete, documents, literals
+from aggregator.commands.writes.attempts import until_stored
+from aggregator.commands.writes.insert import converted, fields_of, run_instead
+from aggregator.commands.writes.kept_types import KeptTypes
 from aggregator.execution.model import Run
-from aggregator.statement.names import SYSTEM_TYPES
+from aggregator.statement import tree
+from aggregator.statement.names import SYSTEM_TYPES, Keys
 from alder.catalog import paths
-from alder.catalog.field_types import EMPTY_LIST, quote
 from alder.catalog.model import LOG_SOURCE, Collection
-from alder.catalog.schema import Schema
-from alder.client import documents
-from alder.common_errors import unsupported
+from alder.client.documents import Document, TypedDocument, batches
+from alder.common_errors import conflict, invalid, unsupported
 from alder.contract import log_records
 from alder.contract.row_deletions import RowDeletion
 from alder.sql.tokens import Token
 
-_FORM: Final = "UPDATE NAME [ALIAS] SET COLUMN = VALUE, ... [WHERE ...]"
-_NOT_IN_JSON: Final = re.compile(r"date|time|decimal|binary")
+_FORM: Final = "UPDATE NAME [ALIAS] SET FIELD = VALUE, ... [WHERE ...]"
 _DECODER: Final = json.JSONDecoder(
     parse_float=orjson.Fragment, parse_int=orjson.Fragment, parse_constant=orjson.Fragment
 )
@@ -37,81 +39,103 @@ _DECODER: Final = json.JSONDecoder(
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """Sets the fields ``listed`` to the first columns of ``sql``."""
+    """Sets the fields ``listed``, each a dotted name, to the first columns of ``sql``."""
 
     always_runs: ClassVar[bool] = False
     result: ClassVar[Columns] = appending.WRITTEN
     name: str
-    listed: tuple[str, ...]
+    listed: tuple[Keys, ...]
     sql: str
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and the position after their new versions."""
-        collection = await server.queries.collection(self.name)
-        known = await field_types(run, server, collection)
-        names = columns.target_names(self.listed, known, len(self.listed))
-        _check_updatable(collection, names)
-        found = await delete.matching_rows(run, server, collection, self.sql, ["_doc", "_log_time"])
-        rows = found.rows
+        return await until_stored(run, server, self.name, partial(self._attempt, run, server))
+
+    async def count(self, run: Run, server: Server, collection: Collection) -> int:
+        """The number of rows that the statement would change."""
+        return sum((await self._records(run, server, collection)).rows)
+
+    async def _attempt(self, run: Run, server: Server, collection: Collection) -> appending.Stored:
+        records = await self._records(run, server, collection)
+        if records.rows and not collection.keyed:
+            await appending.allow_deletions(run, server, collection)
+        return await appending.commit(run, server, collection, records)
+
+    async def _records(self, run: Run, server: Server, collection: Collection) -> appending.Records:
+        await server.queries.catch_up(run, collection)
+        fields = await fields_of(run, server, collection)
+        query = await delete.query_of(run, server, collection, self.sql)
+        changed = [fields.path_of(one, query["from_table"]["alias"]) for one in self.listed]
+        _check_updatable(collection, changed)
+        kept, count = KeptTypes.of(fields.schema, changed), len(changed)
+        [items], targets = literals.as_written(
+            [query["select_list"][:count]], list(map(fields.at, changed)), run.request.parameters
+        )
+        items = [*items, *query["select_list"][count:], *map(tree.column, ("_doc", "_log_time"))]
+        run_instead(run, query, {**query, "select_list": [*items, *kept.columns()]})
+        rows = await delete.matching_rows(run, server, collection, self.sql)
+        assert run.prepared is not None
+        if KeptTypes.of(run.prepared.at.states[collection.collection_id].schema, changed) != kept:
+            raise conflict(f"{collection.name} got values of a new type during the statement")
         external = rows["_log_time"].filter(pc.not_equal(rows["_source"], LOG_SOURCE))
         newest_us = pc.max(external.cast(pa.int64())).as_py() or 0
         if collection.keyed and newest_us > time.time_ns() // 1_000:
             raise unsupported("a row has a future log time, so it would win over its update")
-        values = rows.select(range(len(names)))
-        for name, field in zip(names, values.schema, strict=True):
-            if not known.get(name) and pa.types.is_decimal(field.type):
-                known[name] = "DOUBLE" if field.type.scale else columns.ANY_NUMBER
-        values = await appending.converted(run, server, values, names, known)
-        appending.check_required(collection, values, are_whole=False)
-        schema = await server.queries.schema(collection.name, server.queries.left_s(run))
-        changes = _Changes(collection, names, _kept_types(schema, names))
-        if rows.num_rows and not collection.keyed:
-            await appending.allow_deletions(run, server, collection)
-        rows = pa.table([*values.columns, *rows.columns[len(names) :]], names=rows.column_names)
-        answer = await appending.append_parts(
-            run, server, collection, changes.parts(rows), len(rows)
-        )
-        return replace(answer, warnings=[*found.warnings, *answer.warnings])
+        values = await converted(run, server, rows.select(range(count)), changed, targets)
+        named = [".".join(paths.split(path)) for path in changed]
+        documents.check_required(collection, values.rename_columns(named), are_whole=False)
+        rows = pa.table([*values.columns, *rows.columns[count:]], names=rows.column_names)
+        make = partial(_Changes(collection, changed, kept).parts, rows)
+        records = appending.Records(make, documents.merge_warnings(collection, values))
+        await records.check(run, server, collection, with_keys=collection.keyed)
+        version = collection.settings.version_path
+        if version and len(rows) and any(_overlap(path, version) for path in changed):
+            await _check_versions(run, server, collection, rows, records)
+        return records
 
     async def parameter_types(self, run: Run, server: Server) -> dict[str, str]:
         """The type of the field for each parameter that is a whole new value."""
-        known = await field_types(run, server, await server.queries.collection(self.name))
-        items = (await server.queries.statement(self.sql)).statement.node["select_list"]
-        return columns.parameter_types([items[: len(self.listed)]], self.listed, known)
+        fields = await fields_of(run, server, await server.queries.collection(self.name))
+        query = (await server.queries.statement(self.sql)).statement.node
+        changed = [fields.path_of(one, query["from_table"]["alias"]) for one in self.listed]
+        items = query["select_list"][: len(changed)]
+        return columns.parameter_types([items], list(map(fields.at, changed)))
 
 
-def _top_key(path: str) -> str:
-    return paths.split(path)[0] if path else ""
+def _overlap(path: str, other: str) -> bool:
+    """True if the paths are equal, or the second is inside the first."""
+    return f"{other}.".startswith(f"{path}.")
 
 
-def _check_updatable(collection: Collection, names: Sequence[str]) -> None:
-    settings = collection.settings
-    if settings.transform_sql or settings.envelope or collection.key_path in paths.RECORD_FIELDS:
+def _check_updatable(collection: Collection, changed: Sequence[str]) -> None:
+    settings, key = collection.settings, collection.key_path
+    if settings.transform_sql or settings.envelope or key in paths.RECORD_FIELDS:
         raise unsupported(
             f"the documents of {collection.name} can't be appended again, because it has a "
             "transformation, an envelope or the keys of Kafka records; use DELETE and INSERT"
         )
-    if fixed := {_top_key(collection.key_path), *SYSTEM_TYPES}.intersection(names):
-        raise unsupported(f"UPDATE can't change {min(fixed)}; use DELETE and INSERT")
+    for path in changed:
+        is_system = path.partition(".")[0] in {*SYSTEM_TYPES, *paths.RECORD_FIELDS}
+        if is_system or _overlap(path, key) or _overlap(key, path):
+            raise unsupported(f"UPDATE can't change {path}; use DELETE and INSERT")
+    for path, other in permutations(changed, 2):
+        if _overlap(path, other):
+            raise invalid(f"UPDATE sets {other} twice; set each field once")
 
 
-def _kept_types(schema: Schema, changed: Sequence[str]) -> dict[str, str]:
-    """The types to declare for the other fields, because their JSON does not show them."""
-    kept = {}
-    for path, tags in schema.fields.items():
-        own = set(tags) - {EMPTY_LIST}
-        is_typed = any(map(_NOT_IN_JSON.search, own))
-        is_of_record = path.partition(".")[0] in paths.RECORD_FIELDS
-        if is_of_record or not (is_typed or own == {"float"}) or _top_key(path) in changed:
-            continue
-        if len(own) > 1 or "binary" in min(own):
-            key = quote(_top_key(path))
-            raise unsupported(
-                f"UPDATE can't restore the type of {path} from a document's JSON; set it too, as "
-                f"in SET {key} = {key}, or use DELETE and INSERT"
-            )
-        kept[path] = min(own)
-    return kept
+async def _check_versions(
+    run: Run, server: Server, collection: Collection, rows: pa.Table, new: appending.Records
+) -> None:
+    """Refuses copies that would lose to their rows. Only a tailer knows the order of versions."""
+    in_order = pa.concat_tables(own.select(["_doc"]) for _, _, own in delete.by_partition(rows))
+    old = appending.Records.of_rows(collection, in_order)
+    await old.check(run, server, collection, with_keys=True)
+    before, after = (np.frombuffer(one.versions, "<i8") for one in (old, new))
+    if len(before) == len(after) and (after < before).any():
+        raise invalid(
+            f"UPDATE would lower {collection.settings.version_path}, which is the version, so it "
+            "would have no effect; set a higher version"
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,39 +143,67 @@ class _Changes:
     """Makes the records of an UPDATE."""
 
     collection: Collection
-    names: Sequence[str]
-    kept_types: Mapping[str, str]
+    changed: Sequence[str]
+    kept: KeptTypes
 
     def parts(self, rows: pa.Table) -> Iterator[appending.Part]:
-        """Without a key, one message has both the new documents and the deletion of the old."""
+        """Without a key, the deletion of old rows precedes their copies: no cut has both."""
         for key, partition, own in delete.by_partition(rows):
             offsets = own["_offset"].to_numpy()
-            for batch in map(appending.whole, documents.batches(self._documents(own))):
+            for batch in map(documents.whole, batches(self._documents(own))):
                 count, values, types = len(batch.values), batch.values, batch.types
                 if not self.collection.keyed:
-                    values = [*values, RowDeletion(key, offsets[:count]).encode()]
-                    types, offsets = [*types, None], offsets[count:]
+                    values = [RowDeletion(key, offsets[:count]).encode(), *values]
+                    types, offsets = [None, *types], offsets[count:]
                 yield appending.Part(partition, log_records.encode(values, (), types), count)
 
-    def _documents(self, rows: pa.Table) -> Iterator[documents.Document]:
-        values = rows.select(range(len(self.names))).rename_columns(self.names)
-        old = rows["_doc"]
-        for texts, declared in appending.as_documents(values):
-            types = orjson.dumps({**self.kept_types, **orjson.loads(declared or "{}")}).decode()
-            for before, new in zip(old[: len(texts)].to_pylist(), texts.to_pylist(), strict=True):
-                text = orjson.dumps(
-                    self._changed(_DECODER.decode(before), _DECODER.decode(new.decode()))
-                )
-                yield text if types == "{}" else documents.TypedDocument(text.decode(), types)
-            old = old[len(texts) :]
+    def _documents(self, rows: pa.Table) -> Iterator[Document]:
+        values = rows.select(range(len(self.changed))).rename_columns(self.changed)
+        keys = list(map(paths.split, self.changed))
+        for texts, declared in documents.as_documents(values):
+            own, rows = rows.slice(0, len(texts)), rows.slice(len(texts))
+            new_types = {text: self._by_path(text) for text in set(declared)}
+            old = list(map(_DECODER.decode, own["_doc"].to_pylist()))
+            for before, kept, new, text in zip(
+                old, self.kept.of_rows(own, old), texts.to_pylist(), declared, strict=True
+            ):
+                after = self._changed(before, keys, _DECODER.decode(new.decode()))
+                if types := {**kept, **new_types[text]}:
+                    yield TypedDocument(orjson.dumps(after).decode(), orjson.dumps(types).decode())
+                else:
+                    yield orjson.dumps(after)
 
-    def _changed(self, before: dict[str, Any], new: dict[str, Any]) -> dict[str, Any]:
-        collection = self.collection
+    def _by_path(self, declared: str) -> dict[str, str]:
+        """The new values were converted with their whole paths as keys."""
+        types = {}
+        for path, tag in orjson.loads(declared or "{}").items():
+            changed, *inside = paths.split(path)
+            types[".".join([changed, *map(paths.escape, inside)])] = tag
+        return types
+
+    def _changed(
+        self, before: dict[str, Any], keys: Sequence[list[str]], new: Mapping[str, Any]
+    ) -> dict[str, Any]:
+        after, collection = before, self.collection
+        for own, value in zip(keys, new.values(), strict=True):
+            after = _with(after, own, value)
         if not collection.settings.merge:
-            return before | new
+            return after
         needed = collection.key_path, collection.settings.version_path, collection.time_path
-        kept = {key: before[key] for key in map(_top_key, needed) if key in before}
-        return kept | {key: _patch(before.get(key), value) for key, value in new.items()}
+        sent = [*map(paths.split, filter(None, needed)), *keys]
+        return {key: _patch(before.get(key), after[key]) for key, *_ in sent if key in after}
+
+
+def _with(parent: object, keys: Sequence[str], value: object, depth: int = 0) -> dict[str, Any]:
+    """A copy of an object with a new value at a path. Missing objects on the way are created."""
+    if not isinstance(parent, dict | None):
+        raise invalid(
+            f"UPDATE can't set {paths.join(keys)}, because {paths.join(keys[:depth])} is not an "
+            "object in one of the rows; leave that row out, or set the whole field"
+        )
+    members, key = parent or {}, keys[depth]
+    is_last = depth + 1 == len(keys)
+    return {**members, key: value if is_last else _with(members.get(key), keys, value, depth + 1)}
 
 
 def _patch(before: object, after: object) -> object:
@@ -167,10 +219,12 @@ def parse(sql: str, first: Sequence[Token]) -> Update | None:
         return None
     reader = reader_after(sql, "UPDATE", _FORM)
     name, table = delete.table_of(reader)
-    listed: list[str] = []
+    listed: list[Keys] = []
     items: list[str] = []
     while reader.accept(",") if items else reader.expect("SET"):
-        listed.append(reader.name())
-        reader.expect("=")
+        parts = [reader.name()]
+        while reader.expect("=", ".") == ".":
+            parts.append(reader.name())
+        listed.append(tuple(parts))
         items.append(f'{delete.expression(reader, ",", "WHERE")} AS "new value {len(items)}"')
     return Update(name, tuple(listed), delete.selection(reader, table, items))

@@ -24,6 +24,7 @@ class State(enum.StrEnum):
     NOT_AUTHORIZED = "28000"
     WRONG_PASSWORD = "28P01"
     UNKNOWN_CURSOR = "34000"
+    COMPLETION_UNKNOWN = "40003"
     SYNTAX = "42601"
     UNKNOWN_SETTING = "42704"
     DUPLICATE_CURSOR = "42P03"
@@ -101,7 +102,10 @@ def translated(error: AlderError | PgError) -> PgError:
         return error
     kind = Fatal if error.reason is Reason.UNAUTHENTICATED else PgError
     finer = (state for begin, state in _FINER_STATES.items() if error.message.startswith(begin))
-    failure = kind(next(finer, STATES[error.reason]), error.message)
+    state = next(finer, STATES[error.reason])
+    if state == STATES[Reason.CONFLICT] and "rows_stored" in error.metadata:
+        state = State.COMPLETION_UNKNOWN  # After 40001, programs repeat the statement.
+    failure = kind(state, error.message)
     if query_id := error.metadata.get("query_id"):
         failure.fields["D"] = f"query {query_id}"
     return failure

@@ -99,7 +99,6 @@ def test_intervals_among_other_types_compare_by_length(connection):
     assert summary.fetchall() == [("10 days", 3)]
 
 
-@pytest.mark.xfail(strict=True, reason="UPDATE does not declare the intervals that it keeps")
 def test_an_update_keeps_the_intervals_of_other_columns(connection):
     before = connection.execute("SELECT d, l FROM t ORDER BY id").fetchall()
     connection.execute("UPDATE t SET g = 7")

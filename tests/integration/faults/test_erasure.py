@@ -13,6 +13,7 @@ from contextlib import closing
 
 import duckdb
 import fork_server
+import grpc
 import pyarrow as pa
 import pytest
 import volume
@@ -22,7 +23,10 @@ from pyarrow import parquet
 from waiting import WAIT_S_MAX, eventually
 
 import alder
+from alder.contract import log_records
+from alder.contract.arrow_ipc import to_bytes
 from alder.runtime.store.rocksdb import Store
+from alder.v1.log_pb2 import AppendRequest
 from alder_log.storage import BLOCKS, FAMILIES, LogStorage
 
 SETTINGS = {
@@ -159,6 +163,68 @@ def test_typed_rows_after_a_failed_query(tmp_path, request, query_processes):
     server.erase()
     assert (server.count(), files_with(server.data)) == ((19_979, 0), [])
     assert " compared  " in server.run("verify", "t")
+
+
+def test_values_that_no_row_has(server):
+    def erase(options, records, condition=f"who = '{SECRET}'"):
+        server.ask(f"CREATE OR REPLACE TABLE t WITH (key = 'id', shards = 2, {options})")
+        server.append(records)
+        before = server.ask("SELECT _doc FROM t ORDER BY _id")
+        receipt = server.erase(f"ERASE FROM t WHERE {condition}")
+        assert server.ask("SELECT _doc FROM t ORDER BY _id") == before
+        return receipt["rows"], "; ".join(receipt["remaining"])
+
+    def event(op, key, before, after=None):
+        return {"op": op, "before": {"id": key, "who": before}, "after": {"id": key, "who": after}}
+
+    gone = {"who": SECRET, "gone": True}
+    records = [{"id": 1}, {"id": 1, **gone}, {"id": 2, **gone}, {"id": 2}, {"id": 3, **gone}]
+    assert erase("deleted = 'gone'", records) == (
+        4,
+        "not checked: fields of other deletion records",
+    )
+    assert files_with(server.root) == []
+    server.run("verify", "t")
+    server.run("rebuild", "t")
+    assert server.ask("SELECT id FROM t") == [(2,)]
+    nested = [{"id": 1}, {"id": 1, "gone": True, "owner": {"id": 2}}]
+    assert erase("deleted = 'gone'", nested, "id = 2") == (0, "")
+
+    assert erase("version = 'n'", [{"id": 1, "n": 2}, {"id": 1, "n": 1, "who": SECRET}]) == (1, "")
+    ignored = f'{{"$patch":"update","id":2,"who":"{SECRET}"}}'
+    assert erase("merge = true", [{"id": 1, "who": "x"}, ignored]) == (1, "")
+    assert files_with(server.root) == []
+
+    ignored = f'{{"$patch":"create","id":1,"who":"{SECRET}"}}'
+    assert "1 records of the log" in erase("merge = true", [{"id": 1, "who": "x"}, ignored])[1]
+    assert server.erase("ERASE FROM t WHERE id = 1")["remaining"] == []
+
+    events = [event("u", 1, SECRET, "x"), event("d", 1, "x"), event("d", 2, SECRET)]
+    rows, remaining = erase("envelope = 'debezium'", [*events, event("u", 3, SECRET, "x")])
+    assert (rows, remaining.partition(",")[0]) == (3, "1 records of the log that match")
+    assert server.erase("ERASE FROM t WHERE id = 3")["remaining"] == []
+    assert files_with(server.root) == []
+
+    transform = "transform = 'SELECT _doc->>''id'' AS id FROM _input'"
+    assert "drops" in erase(transform, [{"id": 1, "who": "x"}], "id = '2'")[1]
+
+
+def test_a_tombstone_without_a_row_is_listed(server):
+    def delete(key):
+        records = pa.table({log_records.VALUE: [b""], log_records.KEY: [key.encode()]})
+        request = AppendRequest(topic="t", records=to_bytes(records))
+        with grpc.insecure_channel(server.deployment.target) as channel:
+            append = channel.stream_unary("/alder.v1.Log/Append", AppendRequest.SerializeToString)
+            append(iter([request]), timeout=WAIT_S_MAX)
+
+    server.ask("CREATE TABLE t (id text PRIMARY KEY)")
+    server.append([{"id": "a"}, {"id": "b"}])
+    delete("a")
+    assert server.erase("ERASE FROM t WHERE id LIKE 'x%'")["remaining"] == []
+    delete(SECRET)
+    assert "tombstones" in server.erase("ERASE FROM t WHERE id LIKE 'x%'")["remaining"][0]
+    assert server.erase("ERASE FROM t WHERE id = ?", SECRET)["remaining"] == []
+    assert files_with(server.root) == []
 
 
 def test_rows_of_a_short_live_tail(server):

@@ -15,6 +15,7 @@ from pathlib import Path
 import asyncpg
 import grpc
 import numpy
+import pyarrow as pa
 import pytest
 import sqlalchemy as sa
 from bucket import Bucket
@@ -26,7 +27,8 @@ from pyarrow import parquet
 from waiting import eventually
 
 import alder
-from aggregator.commands.writes import delete, rename
+from aggregator.commands.erasure import statements as erasure
+from aggregator.commands.writes import appending, attempts, delete, insert, rename
 from alder.catalog.model import CollectionSettings, DeclaredColumn
 from alder.client.channel import _only_reads
 from alder.contract import log_records
@@ -34,6 +36,7 @@ from alder.contract.erasures import ERASURE
 from alder.contract.row_deletions import RowDeletion
 from alder.v1.log_pb2 import AppendRequest
 from alder.v1.query_pb2 import ExecuteRequest
+from alder_log.statements import StatementCall
 from alder_server.serve.standalone import StandaloneSettings
 
 TYPED = (
@@ -158,17 +161,31 @@ def test_every_port_reads_its_writes_and_reports_their_position(server, ask, pg)
 
 
 @pytest.mark.quick
-def test_existing_fields_keep_their_types(ask):
+def test_only_declared_types_convert(ask):
+    ask("CREATE TABLE d (n int, f double, s text, day date, o json)")
     ask("CREATE COLLECTION t")
-    ask("INSERT INTO t (n, f, s, day, o) VALUES (1, 1.5, 'a', DATE '2026-01-01', {'k': 1})")
-    ask("""INSERT INTO t (N, f, s, day, o) VALUES ('2', '2', 2, '2026-01-02', '{"k": 2}')""")
-    ask("INSERT INTO t BY NAME SELECT sum(n) AS n, max(f) AS f FROM t")
-    ask("INSERT INTO t (_doc) VALUES (?)", ['{"n":  4}'])
-    assert [row[2] for row in ask("DESCRIBE t")[:4]] == [["int"], ["float"], ["string"], ["date"]]
-    ask("INSERT INTO t VALUES (0.5)")
-    assert ask("SELECT sum(n), sum(o.k), max_by(_doc::VARCHAR, n) FROM t") == [
-        (10.5, 3, '{"n":  4}')
+    for name in "dt":
+        into = f"INSERT INTO {name} (N, f, s, day, o)"
+        ask(f"{into} VALUES (1, 1.5, 'a', DATE '2026-01-01', {{'k': 1}})")
+        ask(f"""{into} VALUES ('2', '2', 2, '2026-01-02', '{{"k": 2}}')""")
+    assert ask("FROM d WHERE n = 2") == [(2, 2.0, "2", date(2026, 1, 2), '{"k":2}')]
+    assert ask("SELECT _doc FROM t WHERE n = 2") == [
+        (r'{"N":"2","f":"2","s":2,"day":"2026-01-02","o":"{\"k\": 2}"}',)
     ]
+
+
+@pytest.mark.quick
+def test_numbers_that_fit_keep_the_type_of_their_field(ask):
+    ask("CREATE COLLECTION t")
+    ask("INSERT INTO t (n, f, p) VALUES (1, 1.5, 1.5::DECIMAL(9, 2))")
+    ask("INSERT INTO t (N, f, p) VALUES (2, 0.10000000000000001, 2), (3, 2.5, 0.25)")
+    ask("INSERT INTO t BY NAME SELECT sum(n) AS n, max(p) / 4 AS f, sum(p) AS p FROM t")
+    ask("UPDATE t SET n = n * 2.0, f = 0.5 * n, p = p * 2.0")
+    assert [row[2] for row in ask("DESCRIBE t")[:3:2]] == [["int"], ["decimal(9,2)"]]
+    assert ask("SELECT sum(n), sum(f), sum(p) FROM t") == [(24, 6.0, Decimal("15.00"))]
+    ask("INSERT INTO t (_doc) VALUES (?)", ['{"n":  40}'])
+    ask("INSERT INTO t VALUES (0.5)")
+    assert ask("SELECT sum(n), max_by(_doc::VARCHAR, n) FROM t") == [(64.5, '{"n":  40}')]
 
 
 @pytest.mark.quick
@@ -203,7 +220,10 @@ def test_a_refused_statement_changes_nothing(ask):
         "INSERT INTO t VALUES (1, 2); SELECT 1": "2 statements",
         "INSERT INTO t FROM read_csv('x')": "not allowed",
         "INSERT INTO v VALUES (1, 2)": "no collection",
-        "TRUNCATE t": "TRUNCATE is not supported; to delete all rows, write DELETE",
+        "TRUNCATE t, v": "expected the end",
+        """INSERT INTO t (_doc) VALUES ('{"id": 1}'), ('{"n": 1}')""": "no value at key path",
+        "INSERT INTO t (id, n, f) VALUES (1, 1, ['nan'::DOUBLE])": "NaN",
+        "CREATE TABLE u WITH (key = 'a', version = 'v') AS SELECT 1 a, 0.5 v": "quarantine",
         "CREATE TABLE t AS SELECT 1 AS id": "exists",
         "CREATE TABLE u AS SELECT 'inf'::DOUBLE AS f": "infinity",
         "CREATE TABLE u (a int DEFAULT 1)": "DEFAULT",
@@ -220,15 +240,34 @@ def test_a_refused_statement_changes_nothing(ask):
     assert (len(ask("SHOW TABLES")), ask("SELECT count(*) FROM v")) == (1, [(0,)])
 
 
-def test_a_large_insert_that_fails_says_what_it_stored(pg):
-    pg.execute("CREATE TABLE t (f float); BEGIN")
+def test_a_large_insert_checks_all_rows_first(pg):
+    pg.execute("CREATE TABLE t (f float)")
+    pg.execute("BEGIN")
     rows = (
         "SELECT CASE WHEN g < 90000 THEN g ELSE 'inf'::float END FROM generate_series(1, 90000) g"
     )
-    with fails_with("42804", r"at least [1-9]\d+ of 90000 rows were written"):
+    with fails_with("42804", "infinity"):
         pg.execute(f"INSERT INTO t {rows}")
+    pg.execute("ROLLBACK")
+    assert pg.execute("SELECT count(*) FROM t").fetchall() == [(0,)]
+
+
+def test_a_large_statement_that_fails_says_what_it_stored(server, ask, pg, monkeypatch):
+    async def receive(self, *arguments, real=StatementCall._receive):
+        if self._parts_stored and not appended:
+            appended.append(await asyncio.to_thread(other.append, "t", [{"id": 11, "s": "new"}]))
+        await real(self, *arguments)
+
+    ask("CREATE TABLE t WITH (key = 'id') AS SELECT range id, repeat('x', 900000) s FROM range(12)")
+    appended = []
+    monkeypatch.setattr(StatementCall, "_receive", receive)
+    monkeypatch.setattr(appending, "_KEPT_BYTES_MAX", 1 << 20)
+    pg.execute("BEGIN")
+    with server.connect() as other, fails_with("40003", "at least 10 of 12 rows were written"):
+        pg.execute("UPDATE t SET n = 1")
     with fails_with("0A000"):
         pg.execute("ROLLBACK")
+    assert ask("DELETE FROM t WHERE n = 1 OR s = 'new'")[0][0] == 11
 
 
 @pytest.mark.quick
@@ -417,27 +456,153 @@ def test_changes_of_more_rows_than_fit_one_message(ask):
     assert ask("SELECT count(*), sum(n) FROM t") == [(30_000, -sum(range(1, 120_000, 4)))]
 
 
+def in_between(monkeypatch, act, times=1, module=delete):
+    """Calls a function after a statement has read its rows, and before it appends."""
+    left = list(range(times))
+
+    async def source_rows(*arguments, real=module.source_rows):
+        found = await real(*arguments)
+        if left:
+            await asyncio.to_thread(act, left.pop())
+        return found
+
+    monkeypatch.setattr(module, "source_rows", source_rows)
+    return left
+
+
 @pytest.mark.quick
 @pytest.mark.parametrize(
     ("options", "sql", "rows"),
     [
         ("", "DELETE FROM t", [(1, 2, "other")]),
-        ("", "UPDATE t SET s = 'new'", [(1, 1, "new")]),
-        (", version = 'v'", "UPDATE t SET s = 'new'", [(1, 2, "other")]),
-        (", merge = true", "UPDATE t SET s = 'new'", [(1, 2, "new")]),
-        (", merge = true", "DELETE FROM t", []),
+        ("", "UPDATE t SET s = 'new'", [(1, 2, "new")]),
+        ("", "INSERT INTO t SELECT id, v + 10, s FROM t", [(1, 12, "other")]),
+        (", version = 'v'", "UPDATE t SET s = 'new'", [(1, 2, "new")]),
+        (", merge = true", "UPDATE t SET v = v + 10", [(1, 12, "other")]),
+        (", merge = true", "DELETE FROM t WHERE v = 1", [(1, 2, "other")]),
     ],
 )
-def test_a_key_that_changes_in_between(ask, monkeypatch, options, sql, rows):
-    async def source_rows(*arguments, real=delete.source_rows):
-        found = await real(*arguments)
-        await asyncio.to_thread(ask, "INSERT INTO t VALUES (1, 2, 'other')")
-        return found
-
+def test_an_append_in_between_is_not_undone(server, ask, monkeypatch, options, sql, rows):
     ask(f"CREATE TABLE t WITH (key = 'id'{options}) AS SELECT 1 AS id, 1 AS v, 'old' AS s")
-    monkeypatch.setattr(delete, "source_rows", source_rows)
+    with server.connect() as other:
+        module, newer = insert if "INSERT" in sql else delete, [{"id": 1, "v": 2, "s": "other"}]
+        in_between(monkeypatch, lambda _: other.append("t", newer), module=module)
+        ask(sql)
+        assert other.execute("FROM t", min_positions=other.log_end("t")).fetchall() == rows
+
+
+@pytest.mark.quick
+def test_only_appends_of_its_keys_make_a_statement_fail(server, ask, pg, monkeypatch):
+    ask("CREATE TABLE t WITH (key = 'id') AS SELECT range AS id, 0 AS n FROM range(2)")
+    monkeypatch.setattr(attempts, "ATTEMPTS_MAX", 3)
+    with server.connect() as other:
+        left = in_between(monkeypatch, lambda _: other.append("t", [{"id": 1, "n": 7}]), 9)
+        assert (ask("UPDATE t SET n = n + 1 WHERE id = 0")[0][0], len(left)) == (1, 8)
+        with fails_with("40001", "nothing was written in 3 attempts"):
+            pg.execute("UPDATE t SET n = n + 1")
+    assert (ask("FROM t ORDER BY id"), len(left)) == ([(0, 1), (1, 7)], 5)
+
+
+@pytest.mark.parametrize("options", ["", "WITH (key = 'id')"])
+@pytest.mark.parametrize("first", ["UPDATE", "ERASE"])
+def test_an_update_never_keeps_an_erased_row(ask, monkeypatch, options, first):
+    statements = {"UPDATE": "UPDATE t SET n = n + 1", "ERASE": "ERASE FROM t WHERE who = 'ann'"}
+    ask(f"CREATE TABLE t {options} AS FROM (VALUES (1, 'ann', 0), (2, 'bob', 0)) v(id, who, n)")
+    for module in (attempts, erasure):  # As if the statements ran on two aggregators.
+        monkeypatch.setattr(module, "turn_of", lambda *_: asyncio.Lock())
+    sql = statements.pop(first)
+    in_between(monkeypatch, lambda _: ask(*statements.values()))
     ask(sql)
-    assert ask("FROM t") == rows
+    assert ask("FROM t") == [(2, "bob", 1)]
+
+
+@pytest.mark.quick
+def test_a_write_waits_for_acknowledged_appends_or_changes_nothing(server, ask):
+    ask("CREATE TABLE t AS SELECT 1 AS n")
+    ask("CREATE TABLE u (n int)")
+    with server.connect() as other:
+        other.change_sources("t", paused=True)
+        eventually(lambda: is_behind(other), "the pause")
+        for sql in ("UPDATE t SET n = 0", "TRUNCATE t", "INSERT INTO u FROM t"):
+            with pytest.raises(alder.Error, match="did not reach"):
+                other.execute(sql, timeout_s=0.4)
+        other.change_sources("t", paused=False)
+        appended = other.log_end("t").positions["t"].offsets
+    assert ask("INSERT INTO u FROM t WHERE n = 1")[0][0] == sum(appended.values())
+
+
+def is_behind(connection):
+    token = connection.append("t", [{"n": 1}])
+    try:
+        connection.execute("FROM t", min_positions=token, timeout_s=0.4)
+    except alder.Error:
+        return True
+    return False
+
+
+@pytest.mark.quick
+def test_warnings_are_errors_and_explain_counts(ask, pg):
+    ask("CREATE COLLECTION t")
+    ask("INSERT INTO t (ts, o, it) VALUES (1916199868, {'a': 1}, [{'sku': 'a'}]), (1, NULL, NULL)")
+    for verb in ("DELETE FROM t", "ERASE FROM t", "UPDATE t SET n = 1"):
+        for condition in ("ts < '2025-01-01'", "it[1].skuu IS NULL"):
+            for sql in (f"{verb} WHERE {condition}", f"EXPLAIN {verb} WHERE {condition}"):
+                with pytest.raises(alder.Error, match="may be a mistake"):
+                    ask(sql)
+        [(line,)] = pg.execute(f"EXPLAIN {verb} WHERE TS / 2 = %s", [0]).fetchall()
+        assert re.fullmatch(rf"would {verb.split()[0].lower()} 1 \w+ of t", line)
+    with pytest.raises(alder.Error, match="only counts"):
+        ask("EXPLAIN ANALYZE DELETE FROM t")
+    assert (len(ask("FROM t")), ask("SHOW ERASURES")) == (2, [])
+    assert pg.execute("TRUNCATE TABLE T RESTART IDENTITY").statusmessage == "TRUNCATE TABLE"
+    assert ask("FROM t") == []
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("options", ["", "WITH (key = 'id', merge = true)"])
+def test_update_sets_members(ask, options):
+    ask(f"CREATE COLLECTION t {options}")
+    before = {"id": "", "user": {"Name": "a", "age": 3}, "http.status": 1, "_id": 1, "s": "x"}
+    ask("INSERT INTO t (_doc) VALUES (?)", [json.dumps(before)])
+    ask(r"""UPDATE t x SET user.name = ?, x.new.a = [1], "http\.status" = 2, "\_id" = 2""", ["b"])
+    changed = {"user": {"Name": "b", "age": 3}, "new": {"a": [1]}, "http.status": 2, "_id": 2}
+    assert json.loads(ask("SELECT _doc FROM t")[0][0]) == before | changed
+    for sql, message in {
+        "UPDATE t SET s.a = 1": "s is not an object",
+        "UPDATE t SET user = NULL, user.age = 1": "user.age twice",
+        "UPDATE t SET _id = 1": "can't change _id",
+    }.items():
+        with pytest.raises(alder.Error, match=message):
+            ask(sql)
+    assert (ask("DELETE FROM t")[0][0], ask("FROM t")) == (1, [])
+
+
+@pytest.mark.quick
+def test_update_keeps_the_type_of_each_value(ask, root):
+    values = [
+        "DATE '2026-01-02'",
+        "'2026-01-02'",
+        "1.5",
+        "1.5::DECIMAL(9, 2)",
+        "18446744073709551615",
+        "5",
+        r"'\xFFabc'::BLOB",
+        "['ab'::BLOB]",
+        "INTERVAL 1 DAY",
+    ]
+    ask("CREATE COLLECTION t")
+    for value in reversed(values):
+        ask(f"INSERT INTO t (v, o) VALUES ({value}, {{'v': {value}}})")
+    parquet.write_table(pa.table({"v": [b"abcd", b"\xff"]}), root / "bytes.parquet")
+    ask(f"CREATE TABLE f WITH (source = 'file://{root}/bytes.parquet')")
+    eventually(lambda: ask("FROM f"), "the file")
+    for query in (
+        "SELECT variant_typeof(v), v, variant_typeof(o.v), o.v FROM t",
+        "SELECT v FROM f",
+    ):
+        before = sorted(ask(query), key=repr)
+        ask(f"UPDATE {query[-1]} SET n = 1")
+        assert sorted(ask(query), key=repr) == before
 
 
 @pytest.mark.quick
@@ -445,6 +610,7 @@ def test_refused_changes(ask, root):
     ask("CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL, raw bytea)")
     ask("INSERT INTO t VALUES (1, 1, 'a')")
     ask("CREATE TABLE x WITH (transform = 'SELECT _doc FROM _input') AS SELECT 1 AS n")
+    ask("CREATE TABLE versioned WITH (key = 'k', version = 'v') AS SELECT 1 k, '2026-01-01' v")
     ask("CREATE TABLE many WITH (transform = 'SELECT unnest([1, 2]) AS n FROM _input')")
     (file := root / "late.jsonl").write_text('{"id": 1}\n')
     os.utime(file, (4e9, 4e9))
@@ -453,7 +619,9 @@ def test_refused_changes(ask, root):
     for sql, message in {
         "UPDATE t SET id = 2": "can't change id",
         "UPDATE t SET n = NULL": "a value for n",
-        "UPDATE t SET n = 2": 'SET "raw" = "raw"',
+        "UPDATE t SET o = (SELECT json_group_object(range, 1) FROM range(4100))": "quarantine",
+        "UPDATE t SET n.a = 1": "declared as INTEGER",
+        "UPDATE versioned SET v = '2026-01-01T01:00:00+02:00'": "lower v",
         "UPDATE t SET n = 2 FROM x": "can't be parsed",
         "UPDATE x SET n = 2": "transformation",
         "DELETE FROM many": "several from one record",
@@ -467,7 +635,7 @@ def test_refused_changes(ask, root):
     }.items():
         with pytest.raises(alder.Error, match=message):
             ask(sql)
-    ask("RESET ALL; UPDATE t SET n = n + 1, raw = raw")
+    ask("RESET ALL; UPDATE t SET n = n + 1")
     ask("DELETE FROM x")
     assert (ask("FROM t"), ask("FROM x")) == ([(1, 2, b"a")], [])
 

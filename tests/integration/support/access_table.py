@@ -60,7 +60,7 @@ _RPCS = {
         "ListQuarantine RedriveQuarantine": RECORDS,
         "DropQuarantined": OPERATE,
     },
-    "Tailer": {"Describe Redrive Reach FindRecords FindCommit ReleaseSource": NODES},
+    "Tailer": {"Describe Redrive Reach FindRecords CheckRecords FindCommit ReleaseSource": NODES},
 }
 RPCS = {
     f"{service}/{rpc}": users

@@ -591,6 +591,11 @@ class LogModel:
             partitions=[log_pb2.PartitionOffsets(partition=0, end_offset=self.ends[request.topic])]
         )
 
+    async def append(self, requests, timeout_s: float | None = None) -> log_pb2.AppendResponse:
+        """Accepts only a statement that changes no row."""
+        assert not any([one.records async for one in requests])
+        return log_pb2.AppendResponse()
+
     async def read(
         self, request: log_pb2.ReadRequest, timeout_s: float | None = None
     ) -> log_pb2.ReadResponse:

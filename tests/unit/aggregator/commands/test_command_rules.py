@@ -42,6 +42,7 @@ NEEDS = {
     "CREATE TABLE IF NOT EXISTS ev AS SELECT 1": "define:ev append:ev",
     "UPDATE ev SET n = 2 WHERE n = 0": "delete:ev append:ev query:ev",
     "DELETE FROM ev WHERE n = 0": "delete:ev append:ev query:ev",
+    "EXPLAIN DELETE FROM ev": "delete:ev append:ev query:ev",
     "ERASE FROM b WHERE n = 0": "delete:b operate:b query:b",
     "SHOW ERASURES": "",
     "CREATE INDEX ON ev (n)": "define:ev",

@@ -1,0 +1,84 @@
+"""The types that UPDATE declares for the fields that it keeps, because JSON does not show them."""
+
+import base64
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import pyarrow as pa
+
+from aggregator.statement import tree
+from aggregator.statement.names import STORED_AS
+from alder.catalog import paths
+from alder.catalog.field_types import EMPTY_LIST
+from alder.catalog.schema import Schema
+from alder.contract.sent_types import BASE64
+
+_NOT_IN_JSON: Final = re.compile(r"date|time|interval|decimal|binary")
+
+
+@dataclass(frozen=True, slots=True)
+class KeptTypes:
+    """``same`` has the type of each field whose values all have one.
+
+    ``varying`` has the other types and paths. Their stored columns say which rows have them.
+    """
+
+    same: dict[str, str]
+    varying: Sequence[tuple[str, str]]
+
+    @classmethod
+    def of(cls, schema: Schema, changed: Sequence[str]) -> "KeptTypes":
+        """The types of all fields but the ``changed`` paths and their members."""
+        same, varying = {}, []
+        replaced = tuple(f"{path}." for path in (*changed, *paths.RECORD_FIELDS))
+        for path, tags in sorted(schema.fields.items()):
+            if f"{path}.".startswith(replaced):
+                continue
+            own = tags - {EMPTY_LIST}
+            # A float needs its type if it is NaN or infinite, because its JSON is then a string.
+            typed = {one for one in own if _NOT_IN_JSON.search(one) or one == "float"}
+            is_plain = own == typed or (typed == {"float"} and "string" not in own)
+            if len(typed) == 1 and is_plain and "binary" not in min(typed):
+                same[path] = min(typed)
+            else:
+                varying += [(tag, path) for tag in sorted(typed)]
+        return cls(same, varying)
+
+    def columns(self) -> list[tree.Node]:
+        """The expressions from whose values :meth:`of_rows` tells the types."""
+        return [
+            tree.named(tree.column(STORED_AS, tag, path), f"stored {at}")
+            for at, (tag, path) in enumerate(self.varying)
+        ]
+
+    def of_rows(
+        self, rows: pa.Table, documents: Sequence[dict[str, Any]]
+    ) -> Iterator[Mapping[str, str]]:
+        """Yields the declaration of each row, given the row's document."""
+        columns = []
+        for at, (tag, _) in enumerate(self.varying):
+            column = rows[f"stored {at}"]
+            columns.append((column if "binary" in tag else column.is_valid()).to_pylist())
+        for document, *values in zip(documents, *columns, strict=True):
+            yield self.same | {
+                path: _encoding(tag, path, value, document)
+                for (tag, path), value in zip(self.varying, values, strict=True)
+                if value is not None and value is not False
+            }
+
+
+def _encoding(tag: str, path: str, value: object, document: Any) -> str:
+    """Clients write bytes in Base64, and the readers of files escape them as SQL does."""
+    if "binary" not in tag:
+        return tag
+    for key in paths.split(path):
+        document = document.get(key) if isinstance(document, dict) else None
+    return tag.replace("binary", BASE64) if document == _in_base64(value) else tag
+
+
+def _in_base64(value: object) -> object:
+    if isinstance(value, list):
+        return list(map(_in_base64, value))
+    return base64.b64encode(value).decode() if isinstance(value, bytes) else value

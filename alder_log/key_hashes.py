@@ -1,0 +1,71 @@
+"""Hashes the keys of records, so that the log can tell whether two records may share a key.
+
+Tailers decide what a record's key is. These hashes only promise that equal keys get equal hashes
+under every version of the tailers' rules, so that a conflict is never missed.
+"""
+
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from alder.catalog import paths
+from alder.contract.log_records import EMPTY_KEY, KEY, VALUE
+
+if TYPE_CHECKING:
+    import duckdb
+
+Hashes = NDArray[np.uint64]
+_HASHES: Final = r"""
+SELECT hash(CASE WHEN regexp_matches(k, '^\s*[{[]') THEN '{'
+    ELSE coalesce((try_cast(k AS DOUBLE) + 0)::VARCHAR, k) END) AS h FROM (SELECT %s AS k FROM t)
+"""
+"""A number has many spellings, and an object many orders of its members."""
+_DOCUMENT_KEY: Final = "try(decode(v) ->> $pointer)"
+_REPEATS_KEY: Final = (
+    "SELECT bool_or(len(list_filter(try(json_keys(decode(v))), lambda k: k = $name)) > 1) FROM t"
+)
+
+
+def of_keys(keys: pa.Array | pa.ChunkedArray) -> Hashes:
+    """The hash of each key, which is given as text or as its bytes."""
+    return _hashes("try(decode(v))", keys.cast(pa.binary()), {})
+
+
+def of_records(records: pa.Table, key_path: str) -> Hashes | None:
+    """The hashes of the keys of documents and deletions; None if a record may have any key."""
+    if not key_path:
+        return None
+    keys = paths.split(key_path)
+    is_deletion = pc.equal(pc.binary_length(records[VALUE]), 0)
+    documents = records[VALUE].filter(pc.invert(is_deletion))
+    # DuckDB reads the first value of a repeated member, but the document gets the last.
+    if _query(_REPEATS_KEY, documents, {"name": keys[0]})[0].as_py():
+        return None
+    hashes = _hashes(_DOCUMENT_KEY, documents, {"pointer": paths.json_pointer(keys)})
+    deleted = records[KEY].filter(is_deletion)
+    if not len(deleted):
+        return hashes
+    return np.append(hashes, of_keys(pc.if_else(pc.equal(deleted, EMPTY_KEY), b"", deleted)))
+
+
+def _hashes(key_sql: str, values: pa.ChunkedArray, parameters: dict[str, str]) -> Hashes:
+    hashes: Hashes = _query(_HASHES % key_sql, values, parameters).to_numpy()
+    return hashes
+
+
+def _query(sql: str, values: pa.ChunkedArray, parameters: dict[str, str]) -> pa.ChunkedArray:
+    with _database().cursor() as cursor:
+        cursor.register("t", pa.table({"v": values}))
+        return cursor.sql(sql, params=parameters).to_arrow_table().column(0)
+
+
+@cache
+def _database() -> "duckdb.DuckDBPyConnection":
+    # DuckDB takes long to import, and a log that gets no UPDATE never needs it.
+    from alder.runtime import duckdb_engine
+
+    return duckdb_engine.connect()

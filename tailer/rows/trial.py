@@ -1,0 +1,72 @@
+"""Builds rows from records that are not in the log yet, to see whether they would be accepted."""
+
+import threading
+import time
+from collections import OrderedDict
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.model import LOG_SOURCE, Collection
+from alder.contract import arrow_ipc, log_records
+from alder.contract.log_read import Read
+from alder.v1 import tailer_pb2
+from tailer.rows.factory import builder_of
+from tailer.rows.row_builder import Builder
+from tailer.settings import TailerSettings
+from tailer.sources.log.source import to_batch
+from tailer.sources.model import RawBatch, ReadLimits
+
+_IDLE_BUILDERS_MAX: Final = 4
+
+
+class Trials:
+    """Tries records with the builders that read the log. Its method may run on several threads."""
+
+    def __init__(self, settings: TailerSettings) -> None:
+        self._settings = settings
+        self._idle: OrderedDict[object, Builder] = OrderedDict()
+        """A new builder takes much longer than a small statement, so the last ones are kept."""
+        self._lock = threading.Lock()
+
+    def check(
+        self, collection: Collection, records: bytes, with_keys: bool
+    ) -> tailer_pb2.CheckRecordsResponse:
+        """Returns why the first refused record would go to quarantine, or else the keys."""
+        identity = collection.collection_id, collection.rules, collection.settings
+        with self._lock:
+            builder = self._idle.pop(identity, None)
+        builder = builder or builder_of(collection, LOG_SOURCE, 0, self._settings, ())
+        response = _outcome(builder, self._batch(records), with_keys)
+        with self._lock:
+            self._idle[identity] = builder
+            if len(self._idle) > _IDLE_BUILDERS_MAX:
+                self._idle.popitem(last=False)
+        return response
+
+    def _batch(self, records: bytes) -> RawBatch:
+        table = log_records.decode(records)
+        times_us = time.time_ns() // 1_000 + np.arange(table.num_rows)
+        table = table.append_column(log_records.TIMESTAMP, pa.array(times_us))
+        read = Read(0, arrow_ipc.to_bytes(table), table.num_rows, 0)
+        settings = self._settings
+        sizes = settings.decode.document_size_bytes_max, settings.quarantine_prefix_bytes_max
+        return to_batch(0, read, ReadLimits(len(records), table.num_rows, *sizes))
+
+
+def _outcome(builder: Builder, raw: RawBatch, with_keys: bool) -> tailer_pb2.CheckRecordsResponse:
+    keys: list[pa.Array] = []
+    offset, versions = 0, b""
+    while offset < raw.end:
+        for rows in builder.build(raw.since(offset)):
+            if rows.quarantine.num_rows:
+                return tailer_pb2.CheckRecordsResponse(refusal=rows.quarantine["reason"][0].as_py())
+            if with_keys and "_key" in rows.table.column_names:
+                keys += rows.table["_key"].drop_null().cast(pa.binary()).chunks
+            if with_keys and "_version" in rows.table.column_names:
+                versions += rows.table["_version"].fill_null(0).to_numpy().astype("<i8").tobytes()
+            offset = rows.range.end
+    values = pa.chunked_array(keys, pa.binary()).combine_chunks()
+    encoded = log_records.encode(values) if with_keys else b""
+    return tailer_pb2.CheckRecordsResponse(keys=encoded, versions=versions)
