@@ -95,6 +95,8 @@ class CollectionTable(Table):
         if entry.overflow and known.sql == "VARIANT":
             # Some values are only in the documents, where they can be told apart as JSON.
             return self._value(Field(entry.path, "JSON"))
+        if known.sql == "JSON" and not entry.types:
+            node = self._with_exact_decimals(entry, node)
         parts = {}
         if len(entry.types) > 1 and not entry.overflow and known.sql != "JSON":
             parts = self._parts(entry) if known.kind in {Kind.MIXED, Kind.NUMBER} else {}
@@ -108,6 +110,17 @@ class CollectionTable(Table):
             lists = StoredLists(self._reference, self._bindings)
             found = replace(found, elements=partial(lists.of_field, entry.path, tags, known.schema))
         return time_zones.from_utc(found) if self._zoned else found
+
+    def _with_exact_decimals(self, entry: Field, node: tree.Node) -> tree.Node:
+        """Prefers the columns of long decimals to the document, whose fractions DuckDB rounds."""
+        tags = self._names.members(entry)[1]
+        exact = [
+            tree.cast(self._column(Field(entry.path, sql, (tag,), others=others)), "JSON")
+            for tag in sorted(tags)
+            if wide_numbers.has_long_fractions(named_type(sql := single_sql_type(tag)))
+            for others in [tuple(sorted(tags - {tag}))]
+        ]
+        return tree.first_of([*exact, node]) if exact else node
 
     def _unrounded(self, entry: Field) -> Field:
         if not entry.may_round:

@@ -28,6 +28,8 @@ _ELEMENTS: Final = (
 _BYTES: Final = (
     r"CASE WHEN regexp_full_match(a0, '\\x[[:xdigit:]]*') THEN unhex(a0[3:]) ELSE a0::BLOB END"
 )
+_JSON_TEXT: Final = "CASE WHEN regexp_matches(a0, '^[-0-9]') THEN a0::VARCHAR ELSE a0 ->> '$' END"
+"""The operator would round a long number."""
 _PLAIN_NUMBER: Final = (
     "CASE WHEN a0 = trunc(a0) THEN to_json(a0::HUGEINT) "
     r"ELSE regexp_replace(rtrim(a0::VARCHAR, '0'), '^(-?)\.', '\10.')::JSON END"
@@ -68,7 +70,9 @@ class Fields:
                 declared = declared.replace("INTERVAL", "VARCHAR")  # Earlier releases stored text.
             return Target(declared, is_declared=True)
         field = self._names.resolve(["_doc", key, *inside])
-        return Target(plain_type(field.sql_type) if field and field.types else "")
+        if field is None or not any(self._names.members(field)):
+            return Target()
+        return Target(plain_type(field.sql_type))
 
     def of_keys(self, keys: Sequence[str]) -> list[Target]:
         """The target for each top-level key. The name ``_doc`` stands for whole documents."""
@@ -172,7 +176,7 @@ def conversion(source: str, field: Target) -> str:
     if target in {"", source} or (target == "JSON" and source != "VARCHAR"):
         return "a0"
     if source == "JSON" and named_type(target).kind is not Kind.LIST:
-        return f"(a0 ->> '$')::{target}"
+        return f"({_JSON_TEXT})::{target}"
     if source == "VARCHAR" and target.endswith("[]"):
         return f"(CASE WHEN a0 LIKE '{{%}}' THEN {_ELEMENTS} ELSE a0::VARCHAR[] END)::{target}"
     return _BYTES if (source, target) == ("VARCHAR", "BLOB") else f"a0::{target}"

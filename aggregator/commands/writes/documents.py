@@ -33,9 +33,10 @@ def batches(rows: pa.Table) -> Iterator[documents.Batch]:
         return
     for column, types in as_documents(rows):
         if len(set(types)) == 1:
-            yield from map(whole, documents.batches_of_rows(column, types[0]))
+            yield from map(whole, documents.batches_of_rows(column, types[0] or None))
         else:
-            typed = map(documents.TypedDocument, column.cast(pa.string()).to_pylist(), types)
+            pairs = zip(column.cast(pa.string()).to_pylist(), types, strict=True)
+            typed = (documents.TypedDocument(text, own) if own else text for text, own in pairs)
             yield from map(whole, documents.batches(typed))
 
 

@@ -9,6 +9,8 @@ from collections.abc import Mapping, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Final
 
+import orjson
+
 from aggregator.commands.writes.columns import AS_JSON, Target
 from aggregator.statement import parameters, tree
 from aggregator.statement.memberships import LIST
@@ -80,6 +82,8 @@ def _json(node: tree.Node, values: Mapping[str, Parameter], is_nested: bool = Fa
         return None if given is None else _of_parameter(given, is_nested)
     if literal := tree.literal(node):
         return _of_literal(*literal, is_nested)
+    if node["class"] == "CAST" and node["type_expr"].get("type_name", "").upper() == "JSON":
+        return _parsed(_json(node["child"], values))
     name = tree.function_name(node)
     if name == "struct_pack":
         members = {one["name"]: _json(one["expression"], values, True) for one in node["arguments"]}
@@ -91,6 +95,15 @@ def _json(node: tree.Node, values: Mapping[str, Parameter], is_nested: bool = Fa
         elements = tree.arguments(node) if name else node["children"]
         return _list([_json(one, values, True) for one in elements])
     return None
+
+
+def _parsed(string: str | None) -> str | None:
+    """The text in a JSON string, if that text is valid JSON itself."""
+    try:
+        orjson.loads(text := orjson.loads(string or ""))
+    except orjson.JSONDecodeError:
+        return None
+    return None if text.strip() == _NULL else str(text)
 
 
 def _list(texts: Sequence[str | None]) -> str | None:

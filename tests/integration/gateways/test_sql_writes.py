@@ -8,7 +8,7 @@ import re
 import shutil
 import urllib.request
 from dataclasses import replace
-from datetime import UTC, date, datetime
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 
@@ -138,6 +138,28 @@ def test_a_driver_and_copy_use_the_declared_types(server, pg, form):
     with pg.cursor().copy(f"COPY u FROM STDIN (FORMAT {form})") as copy:
         copy.write(data)
     assert pg.execute("SELECT * FROM u").fetchall() == [tuple(ROW)] * 2
+
+
+@pytest.mark.parametrize("database", ["alder", "alder_pg"])
+def test_a_driver_and_copy_keep_their_values_in_undeclared_fields(server, ask, pg, database):
+    row = ['{"k":[1]}', timedelta(days=2), datetime(2026, 1, 2), [Decimal("0.8")], Decimal("2.5")]
+
+    async def insert():
+        login = {"user": "admin", "password": server.token, "database": database}
+        connection = await asyncpg.connect(host="127.0.0.1", port=server.pg_port, **login)
+        await connection.execute("INSERT INTO t (o, d, ts, l, n) VALUES ($1, $2, $3, $4, $5)", *row)
+        await connection.close()
+
+    ask("CREATE COLLECTION t")
+    values = "{'k': 1}, INTERVAL 1 DAY, TIMESTAMP '2026-01-01', [1], 1, 0.5"
+    ask(f"INSERT INTO t (o, d, ts, l, n, f) VALUES ({values})")
+    asyncio.run(insert())
+    with pg.cursor().copy("COPY t (f) FROM STDIN") as copy:
+        copy.write("9007199254740993\n")
+    assert pg.execute("SELECT count(*) FROM t WHERE f = 9007199254740993").fetchall() == [(1,)]
+    assert ask("SELECT o.k[1], d, ts, l[1]::DOUBLE, n FROM t WHERE n > 1") == [
+        (1, *row[1:3], 0.8, 2.5)
+    ]
 
 
 @pytest.mark.quick

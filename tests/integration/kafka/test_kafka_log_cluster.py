@@ -18,6 +18,7 @@ from elections import leader_among, shared_cluster
 from jvm import free_port
 from kafka_cluster import KafkaCluster
 from waiting import WAIT_S_MAX, eventually
+from write_histories import run_history
 
 from alder.catalog.model import CollectionSettings
 from alder.client import Connection, Error, Token
@@ -160,3 +161,16 @@ def test_queries_need_no_controller(cluster: Deployment) -> None:
         finally:
             for name in CONTROLLERS:
                 cluster.processes[name].resume()
+
+
+@pytest.mark.parametrize("keyed", [False, True])
+def test_statements_stay_serializable_when_the_leader_is_killed(
+    cluster: Deployment, addresses: dict[str, str], keyed: bool
+) -> None:
+    def kill_leader(done: threading.Event) -> None:
+        done.wait(1)
+        cluster.restart(eventually(lambda: leader_among(addresses), "a leader"))
+
+    name = f"written_{keyed:d}"
+    writes = run_history([cluster.target], name, keyed, 12, seed=3, disturb=kill_leader)
+    assert sum(one.outcome == "done" for one in writes) > len(writes) / 2

@@ -29,6 +29,8 @@ WHOLE_DOCUMENT: Final = "_doc"
 _KEYS_BYTES_MAX: Final = 4 << 20
 _JSON: Final = pa.json_()
 _NUMBER: Final = r"^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$"
+_LONG_INTEGER: Final = r"^-?[1-9]\d{15,}$"
+"""An integer that a float may round."""
 _TRUTH: Final = r"^(?i:t|f|true|false)$"
 _INTERVAL: Final = pa.month_day_nano_interval()
 _READ_INTERVAL: Final = (
@@ -62,7 +64,9 @@ class Reader:
         """
         self._rows = 0
         self.binary = options.format == "binary"
+        columns = list(columns)
         self._types = _top_level(columns)
+        self._undeclared = {paths.split(one.path)[0] for one in columns if one.types}
         self.names = list(names or (() if options.header else self._types))
         self._splitter = Splitter(options, self.names)
         if not self.names and not options.header:
@@ -109,6 +113,10 @@ class Reader:
             column = pc.replace_substring_regex(column, r"^\x01", "")  # The version of jsonb.
         # A field that has had only integers so far may receive other numbers.
         if kind == _JSON or (kind == pa.int64() and not self.binary and _inferred(column) == _JSON):
+            return _as_json(self._converted(name, column, pa.string()))
+        is_seen_float = kind == pa.float64() and name in self._undeclared and not self.binary
+        if is_seen_float and pc.match_substring_regex(column, _LONG_INTEGER).true_count:
+            self._converted(name, column, kind)  # Refuses what is not a number.
             return _as_json(self._converted(name, column, pa.string()))
         if kind in (_INTERVAL, pa.list_(_INTERVAL)):
             as_text = pa.string() if kind == _INTERVAL else pa.list_(pa.string())

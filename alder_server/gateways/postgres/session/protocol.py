@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import lru_cache
+from dataclasses import replace
 from typing import Final
 
 import pyarrow as pa
@@ -214,7 +215,17 @@ class Session:
         prepared.oids = [
             oid or found.get(str(number)) or Oid.TEXT for number, oid in enumerate(declared, 1)
         ]
-        return columns if query is statement and not self._executor.is_write(query) else None
+        if not self._executor.is_write(query):
+            return columns if query is statement else None
+        if query is statement:
+            # A field that is not declared would store such a value as the text in which it comes.
+            inferred = [
+                parameters.UNTYPED if given or oid == Oid.NUMERIC else oid
+                for given, oid in zip(declared, prepared.oids, strict=True)
+            ]
+            sql = parameters.with_casts(query.sql, inferred, self._queries.settings.is_postgres)
+            prepared.statement = replace(query, sql=sql)
+        return None
 
     async def _execute(self, payload: bytes) -> None:
         message = decoded(messages.Execute, payload)

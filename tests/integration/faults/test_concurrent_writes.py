@@ -1,0 +1,60 @@
+"""Statements and appends through two aggregators have the outcome of some serial order."""
+
+import random
+import tomllib
+
+import pytest
+import volume
+from deployment import cluster, node
+from jvm import free_port
+from write_histories import Write, has_serial_order, run_history
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    root = tmp_path_factory.mktemp("concurrent")
+    deployment = cluster(root, {}, leaves=1, tailers=1)
+    controller = tomllib.loads((root / "aggregator.toml").read_text())["controller"]
+    second = f"127.0.0.1:{free_port()}"
+    deployment.processes["second"] = node(root, "aggregator", "second", second, controller, {})
+    try:
+        deployment.start()
+        yield deployment, [deployment.target, second]
+    finally:
+        for process in deployment.processes.values():
+            process.kill()
+
+
+@pytest.mark.parametrize("keyed", [False, True])
+def test_nearly_all_statements_succeed(nodes, keyed):
+    writes = run_history(nodes[1], f"calm_{keyed:d}", keyed, volume.cases(100), seed=1)
+    statements = [one.outcome for one in writes if one.kind != "append"]
+    assert "unknown" not in statements
+    assert statements.count("done") >= 0.95 * len(statements)
+
+
+@pytest.mark.parametrize("keyed", [False, True])
+def test_kills_lose_and_double_nothing(nodes, keyed):
+    deployment, targets = nodes
+    killed = []
+
+    def kill(done):
+        rng = random.Random(keyed)
+        while True:
+            for name in rng.sample(sorted(deployment.processes), len(deployment.processes)):
+                if done.wait(rng.uniform(0.3, 1)):
+                    return
+                deployment.restart(name)
+                killed.append(name)
+
+    writes = run_history(targets, f"killed_{keyed:d}", keyed, volume.cases(80), 2, kill)
+    assert killed
+    assert sum(one.outcome == "done" for one in writes) > len(writes) / 2
+
+
+@pytest.mark.quick
+def test_the_search_notices_a_lost_or_doubled_update():
+    writes = [Write("increment", n, 0, 1, 0, 1, 1, "done") for n in (1, 2)]
+    outcomes = [((0, 2, "0 2 1"),), ((0, 1, "0 1"),), ((0, 1, "0 1"), (0, 1, "0 2"))]
+    found = [has_serial_order(writes, ((0, 0, "0"),), last, False) for last in outcomes]
+    assert found == [True, False, False]
