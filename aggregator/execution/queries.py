@@ -285,12 +285,6 @@ class Queries:
 
         return await self.on_replicas(name, timeout_s, schema_of)
 
-    async def catch_up(self, run: Run, collection: Collection) -> None:
-        """Waits until a write can read all that was acknowledged, and so knows all its fields."""
-        sql = f"SELECT 1 FROM {quote(collection.name)}"
-        request = query_pb2.ExecuteRequest(sql=sql, min_positions=run.request.min_positions)
-        await self.prepare(replace(run, sql=sql, request=request, node=None))
-
     def left_s(self, run: Run) -> float:
         """Returns the timeout for calls to leaves, in seconds.
 

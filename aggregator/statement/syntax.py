@@ -273,6 +273,11 @@ def _refusal(sql: str, parsed: tree.Node) -> AlderError:
         kind = _kind(statements[0]) if statements else "this"
         first = re.match(r"\s*(\w+)", sql)
         name = first[1].upper() if kind in {"MULTI", "INVALID"} and first else kind
+        if name in {"INSERT", "UPDATE", "DELETE"}:
+            return unsupported(
+                f"{name} statements are not supported here, only on their own; put a WITH into "
+                "their query or subquery"
+            )
         return unsupported(f"{name} statements are not supported; write a SELECT")
     place = ""
     if "position" in parsed:

@@ -217,6 +217,14 @@ class Collection:
         )
 
     @property
+    def required_fields(self) -> list[str]:
+        """The key and version, if they are plain top-level fields of the appended documents."""
+        settings = self.settings
+        needed = self.key_path, settings.version_path
+        is_stored_as_sent = not (settings.transform_sql or settings.envelope)
+        return [one for one in needed if is_stored_as_sent and one.isidentifier() and one[0] != "_"]
+
+    @property
     def keyed(self) -> bool:
         """True if a later document replaces an earlier one of the same key."""
         return bool(self.key_path)

@@ -53,16 +53,19 @@ class Records:
     _kept: list[Part] = field(default_factory=list)
 
     @classmethod
-    def of_rows(cls, collection: Collection, rows: pa.Table) -> "Records":
+    def of_rows(
+        cls, collection: Collection, rows: pa.Table, warnings: Sequence[str] = ()
+    ) -> "Records":
         """A document for each row."""
         documents.check_required(collection, rows)
+        documents.check_mergeable(collection, rows)
         target = Target(collection.name, None)
 
         def make() -> Iterator[Part]:
             for batch in documents.batches(rows):
                 yield Part(None, message(target, batch).records, len(batch.values))
 
-        return cls(make, documents.merge_warnings(collection, rows))
+        return cls(make, list(warnings))
 
     async def check(
         self, run: Run, server: Server, collection: Collection, with_keys: bool = False

@@ -74,13 +74,27 @@ class Fields:
             return Target()
         return Target(plain_type(field.sql_type))
 
+    def casts_to_declared(self) -> dict[str, str]:
+        """A cast of NULL for each declared column in which appends have stored strings or floats.
+
+        Without the cast, arithmetic on the column would give NULL, or round.
+        """
+        casts = {}
+        for name, declared in self.declared.items():
+            others = self.schema.fields.get(paths.join([name]), frozenset()) - declared_tags(
+                declared
+            )
+            if others and re.fullmatch(r"DATE|TIME|INTERVAL|DECIMAL\(.*\)", declared):
+                casts[name] = f"CAST(NULL AS {declared})"
+        return casts
+
     def of_keys(self, keys: Sequence[str]) -> list[Target]:
         """The target for each top-level key. The name ``_doc`` stands for whole documents."""
         return [AS_JSON if key == "_doc" else self.at(paths.join([key])) for key in keys]
 
     def keys_of(self, listed: Sequence[str], count: int) -> list[str]:
         """The key for each of ``count`` columns of INSERT. Raises AlderError(INVALID_ARGUMENT)."""
-        keys = list(map(self._key_of, listed)) or self._top_level[:count]
+        keys = list(map(self._key_of, listed or self._top_level[:count]))
         if len(keys) != count:
             raise invalid(
                 f"INSERT has {count} values in each row, but knows {len(keys)} columns; list the "
@@ -90,6 +104,8 @@ class Fields:
         return keys
 
     def _key_of(self, name: str) -> str:
+        if name == paths.escape("") and name not in self.declared:
+            return ""
         if known := paths.matching(name, self._top_level):
             return known
         field = self._names.resolve([name]) if "\\" in name else None
@@ -163,6 +179,18 @@ def as_seen_decimals(values: pa.ChunkedArray, source: str, target: Target) -> pa
         with suppress(pa.ArrowInvalid, pa.ArrowNotImplementedError):
             return values.cast(wide if element == source else pa.list_(wide)).cast(arrow_type(tag))
     return values
+
+
+def is_rounded(source: str, field: Target) -> str:
+    """SQL that is true if a declared decimal lacks digits of ``a0``; "" if that can't happen.
+
+    A scale is often implied, as by CREATE TABLE AS. The last digits of a float are only noise.
+    """
+    is_decimal = field.is_declared and re.fullmatch(r"DECIMAL\(.*\)", field.sql_type)
+    if not is_decimal or source == field.sql_type or source in INTEGERS:
+        return ""
+    given = f"try_cast({_JSON_TEXT if source == 'JSON' else 'a0'} AS DOUBLE)"
+    return f"abs({given} - ({conversion(source, field)})::DOUBLE) > abs({given}) * 1e-14"
 
 
 def conversion(source: str, field: Target) -> str:

@@ -87,11 +87,10 @@ class CreateCollection:
             sql_type = columns.plain_type(columns.sql_type(field))
             self.request.settings.columns.add(name=field.name, sql_type=sql_type)
         targets = [columns.Target()] * rows.num_columns
-        rows = await converted(run, server, rows, rows.column_names, targets)
+        rows, _ = await converted(run, server, rows, rows.column_names, targets)
         # Whatever can refuse the rows belongs here, while a table that they replace still exists.
         planned = _planned(self.request)
-        records = Records.of_rows(planned, rows)
-        records.warnings[:0] = source.warnings
+        records = Records.of_rows(planned, rows, source.warnings)
         run.prepared = None  # What the query has read does not belong to the new table.
         await records.check(run, server, planned)
         async with new_collection(run, server, self.request) as collection:

@@ -118,7 +118,9 @@ async def query_of(
         raise unsupported("only current rows can be changed; run RESET as_of")
     query = (await server.queries.statement(sql)).statement.node
     if any(map(_multiplies_rows, query["select_list"])):
-        raise unsupported("a new value can't be a function that returns rows; use a subquery")
+        raise unsupported(
+            "a new value can't be COLUMNS or a function that returns rows; use a subquery"
+        )
     if run.may_read_stored:
         stored = TableName(collection.name, as_of=AsOf(STORED, "")).encode()
         query = {**query, "from_table": tree.renamed_table(query["from_table"], stored)}
@@ -144,7 +146,7 @@ async def matching_rows(run: Run, server: Server, collection: Collection, sql: s
 def _multiplies_rows(node: tree.Node) -> bool:
     if node.get("type") == "SUBQUERY":
         return False
-    is_set = tree.function_name(node) in CHANGING_ROWS
+    is_set = tree.function_name(node) in CHANGING_ROWS or bool(node.get("columns"))
     return is_set or any(map(_multiplies_rows, tree.children(node)))
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from functools import cache
+from itertools import starmap
 from typing import Final
 
 import duckdb
@@ -10,34 +11,66 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from aggregator.commands.writes.literals import is_float
+from aggregator.commands.writes.literals import DIGITS_MAX, is_float
 from alder.catalog import paths
 from alder.catalog.model import Collection
 from alder.client import documents
 from alder.client.conversion import json_type, tables
 from alder.client.conversion.times import innermost
-from alder.common_errors import invalid, over_limit
+from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 
 _LONG_FRACTION: Final = r"^-?[0-9.]{17,}$"
-_DIGITS_MAX: Final = 38
 _FLOAT_DIGITS: Final = 15
 
 
 def batches(rows: pa.Table) -> Iterator[documents.Batch]:
-    """Yields a document for each row, in batches that fit one message. Raises AlderError."""
-    if rows.column_names == ["_doc"]:
-        texts = (text for chunk in rows[0].drop_null().chunks for text in chunk.to_pylist())
-        yield from map(whole, documents.batches(texts))
+    """Yields a document for each row, in batches that fit one message. Raises AlderError.
+
+    Of several columns with one name, at most one has a value in each row.
+    """
+    if _are_documents(rows):
+        parts = pc.coalesce(*(one.cast(pa.string()) for one in rows.columns)).drop_null().chunks
+        yield from map(whole, documents.batches(text for one in parts for text in one.to_pylist()))
+        return
+    if len(set(rows.column_names)) < rows.num_columns:
+        yield from map(whole, documents.batches(_joined(rows)))
         return
     for column, types in as_documents(rows):
         if len(set(types)) == 1:
             yield from map(whole, documents.batches_of_rows(column, types[0] or None))
         else:
             pairs = zip(column.cast(pa.string()).to_pylist(), types, strict=True)
-            typed = (documents.TypedDocument(text, own) if own else text for text, own in pairs)
-            yield from map(whole, documents.batches(typed))
+            yield from map(whole, documents.batches(starmap(typed, pairs)))
+
+
+def _are_documents(rows: pa.Table) -> bool:
+    return set(rows.column_names) == {"_doc"}
+
+
+def typed(text: str, types: str) -> documents.Document:
+    """A document with its declaration, which may be empty."""
+    return documents.TypedDocument(text, types) if types not in {"", "{}"} else text
+
+
+def _joined(rows: pa.Table) -> Iterator[documents.Document]:
+    """Converts each column by itself. Only a VALUES list needs that, so the rows are few."""
+    members: list[dict[str, tuple[str, str]]] = [{} for _ in range(rows.num_rows)]
+    for at, name in enumerate(rows.column_names):
+        own = (
+            pair
+            for texts, types in as_documents(rows.select([at]))
+            for pair in zip(texts.cast(pa.string()).to_pylist(), types, strict=True)
+        )
+        for row, (text, types), is_valid in zip(
+            members, own, rows[at].is_valid().to_pylist(), strict=True
+        ):
+            if is_valid or name not in row:
+                row[name] = text[1:-1], types[1:-1] * is_valid
+    for row in members:
+        text, types = (",".join(filter(None, one)) for one in zip(*row.values(), strict=True))
+        yield typed(f"{{{text}}}", f"{{{types}}}")
 
 
 def as_documents(rows: pa.Table) -> Iterator[tuple[pa.Array, list[str]]]:
@@ -81,10 +114,10 @@ def _with_long_decimals(batch: pa.RecordBatch, declared: str) -> list[str]:
             if is_float(text := texts[row].as_py()):
                 continue
             before, _, after = text.lstrip("-0").partition(".")
-            if len(before) + len(after) > _DIGITS_MAX:
-                message = f"a number in {name} has more than {_DIGITS_MAX} digits; round it"
+            if len(before) + len(after) > DIGITS_MAX:
+                message = f"a number in {name} has more than {DIGITS_MAX} digits; round it"
                 raise AlderError(Reason.OUT_OF_RANGE, message)
-            own = {paths.join([name]): f"decimal({_DIGITS_MAX},{len(after)})"}
+            own = {paths.join([name]): f"decimal({DIGITS_MAX},{len(after)})"}
             types[row] = orjson.dumps(orjson.loads(types[row] or "{}") | own).decode()
     return types
 
@@ -98,31 +131,29 @@ def whole(batch: documents.Batch) -> documents.Batch:
 
 def check_required(collection: Collection, rows: pa.Table, are_whole: bool = True) -> None:
     """Refuses rows that break a NOT NULL, or lack their key or version."""
-    if rows.column_names == ["_doc"]:
+    if _are_documents(rows):
         return
-    settings = collection.settings
-    required = [one.name for one in settings.columns if one.required]
-    if not (settings.transform_sql or settings.envelope):
-        needed = collection.key_path, settings.version_path
-        required += [one for one in needed if one.isidentifier() and one[0] != "_"]
+    required = [one.name for one in collection.settings.columns if one.required]
+    required += collection.required_fields
     for name in required if rows.num_rows else ():
-        if rows[name].null_count if name in rows.column_names else are_whole:
+        own = [rows[at] for at in rows.schema.get_all_field_indices(name)]
+        if sum(len(one) - one.null_count for one in own) < len(rows) if own else are_whole:
             raise invalid(f"every row of {collection.name} needs a value for {name}")
 
 
-def merge_warnings(collection: Collection, rows: pa.Table) -> list[str]:
-    """Warns of the columns whose values a collection with merge patches can't keep."""
-    if not (collection.settings.merge and rows.num_rows):
-        return []
-    warnings = []
-    for name, column in zip(rows.column_names, rows.columns, strict=True):
-        values = (one for chunk in column.chunks for one in innermost(chunk))
-        if any(map(_needs_its_type, values)):
-            warnings.append(
-                f"{collection.name} has merge patches, which keep only JSON's types, so {name} is "
-                "stored as a string or a float"
-            )
-    return warnings
+def check_mergeable(collection: Collection, rows: pa.Table) -> None:
+    """Refuses values that need their type, because merge patches have only those of JSON."""
+    if not collection.settings.merge or _are_documents(rows):
+        return
+    for at, name in enumerate(rows.column_names):
+        for batch in rows.select([at]).to_batches():
+            if any(map(_needs_its_type, innermost(batch[0]))) or any(
+                _with_long_decimals(batch, "")
+            ):
+                raise unsupported(
+                    f"{collection.name} has merge patches, so it can't keep the bytes, intervals "
+                    f"or long decimals of {name}; write them as strings"
+                )
 
 
 def _needs_its_type(values: pa.Array) -> bool:

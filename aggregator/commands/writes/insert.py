@@ -7,6 +7,7 @@ from itertools import islice
 from typing import ClassVar, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
@@ -54,19 +55,23 @@ class Insert:
     async def _attempt(
         self, run: Run, server: Server, query: tree.Node, collection: Collection
     ) -> Stored:
-        fields, targets = await fields_of(run, server, collection), None
-        if (values := columns.rows_of(query)) and not self.by_name:
-            targets = fields.of_keys(fields.keys_of(self.listed, len(values[0])))
-            rewrite = partial(literals.as_written, values, targets, run.request.parameters)
-            rewritten, targets = await server.queries.with_parser(lambda _: rewrite())
-            table = {**query["from_table"], "values": rewritten}
+        fields, written = await fields_of(run, server, collection), None
+        values = columns.rows_of(query)
+        if values and not (self.by_name or query["modifiers"]):
+            keys = fields.keys_of(self.listed, len(values[0]))
+            given = values, fields.of_keys(keys), run.request.parameters
+            written = await server.queries.with_parser(lambda _: literals.as_written(*given))
+            table = {**query["from_table"], "values": written.rows}
             run_instead(run, query, {**query, "from_table": table})
         source = await source_rows(run, server, self.sql)
-        listed = source.rows.column_names if self.by_name else self.listed
-        keys = fields.keys_of(listed, source.rows.num_columns)
-        rows = await converted(run, server, source.rows, keys, targets or fields.of_keys(keys))
-        records = Records.of_rows(collection, rows)
-        records.warnings[:0] = source.warnings
+        if written:
+            keys, targets = [keys[place] for place in written.places], written.targets
+        else:
+            listed = source.rows.column_names if self.by_name else self.listed
+            keys = fields.keys_of(listed, source.rows.num_columns)
+            targets = fields.of_keys(keys)
+        rows, rounded = await converted(run, server, source.rows, keys, targets)
+        records = Records.of_rows(collection, rows, [*source.warnings, *rounded])
         await records.check(run, server, collection, collection.keyed and bool(read_end(run)))
         return await commit(run, server, collection, records)
 
@@ -117,19 +122,26 @@ async def converted(
     rows: pa.Table,
     names: Sequence[str],
     targets: Sequence[columns.Target],
-) -> pa.Table:
-    """The rows with the names and types of their fields. Raises AlderError(WRONG_TYPE)."""
+) -> tuple[pa.Table, list[str]]:
+    """The rows with the names and types of their fields, and a warning for each that rounds.
+
+    Raises AlderError(WRONG_TYPE).
+    """
     sources = {f"c{at}": columns.sql_type(one) for at, one in enumerate(rows.schema)}
-    items = [
-        columns.conversion(source, target).replace("a0", column)
-        for (column, source), target in zip(sources.items(), targets, strict=True)
-    ]
+    items, tests = [], []
+    for (column, source), name, target in zip(sources.items(), names, targets, strict=True):
+        items.append(columns.conversion(source, target).replace("a0", column))
+        if test := columns.is_rounded(source, target):
+            warning = f"values of {name} were rounded to its declared type {target.sql_type}"
+            tests.append((test.replace("a0", column), warning))
     if items != list(sources):
         table = Input("inserted", tuple(sources.items()), rows.rename_columns(list(sources)))
-        sql = f"SELECT {', '.join(items)} FROM inserted"
+        sql = f"SELECT {', '.join([*items, *(test for test, _ in tests)])} FROM inserted"
         rows = await server.queries.combined(sql, [table], run.zone)
+    outcomes = zip(tests, rows.columns[len(items) :], strict=True)
+    warnings = {warning for (_, warning), rounded in outcomes if pc.any(rounded).as_py()}
     values = map(columns.as_seen_decimals, with_json_types(rows).columns, sources.values(), targets)
-    return pa.table(list(values), names=list(names))
+    return pa.table(list(values), names=list(names)), sorted(warnings)
 
 
 def with_json_types(rows: pa.Table) -> pa.Table:

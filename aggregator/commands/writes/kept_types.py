@@ -4,6 +4,7 @@ import base64
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import repeat
 from typing import Any, Final
 
 import pyarrow as pa
@@ -57,6 +58,9 @@ class KeptTypes:
         self, rows: pa.Table, documents: Sequence[dict[str, Any]]
     ) -> Iterator[Mapping[str, str]]:
         """Yields the declaration of each row, given the row's document."""
+        if not self.varying:
+            yield from repeat(self.same, len(documents))
+            return
         columns = []
         for at, (tag, _) in enumerate(self.varying):
             column = rows[f"stored {at}"]

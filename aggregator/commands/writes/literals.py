@@ -1,23 +1,28 @@
-"""Keeps the literals and parameters of INSERT and UPDATE as they are written.
+"""Keeps the values of INSERT and UPDATE as they are written.
 
 SQL gives one type to all values of a column of VALUES, and to all elements of a list, which can
-change them. So where no type is declared, they are passed as the JSON that an append would send.
+change them. So literals and parameters are passed as text: for a declared type to read, or as the
+JSON that an append would send. Other expressions share a column only if they have the same form.
 """
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
-from typing import Final
+from typing import Final, NamedTuple
 
 import orjson
 
 from aggregator.commands.writes.columns import AS_JSON, Target
 from aggregator.statement import parameters, tree
 from aggregator.statement.memberships import LIST
+from alder.common_errors import over_limit
 from alder.v1.query_pb2 import Parameter
 
 Rows = Sequence[Sequence[tree.Node]]
 _NULL: Final = "null"
+_NULL_NODE: Final = tree.constant("NULL_LITERAL", "")
+_FORMS_MAX: Final = 100
+DIGITS_MAX: Final = 38
 
 
 def is_float(text: str) -> bool:
@@ -26,53 +31,119 @@ def is_float(text: str) -> bool:
     return Decimal(text) in (Decimal(repr(number)), Decimal(f"{number:.17g}"))
 
 
-def as_written(
-    rows: Rows, targets: Sequence[Target], given: Sequence[Parameter]
-) -> tuple[Rows, list[Target]]:
-    """Rewrites rows of expressions. Returns them, and how to convert each of their columns."""
+class Written(NamedTuple):
+    """Rows of expressions, and for each of their columns its place among the original ones."""
+
+    rows: Rows
+    places: list[int]
+    targets: list[Target]
+
+
+def as_written(rows: Rows, targets: Sequence[Target], given: Sequence[Parameter]) -> Written:
+    """Rewrites rows of expressions. A column becomes several if its values may differ in type."""
     values = parameters.by_name(given)
-    cells = zip(zip(*rows, strict=True), targets, strict=True)
-    columns, types = zip(*(_column(*one, values) for one in cells), strict=True)
-    return [list(row) for row in zip(*columns, strict=True)], list(types)
+    columns: list[list[tree.Node]] = []
+    written = Written([], [], [])
+    for place, (cells, target) in enumerate(zip(zip(*rows, strict=True), targets, strict=True)):
+        forms: dict[Hashable, list[tree.Node]] = {}
+        for row, cell in enumerate(cells):
+            form, node = _rewritten(_without_cast(cell, values), target, values)
+            if form is None and (forms or row + 1 < len(cells)):
+                continue  # NULL needs a column only if there is no other.
+            if form not in forms:
+                if len(forms) == _FORMS_MAX:
+                    raise over_limit(
+                        f"a column of VALUES may have at most {_FORMS_MAX} forms of expressions; "
+                        "use several statements"
+                    )
+                forms[form] = [_NULL_NODE] * len(cells)
+            forms[form][row] = tree.named(node, cell["alias"])
+        columns += forms.values()
+        written.places.extend([place] * len(forms))
+        written.targets.extend(AS_JSON if form == "JSON" else target for form in forms)
+    return written._replace(rows=[list(row) for row in zip(*columns, strict=True)])
 
 
-def _column(
-    cells: Sequence[tree.Node], target: Target, values: Mapping[str, Parameter]
-) -> tuple[Sequence[tree.Node], Target]:
+def _rewritten(
+    node: tree.Node, target: Target, values: Mapping[str, Parameter]
+) -> tuple[Hashable, tree.Node]:
+    """The expression to compute, and a form that only expressions of its type have."""
+    given = values.get(node["identifier"]) if node["class"] == "PARAMETER" else None
+    kind, text = _scalar(given) if given else tree.literal(node) or ("", "")
+    if kind == "NULL_LITERAL":
+        return None, _NULL_NODE
     if target.is_declared:
-        is_floating = target.sql_type in {"FLOAT", "DOUBLE"}
-        return list(map(_as_float, cells)) if is_floating else cells, target
-    texts = [_json(cell, values) for cell in cells]
-    known = [text for text in texts if text is not None and text != _NULL]
+        if kind == "STRING" or (kind in {"INTEGER", "NUMERIC"} and target.sql_type != "BOOLEAN"):
+            return "text", tree.constant("STRING", text)
+        return _form(node, values), node
     # Decimals stay decimals in a field that has them, and as parameters.
     keeps_decimals = target.sql_type.startswith("DECIMAL") or any(
-        "." in one.decimal_value for one in _parameters(cells, values)
+        "." in one.decimal_value for one in ([given, *given.list_value.elements] if given else ())
     )
-    if None in texts or not known or (keeps_decimals and all(map(_is_decimal, known))):
-        return cells, target
-    constants = (
-        cell if text == _NULL else tree.named(tree.constant("STRING", text or ""), cell["alias"])
-        for cell, text in zip(cells, texts, strict=True)
-    )
-    return list(constants), AS_JSON
+    document = _json(node, values)
+    if document is None or (keeps_decimals and _is_decimal(document)):
+        return _form(node, values), node
+    return "JSON", tree.constant("STRING", document)
 
 
-def _as_float(node: tree.Node) -> tree.Node:
-    """As decimals, the fractions of a column would be rounded to a common scale."""
-    kind, text = tree.literal(node) or ("", "")
+def _form(node: tree.Node, values: Mapping[str, Parameter]) -> Hashable:
+    if node.get("class") == "PARAMETER" and (given := values.get(node["identifier"])):
+        return _form_of_parameter(given)
+    if literal := tree.literal(node):
+        return _form_of_literal(*literal)
+    if node.get("class") == "CAST":
+        return tree.identity(node["type_expr"])
+    inside = tuple(_form(one, values) for one in tree.children(node))
+    is_list = tree.function_name(node) == LIST or node.get("type") == "ARRAY_CONSTRUCTOR"
+    own = (str(node.get(key)) for key in ("type", "function_name", "name", "column_names"))
+    return *own, frozenset(inside) if is_list else inside
+
+
+def _form_of_parameter(parameter: Parameter) -> Hashable:
+    inside = frozenset(map(_form_of_parameter, parameter.list_value.elements))
+    scale = len(parameter.decimal_value.partition(".")[2])
+    return parameter.WhichOneof("value"), scale, inside
+
+
+def _form_of_literal(kind: str, text: str) -> Hashable:
     if kind != "NUMERIC":
-        return node
-    return tree.named(tree.constant(kind, f"{float(text):.17e}"), node["alias"])
+        return kind, kind == "INTEGER" and len(text) > DIGITS_MAX
+    return "float" if "e" in text.lower() else len(text.partition(".")[2])
 
 
-def _parameters(nodes: Sequence[tree.Node], values: Mapping[str, Parameter]) -> list[Parameter]:
-    names = (node["identifier"] for node in nodes if node["class"] == "PARAMETER")
-    found = [values[name] for name in names if name in values]
-    return [*found, *(element for one in found for element in one.list_value.elements)]
+def _scalar(parameter: Parameter) -> tuple[str, str]:
+    """The kind and text of the literal for a parameter; empty if it has no plain one."""
+    match parameter.WhichOneof("value"):
+        case "null_value":
+            return "NULL_LITERAL", ""
+        case "string_value":
+            return "STRING", parameter.string_value
+        case "bool_value":
+            return "BOOLEAN", str(parameter.bool_value)
+        case "int_value":
+            return "INTEGER", str(parameter.int_value)
+        case "float_value":
+            return "NUMERIC", repr(parameter.float_value)
+        case "decimal_value":
+            text = parameter.decimal_value
+            return "NUMERIC" if "." in text else "INTEGER", text
+    return "", ""
+
+
+def _without_cast(node: tree.Node, values: Mapping[str, Parameter]) -> tree.Node:
+    """Removes the cast to NUMERIC that a PostgreSQL parameter has, which would round it."""
+    if node["class"] == "CAST" and not node["type_expr"].get("children"):
+        child: tree.Node = node["child"]
+        given = values.get(child.get("identifier", ""))
+        if given and given.decimal_value and node["type_expr"]["type_name"].lower() == "decimal":
+            return child
+    return node
 
 
 def _is_decimal(text: str) -> bool:
-    return text.lstrip("-").replace(".", "").isdecimal()
+    """True for the JSON of a number that fits a decimal, or of a list of them."""
+    numbers = (one.lstrip("-").replace(".", "") for one in text.strip("[]").split(","))
+    return all(one.isdecimal() and len(one) <= DIGITS_MAX for one in numbers)
 
 
 def _json(node: tree.Node, values: Mapping[str, Parameter], is_nested: bool = False) -> str | None:
@@ -111,19 +182,9 @@ def _list(texts: Sequence[str | None]) -> str | None:
 
 
 def _of_parameter(parameter: Parameter, is_nested: bool) -> str | None:
-    match kind := parameter.WhichOneof("value"):
-        case "null_value":
-            return _NULL
-        case "string_value" | "int_value" | "bool_value":
-            return json.dumps(getattr(parameter, kind), ensure_ascii=False)
-        case "float_value":
-            return _of_literal("NUMERIC", repr(parameter.float_value), is_nested)
-        case "decimal_value":
-            text = parameter.decimal_value
-            return _of_literal("NUMERIC" if "." in text else "INTEGER", text, is_nested)
-        case "list_value":
-            return _list([_of_parameter(one, True) for one in parameter.list_value.elements])
-    return None
+    if parameter.HasField("list_value"):
+        return _list([_of_parameter(one, True) for one in parameter.list_value.elements])
+    return _of_literal(*_scalar(parameter), is_nested)
 
 
 def _of_literal(kind: str, text: str, is_nested: bool) -> str | None:

@@ -3,10 +3,10 @@
 import json
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import permutations
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, NamedTuple
 
 import numpy as np
 import orjson
@@ -25,16 +25,26 @@ from aggregator.statement.names import SYSTEM_TYPES, Keys
 from alder.catalog import paths
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.client.documents import Document, TypedDocument, batches
-from alder.common_errors import conflict, invalid, unsupported
+from alder.common_errors import invalid, unsupported
 from alder.contract import log_records
 from alder.contract.row_deletions import RowDeletion
 from alder.sql.tokens import Token
 
 _FORM: Final = "UPDATE NAME [ALIAS] SET FIELD = VALUE, ... [WHERE ...]"
+_PARSED_BYTES: Final = 256 << 10
 _DECODER: Final = json.JSONDecoder(
     parse_float=orjson.Fragment, parse_int=orjson.Fragment, parse_constant=orjson.Fragment
 )
 """Keeps the text of numbers. DuckDB's JSON functions are faster, but would round them."""
+
+
+class _Plan(NamedTuple):
+    """The paths to set with their targets, and the expressions to compute for each row."""
+
+    changed: Sequence[str]
+    targets: Sequence[columns.Target]
+    kept: KeptTypes
+    items: Sequence[tree.Node]
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,36 +72,60 @@ class Update:
         return await appending.commit(run, server, collection, records)
 
     async def _records(self, run: Run, server: Server, collection: Collection) -> appending.Records:
-        await server.queries.catch_up(run, collection)
-        fields = await fields_of(run, server, collection)
         query = await delete.query_of(run, server, collection, self.sql)
-        changed = [fields.path_of(one, query["from_table"]["alias"]) for one in self.listed]
-        _check_updatable(collection, changed)
-        kept, count = KeptTypes.of(fields.schema, changed), len(changed)
-        [items], targets = literals.as_written(
-            [query["select_list"][:count]], list(map(fields.at, changed)), run.request.parameters
-        )
-        items = [*items, *query["select_list"][count:], *map(tree.column, ("_doc", "_log_time"))]
-        run_instead(run, query, {**query, "select_list": [*items, *kept.columns()]})
-        rows = await delete.matching_rows(run, server, collection, self.sql)
-        assert run.prepared is not None
-        if KeptTypes.of(run.prepared.at.states[collection.collection_id].schema, changed) != kept:
-            raise conflict(f"{collection.name} got values of a new type during the statement")
+        fields, request = await fields_of(run, server, collection), run.request
+        plan = await self._plan(run, server, collection, query, fields)
+        while True:
+            run_instead(run, query, {**query, "select_list": plan.items})
+            rows = await delete.matching_rows(run, server, collection, self.sql)
+            # The rows that the query has waited for may have other fields or types.
+            assert run.prepared is not None
+            schema, run.request = run.prepared.at.states[collection.collection_id].schema, request
+            fields, used = replace(fields, schema=schema), plan
+            if (plan := await self._plan(run, server, collection, query, fields)) == used:
+                break
+        changed, count = plan.changed, len(plan.changed)
         external = rows["_log_time"].filter(pc.not_equal(rows["_source"], LOG_SOURCE))
         newest_us = pc.max(external.cast(pa.int64())).as_py() or 0
         if collection.keyed and newest_us > time.time_ns() // 1_000:
             raise unsupported("a row has a future log time, so it would win over its update")
-        values = await converted(run, server, rows.select(range(count)), changed, targets)
+        values, rounded = await converted(
+            run, server, rows.select(range(count)), changed, plan.targets
+        )
         named = [".".join(paths.split(path)) for path in changed]
         documents.check_required(collection, values.rename_columns(named), are_whole=False)
+        documents.check_mergeable(collection, values)
         rows = pa.table([*values.columns, *rows.columns[count:]], names=rows.column_names)
-        make = partial(_Changes(collection, changed, kept).parts, rows)
-        records = appending.Records(make, documents.merge_warnings(collection, values))
+        make = partial(_Changes(collection, changed, plan.kept).parts, rows)
+        records = appending.Records(make, rounded)
         await records.check(run, server, collection, with_keys=collection.keyed)
         version = collection.settings.version_path
         if version and len(rows) and any(_overlap(path, version) for path in changed):
             await _check_versions(run, server, collection, rows, records)
         return records
+
+    async def _plan(
+        self,
+        run: Run,
+        server: Server,
+        collection: Collection,
+        query: tree.Node,
+        fields: columns.Fields,
+    ) -> _Plan:
+        alias, count = query["from_table"]["alias"], len(self.listed)
+        changed = [fields.path_of(one, alias) for one in self.listed]
+        _check_updatable(collection, changed)
+        values, locations = query["select_list"][:count], query["select_list"][count:]
+        [values], _, targets = literals.as_written(
+            [values], list(map(fields.at, changed)), run.request.parameters
+        )
+        if casts := fields.casts_to_declared():
+            parsed = await server.queries.statement(f"SELECT {', '.join(casts.values())}")
+            nodes = dict(zip(casts, parsed.statement.node["select_list"], strict=True))
+            values = [_with_casts(one, alias, nodes) for one in values]
+        kept = KeptTypes.of(fields.schema, changed)
+        others = *locations, *map(tree.column, ("_doc", "_log_time")), *kept.columns()
+        return _Plan(changed, targets, kept, [*values, *others])
 
     async def parameter_types(self, run: Run, server: Server) -> dict[str, str]:
         """The type of the field for each parameter that is a whole new value."""
@@ -100,6 +134,17 @@ class Update:
         changed = [fields.path_of(one, query["from_table"]["alias"]) for one in self.listed]
         items = query["select_list"][: len(changed)]
         return columns.parameter_types([items], list(map(fields.at, changed)))
+
+
+def _with_casts(node: tree.Node, alias: str, casts: Mapping[str, tree.Node]) -> tree.Node:
+    """Puts the table's own columns into their casts."""
+    if node.get("class") in {"SUBQUERY", "LAMBDA"}:
+        return node
+    *table, name = node.get("column_names") or [""]
+    key = paths.matching(name, casts)
+    if key and [one.lower() for one in table] in ([], [alias.lower()]):
+        return tree.named({**casts[key], "child": tree.named(node, "")}, node["alias"])
+    return tree.mapped(node, lambda child: _with_casts(child, alias, casts))
 
 
 def _overlap(path: str, other: str) -> bool:
@@ -160,18 +205,21 @@ class _Changes:
     def _documents(self, rows: pa.Table) -> Iterator[Document]:
         values = rows.select(range(len(self.changed))).rename_columns(self.changed)
         keys = list(map(paths.split, self.changed))
-        for texts, declared in documents.as_documents(values):
+        for texts, declared in _in_slices(
+            documents.as_documents(values), rows["_doc"].nbytes // len(rows)
+        ):
             own, rows = rows.slice(0, len(texts)), rows.slice(len(texts))
             new_types = {text: self._by_path(text) for text in set(declared)}
-            old = list(map(_DECODER.decode, own["_doc"].to_pylist()))
-            for before, kept, new, text in zip(
-                old, self.kept.of_rows(own, old), texts.to_pylist(), declared, strict=True
+            old, new = _decoded(own["_doc"].combine_chunks()), _decoded(texts)
+            for before, kept, row, text in zip(
+                old, self.kept.of_rows(own, old), new, declared, strict=True
             ):
-                after = self._changed(before, keys, _DECODER.decode(new.decode()))
-                if types := {**kept, **new_types[text]}:
-                    yield TypedDocument(orjson.dumps(after).decode(), orjson.dumps(types).decode())
+                after = orjson.dumps(self._changed(before, keys, row))
+                if kept or text:
+                    types = orjson.dumps({**kept, **new_types[text]})
+                    yield TypedDocument(after.decode(), types.decode())
                 else:
-                    yield orjson.dumps(after)
+                    yield after
 
     def _by_path(self, declared: str) -> dict[str, str]:
         """The new values were converted with their whole paths as keys."""
@@ -192,6 +240,24 @@ class _Changes:
         needed = collection.key_path, collection.settings.version_path, collection.time_path
         sent = [*map(paths.split, filter(None, needed)), *keys]
         return {key: _patch(before.get(key), after[key]) for key, *_ in sent if key in after}
+
+
+def _in_slices(
+    converted_rows: Iterator[tuple[pa.Array, list[str]]], document_bytes: int
+) -> Iterator[tuple[pa.Array, list[str]]]:
+    """Limits how many old documents are parsed at a time, because they may be large."""
+    step = max(1, _PARSED_BYTES // max(1, document_bytes))
+    for texts, types in converted_rows:
+        for begin in range(0, len(texts), step):
+            yield texts[begin : begin + step], types[begin : begin + step]
+
+
+def _decoded(texts: pa.Array) -> list[dict[str, Any]]:
+    """Parses documents, all in one call."""
+    parsed: list[dict[str, Any]] = _DECODER.decode(
+        f"[{','.join(texts.cast(pa.string()).to_pylist())}]"
+    )
+    return parsed
 
 
 def _with(parent: object, keys: Sequence[str], value: object, depth: int = 0) -> dict[str, Any]:

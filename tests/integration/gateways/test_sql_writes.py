@@ -103,6 +103,12 @@ def test_writes_give_the_rows_and_tags_of_postgres(pg):
         ),
         (f"INSERT INTO t VALUES ({', '.join(['%s'] * 11)})", [*ROW[:-2], Jsonb(ROW[-2]), ROW[-1]]),
         ("INSERT INTO t (id, ts, j, p) (SELECT id + 10, d, j, p / 3 FROM t WHERE id > 3)", None),
+        (
+            """INSERT INTO t (id, p, f, s) VALUES (20, 5, 0, 5),
+            (21.0::float8, '1.25', '0.4', '007'),
+            (9007199254740993, 1e-2, 1 + 1, 2.125), (23, NULL, 0.5, true)""",
+            None,
+        ),
         ("INSERT INTO t SELECT * FROM t WHERE false", None),
         ("UPDATE t SET f = id / 2, raw = raw, tags = '{x}' WHERE j -> 'k' = '1' OR id < %s", [2]),
         ("DELETE FROM public.T x WHERE x.id / 2 = 1", None),
@@ -157,8 +163,8 @@ def test_a_driver_and_copy_keep_their_values_in_undeclared_fields(server, ask, p
     with pg.cursor().copy("COPY t (f) FROM STDIN") as copy:
         copy.write("9007199254740993\n")
     assert pg.execute("SELECT count(*) FROM t WHERE f = 9007199254740993").fetchall() == [(1,)]
-    assert ask("SELECT o.k[1], d, ts, l[1]::DOUBLE, n FROM t WHERE n > 1") == [
-        (1, *row[1:3], 0.8, 2.5)
+    assert ask("SELECT o.k[1], day(d), ts, l[1]::DOUBLE, n FROM t WHERE n > 1") == [
+        (1, 2, row[2], 0.8, 2.5)
     ]
 
 
@@ -208,6 +214,66 @@ def test_numbers_that_fit_keep_the_type_of_their_field(ask):
     ask("INSERT INTO t (_doc) VALUES (?)", ['{"n":  40}'])
     ask("INSERT INTO t VALUES (0.5)")
     assert ask("SELECT sum(n), max_by(_doc::VARCHAR, n) FROM t") == [(64.5, '{"n":  40}')]
+
+
+@pytest.mark.quick
+def test_no_row_of_values_converts_another(ask):
+    cells = {
+        "1::BIGINT": "1",
+        "'007'": '"007"',
+        "NULL": "null",
+        "DATE '2020-01-01'": '"2020-01-01"',
+        "9007199254740992 + 1": "9007199254740993",
+        "0.5::DOUBLE": "0.5",
+        "123456789012345678.91": "123456789012345678.91",
+        "true": "true",
+    }
+    ask("CREATE TABLE t WITH (key = 'k', partitions = 1)")
+    rows = ", ".join(f"({n or '1 - 1'}, {cell})" for n, cell in enumerate(cells))
+    ask(f"INSERT INTO t (k, v) VALUES {rows}")
+    expected = [(f'{{"k":{n},"v":{text}}}',) for n, text in enumerate(cells.values())]
+    assert ask("SELECT _doc FROM t ORDER BY k") == expected
+    assert {"date", "decimal(38,2)"} < set(ask("DESCRIBE t")[1][2])
+
+
+@pytest.mark.quick
+def test_a_declared_decimal_keeps_its_digits_or_warns(server, ask, pg):
+    exact = Decimal("0.1234567890123456789012")
+    ask("CREATE TABLE t AS SELECT 1.5 AS x, NULL::DECIMAL(38, 22) AS y")
+    pg.execute("UPDATE t SET y = %s", [exact])
+    with server.connect() as connection:
+        for value, count in (("x::DOUBLE + 0.1 + 0.2", 0), ("x / 4", 1)):
+            cursor = connection.execute(f"UPDATE t SET x = {value}")
+            assert (cursor.fetchall()[0][0], len(cursor.trailer.warnings)) == (1, count)
+    assert ask("FROM t") == [(Decimal("0.5"), exact)]
+
+
+@pytest.mark.quick
+def test_update_computes_in_the_declared_types(server, ask):
+    ask("CREATE TABLE t (id int, d date, took interval, p numeric(20, 2))")
+    ask("INSERT INTO t VALUES (1, '2020-01-01', '1 hour', 123456789012345678.91)")
+    with server.connect() as connection:
+        connection.append("t", [{"id": 2, "d": "2020-01-02", "took": "02:00:00", "p": 1.5}])
+    ask("UPDATE t SET d = d + 1, took = t.took * 2, p = p + 1")
+    assert ask("SELECT d::DATE, hour(took::INTERVAL), p::DECIMAL(20, 2) FROM t ORDER BY id") == [
+        (date(2020, 1, 2), 2, Decimal("123456789012345679.91")),
+        (date(2020, 1, 3), 4, Decimal("2.5")),
+    ]
+    ask("CREATE TABLE m (id int PRIMARY KEY, raw bytea) WITH (merge = true)")
+    with pytest.raises(alder.Error, match="can't keep the bytes"):
+        ask("INSERT INTO m VALUES (1, 'a')")
+
+
+def test_copy_finds_declared_columns_and_needs_the_key(pg):
+    def copy(data):
+        with pg.cursor().copy("COPY t FROM STDIN (FORMAT csv, HEADER)") as stream:
+            stream.write(data)
+
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY, name text)")
+    copy("ID,Name\n1,7\n")
+    with fails_with("22023", "a value for id"):
+        copy("id,name\n2,a\n,b\n")
+    assert pg.execute("SELECT * FROM t").fetchall() == [(1, "7")]
 
 
 @pytest.mark.quick
@@ -648,6 +714,7 @@ def test_refused_changes(ask, root):
         "UPDATE x SET n = 2": "transformation",
         "DELETE FROM many": "several from one record",
         "UPDATE f SET n = 1": "future log time",
+        "UPDATE t SET z = COLUMNS('n|id'), y = 1": "COLUMNS",
         "UPDATE t SET n = unnest([1, 2])": "returns rows",
         "DELETE FROM t WHERE": "expected an expression",
         "DELETE FROM t WHRE id = 2": "expected the end",

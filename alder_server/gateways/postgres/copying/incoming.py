@@ -56,18 +56,24 @@ class Reader:
     """Converts the data of one COPY FROM STDIN statement to batches of documents."""
 
     def __init__(
-        self, options: Options, names: Sequence[str], columns: Iterable[query_pb2.Column]
+        self,
+        options: Options,
+        names: Sequence[str],
+        columns: Iterable[query_pb2.Column],
+        required: Sequence[str] = (),
     ) -> None:
         """The argument ``names`` is the column list in the COPY statement, which may be empty.
 
-        ``columns`` describes the columns that the collection already has.
+        ``columns`` describes the columns that the collection already has. A row without a value
+        for one of the fields ``required`` would go to quarantine.
         """
         self._rows = 0
         self.binary = options.format == "binary"
         columns = list(columns)
         self._types = _top_level(columns)
         self._undeclared = {paths.split(one.path)[0] for one in columns if one.types}
-        self.names = list(names or (() if options.header else self._types))
+        self._required = required
+        self.names = self._known(names) or list(() if options.header else self._types)
         self._splitter = Splitter(options, self.names)
         if not self.names and not options.header:
             raise PgError(
@@ -91,10 +97,13 @@ class Reader:
         columns = self._splitter.columns(data, last)
         if not columns:
             return
-        names = self._splitter.names
+        names = self._known(self._splitter.names)
         if names == [WHOLE_DOCUMENT]:
             batches = documents.batches(one.as_py() for one in columns[0].drop_null())
         else:
+            for name in self._required:
+                if name not in names or columns[names.index(name)].null_count:
+                    raise PgError(State.INVALID_VALUE, f"every row needs a value for {name}")
             table = pa.table(list(map(self._typed, names, columns)), names=names)
             # A document includes the column names, so it may be far longer than its row.
             rows = table.to_reader(_KEYS_BYTES_MAX // sum(len(name) + 8 for name in names) + 1)
@@ -102,6 +111,11 @@ class Reader:
             batches = (one for pair in converted for one in documents.batches_of_rows(*pair))
         self._rows += len(columns[0])
         yield from batches
+
+    def _known(self, names: Sequence[str]) -> list[str]:
+        """As in INSERT, a name means the field that differs from it only in letter case."""
+        known = [paths.matching(name, self._types) or name for name in names]
+        return known if len(set(known)) == len(known) else list(names)
 
     def _typed(self, name: str, column: pa.Array) -> pa.Array:
         if column.null_count == len(column):

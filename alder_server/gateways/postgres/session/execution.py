@@ -282,9 +282,9 @@ class Executor:
     async def _copy_in(self, statement: CopyIn) -> int:
         if self._settings.is_postgres:
             self._transaction.check_writable()
-        columns = await self._queries.columns_to_append(statement.collection)
+        columns, required = await self._queries.columns_to_append(statement.collection)
         options = replace(statement.options, quotes_anywhere=self._settings.is_postgres)
-        reader = Reader(options, statement.columns, columns)
+        reader = Reader(options, statement.columns, columns, required)
         self._wire.send(messages.CopyInResponse(reader.binary, [reader.binary] * len(reader.names)))
         await self._wire.flush()
         target, stored, last = Target(statement.collection, None), 0, False

@@ -10,6 +10,7 @@ import pyarrow as pa
 from alder.auth.model import UNRESTRICTED, Right
 from alder.catalog import paths
 from alder.catalog.field_types import quote
+from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.client import documents
 from alder.client.parameters import Parameters, Value, to_proto
@@ -147,8 +148,8 @@ class Queries:
             return table
         return pa.Table.from_arrays(table.columns, schema=postgres_schema(table.schema))
 
-    async def columns_to_append(self, collection: str) -> Sequence[query_pb2.Column]:
-        """Returns the columns of the collection that a COPY FROM STDIN will append to.
+    async def columns_to_append(self, collection: str) -> tuple[list[query_pb2.Column], list[str]]:
+        """For COPY FROM STDIN: the columns of a collection, and the fields that each row needs.
 
         Raises AlderError if the user may not append to the collection.
         """
@@ -168,7 +169,7 @@ class Queries:
                 for path, sql_type in declared.items()
             ),
             *(one for one in described.columns if one.path not in declared),
-        ]
+        ], Collection.from_proto(described.collection).required_fields
 
     async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
         """Appends a batch of documents to a collection's log.
