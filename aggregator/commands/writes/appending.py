@@ -46,6 +46,8 @@ class Records:
 
     make: Callable[[], Iterator[Part]]
     warnings: list[str] = field(default_factory=list)
+    are_valid: bool = False
+    """No tailer needs to try them."""
     rows: list[int] = field(default_factory=list)
     """After :meth:`check`, the number of rows of each part."""
     keys: list[bytes] = field(default_factory=list)
@@ -77,15 +79,15 @@ class Records:
         # A tailer needs only the rules, and a collection may list thousands of files.
         request.collection.ClearField("sources")
         request.collection.ClearField("erasures")
-        size_bytes, can_check = 0, True
+        size_bytes, asks = 0, not self.are_valid
         async for part in _on_thread(self.make()):
             self.rows.append(part.rows)
             if (size_bytes := size_bytes + len(part.records)) <= _KEPT_BYTES_MAX:
                 self._kept.append(part)
             request.records = part.records
-            outcome = await _tried(run, server, request) if can_check else None
+            outcome = await _tried(run, server, request) if asks else None
             if outcome is None:
-                can_check = False
+                asks = False
             elif outcome.refusal:
                 raise invalid(
                     f"nothing was written, because {collection.name} would put a row into "
@@ -94,7 +96,7 @@ class Records:
             elif with_keys:
                 self.keys.append(outcome.keys)
                 self.versions += outcome.versions
-        if not can_check:
+        if not (asks or self.are_valid):
             self.warnings.append("no tailer could check the rows, so they may go to quarantine")
 
     async def parts(self) -> AsyncIterator[Part]:

@@ -45,6 +45,8 @@ class Target(NamedTuple):
 
 
 AS_JSON: Final = Target("JSON", is_declared=True)
+VALID_JSON: Final = Target("JSON text")
+"""The strings of the column are JSON already, so they need no conversion."""
 
 
 @dataclass(frozen=True)

@@ -66,7 +66,8 @@ class Delete:
         rows, is_patched = await self._rows(run, server, collection), collection.settings.merge
         if rows.num_rows and not is_patched:
             await allow_deletions(run, server, collection)
-        records = Records(partial(_by_key if is_patched else _by_location, rows))
+        make = partial(_by_key if is_patched else _by_location, rows)
+        records = Records(make, are_valid=not is_patched)
         await records.check(run, server, collection, with_keys=is_patched)
         return await commit(run, server, collection, records)
 

@@ -23,6 +23,7 @@ from alder.catalog.policy import Policy
 from alder.catalog.schema import Schema
 from alder.client.conversion import json_type
 from alder.common_errors import unsupported
+from alder.contract.arrow_ipc import SQL_TYPE_KEY
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token, tokens
 from alder.v1.query_pb2 import ExecuteRequest
@@ -127,6 +128,9 @@ async def converted(
 
     Raises AlderError(WRONG_TYPE).
     """
+    for at, (field, target) in enumerate(zip(rows.schema, targets, strict=True)):
+        if target == columns.VALID_JSON:
+            rows = rows.set_column(at, field.with_metadata({SQL_TYPE_KEY: b"JSON"}), rows[at])
     sources = {f"c{at}": columns.sql_type(one) for at, one in enumerate(rows.schema)}
     items, tests = [], []
     for (column, source), name, target in zip(sources.items(), names, targets, strict=True):

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import orjson
 
-from aggregator.commands.writes.columns import AS_JSON, Target
+from aggregator.commands.writes.columns import VALID_JSON, Target
 from aggregator.statement import parameters, tree
 from aggregator.statement.memberships import LIST
 from alder.common_errors import over_limit
@@ -60,7 +60,7 @@ def as_written(rows: Rows, targets: Sequence[Target], given: Sequence[Parameter]
             forms[form][row] = tree.named(node, cell["alias"])
         columns += forms.values()
         written.places.extend([place] * len(forms))
-        written.targets.extend(AS_JSON if form == "JSON" else target for form in forms)
+        written.targets.extend(VALID_JSON if form == "JSON" else target for form in forms)
     return written._replace(rows=[list(row) for row in zip(*columns, strict=True)])
 
 
