@@ -21,7 +21,7 @@ from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.runtime import duckdb_engine
 from alder.runtime.lru import LruCache
-from alder.sql.tokens import Kind, tokens
+from alder.sql.tokens import ROW_VERBS, Kind, tokens
 
 SQL_BYTES_MAX: Final = 1 << 20
 NODES_MAX: Final = 50_000
@@ -273,12 +273,10 @@ def _refusal(sql: str, parsed: tree.Node) -> AlderError:
         kind = _kind(statements[0]) if statements else "this"
         first = re.match(r"\s*(\w+)", sql)
         name = first[1].upper() if kind in {"MULTI", "INVALID"} and first else kind
-        if name in {"INSERT", "UPDATE", "DELETE"}:
-            return unsupported(
-                f"{name} statements are not supported here, only on their own; put a WITH into "
-                "their query or subquery"
-            )
-        return unsupported(f"{name} statements are not supported; write a SELECT")
+        advice = f", or begin with {name}" if name in ROW_VERBS else ""
+        return unsupported(
+            f"{'nested ' * bool(advice)}{name} statements are not supported; write a SELECT{advice}"
+        )
     place = ""
     if "position" in parsed:
         line, column = _line_and_column(sql, int(parsed["position"]))

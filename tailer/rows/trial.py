@@ -21,6 +21,18 @@ from tailer.sources.model import RawBatch, ReadLimits
 _IDLE_BUILDERS_MAX: Final = 4
 
 
+class _NoVerdicts:
+    """Gives an expensive record the limits that it will have in the log, but stores no verdict."""
+
+    cancelled = threading.Event()
+
+    def known(self, records: pa.Table) -> dict[int, bool]:
+        return {}
+
+    def decide(self, record: pa.Table, rejected: bool) -> bool:
+        return rejected
+
+
 class Trials:
     """Tries records with the builders that read the log. Its method may run on several threads."""
 
@@ -34,10 +46,14 @@ class Trials:
         self, collection: Collection, records: bytes, with_keys: bool
     ) -> tailer_pb2.CheckRecordsResponse:
         """Returns why the first refused record would go to quarantine, or else the keys."""
-        identity = collection.collection_id, collection.rules, collection.settings
+        # A collection that is about to be created has no id.
+        paths = collection.key_path, collection.time_path, collection.shard_by_path
+        identity = collection.name, collection.rules, collection.settings, paths
         with self._lock:
             builder = self._idle.pop(identity, None)
-        builder = builder or builder_of(collection, LOG_SOURCE, 0, self._settings, ())
+        builder = builder or builder_of(
+            collection, LOG_SOURCE, 0, self._settings, (), _NoVerdicts()
+        )
         response = _outcome(builder, self._batch(records), with_keys)
         with self._lock:
             self._idle[identity] = builder

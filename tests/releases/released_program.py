@@ -29,9 +29,9 @@ def document(n: int) -> dict[str, object]:
     return {"n": n, "k": n % KEYS, "g": f"g{n % 3}", "never": None, "mixed": n if n % 2 else "x"}
 
 
-def unpack_release(directory: Path, commit: str) -> bool:
+def unpack_release(directory: Path, commit: str, *more: str) -> bool:
     """Extracts the last release into ``directory``. Returns False if git history is missing."""
-    command = ["git", "-C", REPOSITORY, "archive", commit, *_PACKAGES]
+    command = ["git", "-C", REPOSITORY, "archive", commit, *_PACKAGES, *more]
     try:
         packed = subprocess.run(command, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):

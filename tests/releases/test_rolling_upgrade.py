@@ -110,3 +110,35 @@ def test_nodes_of_two_versions_serve_queries_together(tmp_path: Path, commit: st
         eventually(lambda: not list(tmp_path.glob("leaf-1/*-events")), "the deletion")
     finally:
         nodes.stop()
+
+
+def test_statements_keep_writing_during_an_upgrade(tmp_path: Path) -> None:
+    if not unpack_release(tmp_path / "release", "80cfc54", "alder_log", "alder_server"):
+        pytest.skip("set ALDER_TEST_REPOSITORY to a clone that has the commit 80cfc54")
+    nodes = cluster(tmp_path, {}, leaves=1, tailers=1)
+    for process in nodes.processes.values():
+        process.program, process.fresh = program_in(tmp_path / "release"), True
+    try:
+        nodes.start()
+        with nodes.connect() as connection:
+            connection.execute("CREATE TABLE t (id int PRIMARY KEY, n int, took interval)")
+            connection.execute("INSERT INTO t VALUES (0, 0, INTERVAL 1 DAY)")
+        warnings = []
+        for number, name in enumerate(("leaf-0", "aggregator", "tailer-0", "controller"), 1):
+            process = nodes.processes[name]
+            assert process.stop() == 0
+            process.program, process.fresh = ManagedProcess.program, False
+            process.start()
+            with nodes.connect() as connection:
+                eventually(partial(connection.log_end, "t"), "the way to the log", Error)
+                eventually(partial(connection.execute, "FROM t"), "the rows", Error)
+                connection.execute(f"INSERT INTO t VALUES ({number}, 0, INTERVAL 1 DAY)")
+                cursor = connection.execute("UPDATE t SET n = n + 1")
+                assert cursor.fetchall()[0][0] == number + 1
+                warnings.append(len(cursor.trailer.warnings))
+        assert warnings == [0, 2, 1, 0]
+        with nodes.connect() as connection:
+            rows = connection.execute("SELECT n, took FROM t ORDER BY id").fetchall()
+        assert rows == [(n, "1 day") for n in (4, 4, 3, 2, 1)]
+    finally:
+        nodes.stop()

@@ -117,18 +117,19 @@ async def _on_thread(parts: Iterator[Part]) -> AsyncIterator[Part]:
 async def _tried(
     run: Run, server: Server, request: tailer_pb2.CheckRecordsRequest
 ) -> tailer_pb2.CheckRecordsResponse | None:
-    """The response of the first tailer that works; None if an INSERT goes on without one."""
+    """The response of the first tailer that works; None if the statement goes on without one."""
     failure = AlderError(Reason.UNAVAILABLE, "no tailer is running; start one")
     for node in server.follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER):
         try:
             tailer = server.directory.tailer(node.node_id)
             return await tailer.check_records(request, server.queries.left_s(run))
         except AlderError as error:
-            if error.reason not in {Reason.UNAVAILABLE, Reason.UNSUPPORTED}:
+            if "Method not found" in error.message:
+                return None  # During an upgrade, statements work as in the tailer's release.
+            if error.reason is not Reason.UNAVAILABLE:
                 raise
             failure = error
-    # During an upgrade, statements keep working as the tailers' release made them work.
-    if failure.reason is Reason.UNSUPPORTED or read_end(run) is None:
+    if read_end(run) is None:
         return None
     raise AlderError(failure.reason, f"nothing was written: {failure.message}")
 
@@ -165,7 +166,9 @@ async def commit(run: Run, server: Server, collection: Collection, records: Reco
         topic=collection.name, partition=-1, topic_id=collection.source(LOG_SOURCE).topic_id
     )
     header.statement.SetInParent()
-    if read:
+    if read is None:
+        records.keys.clear()
+    else:
         header.statement.number = read.statement_number
         header.statement.read_to.CopyFrom(read.positions.to_proto())
         is_stored_as_sent = not (settings.transform_sql or settings.envelope)

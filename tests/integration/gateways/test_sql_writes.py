@@ -318,6 +318,8 @@ def test_a_refused_statement_changes_nothing(ask):
         "CREATE TABLE u (a nothing)": "nothing",
         "CREATE TABLE u (a int, b int, PRIMARY KEY (a, b))": "one column",
         "CREATE TABLE u WITH (shards = 99999999999)": "shards is invalid",
+        "CREATE TABLE u WITH (key = 'v.x') AS SELECT 1 a, 1 v": "no value at key path 'v.x'",
+        "CREATE TABLE u WITH (key = 'v.y') AS SELECT 1 a, 1 v": "no value at key path 'v.y'",
         "DROP TABLE t": "view v reads",
         "DROP TABLE T CASCADE": "no collection",
         "ALTER TABLE t RENAME TO v": "exists",
@@ -535,6 +537,15 @@ def test_update_keeps_the_rest_of_a_document(ask):
     ask("DELETE FROM m")
     ask("INSERT INTO m (id) VALUES (1)")
     assert ask("SELECT id, n FROM m") == [(1, None)]
+
+
+@pytest.mark.quick
+def test_no_position_has_the_old_and_the_new_row(ask):
+    ask("CREATE TABLE t WITH (partitions = 1, shards = 2) AS SELECT range id FROM range(3)")
+    assert ask("UPDATE t SET n = 1") == [(3, "t=log/0:7")]
+    for offset in range(3, 8):
+        sql = f"SELECT count(*) - count(DISTINCT id) FROM t AS OF POSITION 'log/0:{offset}'"
+        assert ask(sql) == [(0,)]
 
 
 def test_changes_of_more_rows_than_fit_one_message(ask):

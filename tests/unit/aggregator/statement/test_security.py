@@ -69,7 +69,7 @@ select n from ev limit getvariable('x')
 """.strip().splitlines()
 
 NOT_SELECT = {
-    "truncate ev": "DELETE",
+    "with a as (select 1) delete from ev": "DELETE",
     "merge into ev using ev b on true when matched then delete": "MERGE",
     "drop schema main": "DROP",
     "create temp table x (a int)": "CREATE",
