@@ -27,7 +27,12 @@ def nodes(tmp_path_factory):
 
 @pytest.mark.parametrize("keyed", [False, True])
 def test_nearly_all_statements_succeed(nodes, keyed):
-    writes = run_history(nodes[1], f"calm_{keyed:d}", keyed, volume.cases(100), seed=1)
+    # The histories are short, because a later append of its key would hide a lost one.
+    writes = [
+        write
+        for seed in range(volume.cases(24))
+        for write in run_history(nodes[1], f"calm_{keyed:d}_{seed}", keyed, 8, seed)
+    ]
     statements = [one.outcome for one in writes if one.kind != "append"]
     assert "unknown" not in statements
     assert statements.count("done") >= 0.95 * len(statements)
