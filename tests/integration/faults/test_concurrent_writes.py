@@ -41,16 +41,12 @@ def test_nearly_all_statements_succeed(nodes, keyed):
 @pytest.mark.parametrize("keyed", [False, True])
 def test_kills_lose_and_double_nothing(nodes, keyed):
     deployment, targets = nodes
+    names = random.Random(keyed).sample(sorted(deployment.processes), len(deployment.processes))
     killed = []
 
-    def kill(done):
-        rng = random.Random(keyed)
-        while True:
-            for name in rng.sample(sorted(deployment.processes), len(deployment.processes)):
-                if done.wait(rng.uniform(0.3, 1)):
-                    return
-                deployment.restart(name)
-                killed.append(name)
+    def kill():
+        killed.append(names[len(killed) % len(names)])
+        deployment.restart(killed[-1])
 
     writes = run_history(targets, f"killed_{keyed:d}", keyed, volume.cases(80), 2, kill)
     assert killed

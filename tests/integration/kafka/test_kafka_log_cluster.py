@@ -167,10 +167,9 @@ def test_queries_need_no_controller(cluster: Deployment) -> None:
 def test_statements_stay_serializable_when_the_leader_is_killed(
     cluster: Deployment, addresses: dict[str, str], keyed: bool
 ) -> None:
-    def kill_leader(done: threading.Event) -> None:
-        done.wait(1)
+    def kill_leader() -> None:
         cluster.restart(eventually(lambda: leader_among(addresses), "a leader"))
 
     name = f"written_{keyed:d}"
-    writes = run_history([cluster.target], name, keyed, 12, seed=3, disturb=kill_leader)
+    writes = run_history([cluster.target], name, keyed, 8, seed=3, disturb=kill_leader)
     assert sum(one.outcome == "done" for one in writes) > len(writes) / 2

@@ -9,6 +9,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 
 from waiting import eventually
 
@@ -16,6 +17,7 @@ import alder
 
 CLIENTS = 4
 IDS = 6
+CALM_WRITES = 10
 
 
 @dataclass
@@ -60,7 +62,10 @@ class Write:
 
 
 def run_history(targets, name, keyed, writes_each, seed, disturb=None):
-    """Runs the writes while ``disturb`` is repeated, and asserts that they are serializable."""
+    """Runs the writes, and asserts that they are serializable.
+
+    ``disturb`` is called whenever some more writes have succeeded, however slow the machine is.
+    """
     first = tuple((key, 100, "0") for key in range(IDS))
     with alder.connect(targets[0]) as connection:
         options = "shards = 2, partitions = 2" + ", key = 'id'" * keyed
@@ -68,12 +73,23 @@ def run_history(targets, name, keyed, writes_each, seed, disturb=None):
             f"CREATE TABLE {name} WITH ({options}) AS "
             f"SELECT range id, 100::BIGINT n, '0' trail FROM range({IDS})"
         )
-    done = threading.Event()
+    done, succeeded = threading.Event(), []
+
+    def disturb_repeatedly():
+        while disturb and not done.is_set():
+            due = len(succeeded) + CALM_WRITES
+            while len(succeeded) < due:
+                if done.wait(0.02):
+                    return
+            disturb()
+
     with ThreadPoolExecutor(CLIENTS + 1) as threads:
-        disturbing = threads.submit(lambda: disturb and disturb(done))
+        disturbing = threads.submit(disturb_repeatedly)
         try:
             clients = [
-                threads.submit(_client, targets[n % len(targets)], name, n, writes_each, seed)
+                threads.submit(
+                    _client, targets[n % len(targets)], name, n, writes_each, seed, succeeded
+                )
                 for n in range(CLIENTS)
             ]
             writes = [write for client in clients for write in client.result()]
@@ -91,7 +107,7 @@ def run_history(targets, name, keyed, writes_each, seed, disturb=None):
     return writes
 
 
-def _client(target, name, client, count, seed):
+def _client(target, name, client, count, seed, succeeded):
     rng, writes = random.Random(f"{seed} {client}"), []
     with alder.connect(target) as connection:
         for number in range(1 + client * count, 1 + (client + 1) * count):
@@ -108,10 +124,12 @@ def _client(target, name, client, count, seed):
                     sql = write.sql().replace(" t ", f" {name} ")
                     write.count = connection.execute(sql, timeout_s=30).fetchone()[0]
                 write.outcome, write.ended = "done", time.monotonic()
+                succeeded.append(write)
             except alder.Error as error:
                 if error.reason.name == "CONFLICT" and "rows_stored" not in error.metadata:
                     write.outcome = "refused"
-                eventually(lambda: connection.execute(f"FROM {name}"), "the cluster", alder.Error)
+                probe = f"EXPLAIN UPDATE {name} SET n = 0"  # It needs every kind of node.
+                eventually(partial(connection.execute, probe), "the cluster", alder.Error)
     return writes
 
 
