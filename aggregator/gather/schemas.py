@@ -80,8 +80,7 @@ class Schemas:
         union = known.unions.get(tuple(parts))
         if union is None:
             merged = reduce(Schema.merged, (one.schema for one in parts), Schema())
-            # Declared columns describe records, which these settings turn into other documents.
-            if known.declared and not (settings.transform_sql or settings.envelope):
+            if known.declared and not settings.converts_records:  # They describe the records.
                 merged = merged.with_declared({one.name: one.sql_type for one in known.declared})
             if _columns(merged) != _columns(known.newest):
                 known.newest = replace(merged, version=next(self._versions))

@@ -117,6 +117,11 @@ class CollectionSettings:
         """How far back queries with ``AS OF`` can read; 0 if there is no limit."""
         return self.history_us or self.retain_us // HISTORY_SHARE
 
+    @property
+    def converts_records(self) -> bool:
+        """True if the stored documents have other fields than the records that were appended."""
+        return bool(self.transform_sql or self.envelope)
+
     @classmethod
     def from_proto(cls, message: catalog_pb2.CollectionSettings) -> "CollectionSettings":
         """Converts a protobuf message to collection settings."""
@@ -219,10 +224,10 @@ class Collection:
     @property
     def required_fields(self) -> list[str]:
         """The key and version, if they are plain top-level fields of the appended documents."""
-        settings = self.settings
-        needed = self.key_path, settings.version_path
-        is_stored_as_sent = not (settings.transform_sql or settings.envelope)
-        return [one for one in needed if is_stored_as_sent and one.isidentifier() and one[0] != "_"]
+        needed = (
+            () if self.settings.converts_records else (self.key_path, self.settings.version_path)
+        )
+        return [one for one in needed if one.isidentifier() and one[0] != "_"]
 
     @property
     def keyed(self) -> bool:

@@ -7,10 +7,11 @@ after each request and after the end, and on a busy loop each of these steps wai
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from alder.errors import AlderError
 
+T = TypeVar("T")
 READ_AHEAD_S: Final = 0.02
 """How long the first request is held back, to see whether the stream ends after it."""
 Call = Callable[[Any, float | None], Awaitable[Any]]
@@ -62,3 +63,8 @@ class Upload:
             # This also keeps asyncio from logging an exception that nobody has retrieved.
             first.cancel()
             second.cancel()
+
+
+async def as_stream(request: T) -> AsyncIterator[T]:
+    """A stream of one request, for a call such as the log's ``append``."""
+    yield request

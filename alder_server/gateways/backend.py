@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, ParamSpec, Protocol, TypeVar
 
@@ -10,7 +10,6 @@ from alder.auth.model import Identity, ScramVerifier
 from alder.cluster.membership import CatalogFollower
 from alder.contract.cluster import ClusterClient
 from alder.contract.interfaces import CatalogClient, LogClient, QueryService
-from alder.v1.log_pb2 import AppendRequest
 from alder_server.gateways.shared_batches import SharedBatches
 
 P = ParamSpec("P")
@@ -72,11 +71,6 @@ def common_name(transport: asyncio.BaseTransport) -> str:
     """The common name in the client's verified certificate, or "" if it sent none."""
     subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
     return next((value for part in subject for key, value in part if key == "commonName"), "")
-
-
-async def as_stream(request: AppendRequest) -> AsyncIterator[AppendRequest]:
-    """Wraps one request in an async iterator, because the log's ``append`` expects a stream."""
-    yield request
 
 
 async def sized_work(size_bytes: int, work: Callable[P, T], *args: P.args, **named: P.kwargs) -> T:

@@ -49,7 +49,7 @@ class TimeCheck:
     def __init__(self, collection: Collection) -> None:
         settings = collection.settings
         # With these settings, the path refers to another document than the one that is sent.
-        is_indirect = settings.transform_sql or settings.envelope or settings.merge
+        is_indirect = settings.converts_records or settings.merge
         self._path = "" if is_indirect else collection.time_path
         self._rules = rules_of(min(collection.rules, RULES_NEWEST))
         self._decoder = JsonDecoder()

@@ -23,7 +23,7 @@ from leaf.rows import key_map
 from leaf.rows.erasure_state import RecordRows, records_of
 from leaf.rows.late_upserts import KeyHistory
 from leaf.rows.row_ids import RowIds, cut_ends
-from leaf.rows.tombstones import Mask, alive, chain_ends, horizon, is_member
+from leaf.rows.tombstones import alive, chain_ends, horizon, is_member
 from leaf.shard.shard import Shard
 from leaf.snapshot.selection import are_stored, parts_of, rows_removed
 from leaf.snapshot.view import ShardView
@@ -94,27 +94,23 @@ def _search_keys(
     stored = np.sort(
         np.concatenate([np.empty(0, np.int64), *(one.row_ids() for one in parts_of(view))])
     )
-
-    def among(row_ids: RowIds, ascending: RowIds) -> Mask:
-        return is_member(row_ids, ascending) if len(ascending) else np.zeros(len(row_ids), np.bool_)
-
     every = view.tombstones.whole()
     links = every.chosen(every.by_key)
     latest = chain_ends(links)
     after_wanted = np.sort(latest[wanted.mask(links.deleted)])
-    after_rows = np.sort(latest[among(links.deleted, stored)])
+    after_rows = np.sort(latest[is_member(links.deleted, stored)])
     with closing(entries):
         while chunk := list(islice(entries, _KEYS_AT_ONCE)):
             check()
             versions, owners = key_map.all_versions([entry for _, entry in chunk])
             lasts = versions[:, key_map.ROW_ID]
-            has_row = among(lasts, stored) | among(lasts, after_rows)
+            has_row = is_member(lasts, stored) | is_member(lasts, after_rows)
             response.has_keys_without_rows |= bool((alive(lasts, at) & ~has_row).any())
-            for number in np.unique(owners[wanted.mask(lasts) | among(lasts, after_wanted)]):
+            for number in np.unique(owners[wanted.mask(lasts) | is_member(lasts, after_wanted)]):
                 check()
                 key, entry = chunk[number]
                 own = np.asarray(KeyHistory.of(key_map.decode(entry), view.tombstones).row_ids)
-                current = own[alive(own, at) & among(own, stored)]
+                current = own[alive(own, at) & is_member(own, stored)]
                 stays = len(current) if search.only_deleted else wanted.mask(current).any()
                 if not stays:
                     response.keys.append(key.decode())

@@ -160,7 +160,9 @@ def alive(row_ids: RowIds, at: Horizon) -> Mask:
 
 
 def is_member(values: RowIds, members: RowIds) -> Mask:
-    """Returns a mask of the values that occur in ``members``, a sorted and non-empty array."""
+    """Returns a mask of the values that occur in ``members``, a sorted array."""
+    if not len(members):
+        return np.zeros(len(values), np.bool_)
     places = np.searchsorted(members, values)
     places[places == len(members)] = 0
     mask: Mask = members[places] == values

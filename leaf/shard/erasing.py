@@ -148,7 +148,7 @@ class Erasing:
         replica, tombstones, manifest = self._replica, self._view.tombstones, self._replica.manifest
         every = tombstones.whole()
         # The links of a key without rows stay until the purge finds that key.
-        is_linked = is_member(every.deleted, np.sort(versions)) if len(versions) else False
+        is_linked = is_member(every.deleted, np.sort(versions))
         obsolete = np.where(every.by_key, is_linked, self._erased.mask(every.deleted))
         if obsolete.any():
             kept = TombstoneBlock.merged([every.chosen(~obsolete), *resolved])

@@ -91,7 +91,7 @@ def _stored_rows(view: ShardView, deletion: RowDeletion) -> Iterator[RowIds]:
     for part in parts_of(view):
         if streams.ordinal_bits or not isinstance(part, Segment) or len(part.in_range(first)):
             rows, erased = part.row_ids(), view.erasures.hidden
-            yield rows[~is_member(rows, erased)] if len(erased) else rows
+            yield rows[~is_member(rows, erased)]
 
 
 def _tombstones(

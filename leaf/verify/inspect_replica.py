@@ -181,7 +181,7 @@ def _segment(store: Store, entry: SegmentEntry, meta: SegmentMeta, dead: RowIds)
     return SegmentSummary(
         segment=entry.segment,
         rows=entry.rows,
-        dead=int(is_member(row_ids, dead).sum()) if len(dead) else 0,
+        dead=int(is_member(row_ids, dead).sum()),
         cluster_by=meta.cluster_by,
         size_bytes=entry.size_bytes,
         columns=len(meta.columns),

@@ -8,7 +8,6 @@ its key, because erasing a deletion alone would bring back the deleted row.
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
 
 import numpy as np
 import orjson
@@ -16,23 +15,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from aggregator.commands.erasure import conditions
+from aggregator.commands.log_reading import records_before
 from aggregator.commands.model import Server
 from aggregator.execution.model import Run
 from aggregator.statement import tree
 from alder.catalog import paths
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey, PositionVector
-from alder.client.documents import MESSAGE_BYTES_MAX
 from alder.contract import patch_modes
-from alder.contract.arrow_ipc import from_bytes
 from alder.contract.erasures import Offsets, RecordSet, text_matches
 from alder.contract.log_records import VALUE
-from alder.errors import AlderError
-from alder.v1 import log_pb2
 from alder.v1.erasure_pb2 import EraseRequest, FindRecordsRequest, FindRecordsResponse, KeySearch
 
 AskLeaves = Callable[[FindRecordsRequest], Awaitable[Sequence[FindRecordsResponse]]]
-_READ_WAIT_MS: Final = 500
 
 
 @dataclass(eq=False, repr=False)
@@ -90,25 +85,12 @@ class Originals:
         return bool(key_path) and conditions.names_only_keys(self.condition, self.alias, key_path)
 
     async def _read_log(self, partition: int, end: int) -> None:
-        read = log_pb2.ReadRequest(
-            topic=self.collection.name,
-            partition=partition,
-            size_bytes_max=MESSAGE_BYTES_MAX,
-            wait_ms=_READ_WAIT_MS,
+        batches = records_before(
+            self.run, self.server, self.collection.name, partition, end, skips_trimmed=True
         )
-        while read.offset < end:
-            try:
-                response = await self.server.log.read(read, self.server.queries.left_s(self.run))
-            except AlderError as error:
-                if (begin := int(error.metadata.get("begin_offset", 0))) <= read.offset:
-                    raise
-                read.offset = begin  # The earlier records were trimmed.
-                continue
-            if response.records:
-                values = from_bytes(response.records)[VALUE].combine_chunks()
-                own = values[: max(end - response.offset, 0)]
-                await asyncio.to_thread(self._search, (LOG_SOURCE, partition), response.offset, own)
-                read.offset = response.offset + len(values)
+        async for first, records in batches:
+            values = records[VALUE].combine_chunks()
+            await asyncio.to_thread(self._search, (LOG_SOURCE, partition), first, values)
 
     def _search(self, key: PartitionKey, first: int, values: pa.Array) -> None:
         for mode in (patch_modes.CREATE, patch_modes.UPDATE) * self.collection.settings.merge:

@@ -13,7 +13,7 @@ from typing import Final
 from aggregator.commands.erasure.conditions import named_keys, text_condition
 from aggregator.commands.erasure.originals import Originals
 from aggregator.commands.model import Server
-from aggregator.commands.writes.appending import read_end, single
+from aggregator.commands.writes.appending import read_end
 from aggregator.commands.writes.delete import by_partition, matching_rows, query_of
 from aggregator.execution.model import LogEnd, Run
 from aggregator.gather.coverage import leaf_of
@@ -26,6 +26,7 @@ from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict, over_limit, unavailable, unsupported
 from alder.contract.erasures import RecordSet
+from alder.rpc.uploads import as_stream
 from alder.v1 import catalog_pb2, log_pb2
 from alder.v1.erasure_pb2 import EraseRequest, FindRecordsRequest, FindRecordsResponse
 
@@ -92,7 +93,7 @@ class Search:
         request = log_pb2.AppendRequest(topic=self.collection.name, partition=-1)
         request.statement.last = True
         log, timeout_s = self.server.log, self.server.queries.left_s(self.run)
-        number = (await log.append(single(request), timeout_s)).statement_number
+        number = (await log.append(as_stream(request), timeout_s)).statement_number
         return self.read is None or number in (0, self.read.statement_number + 1)
 
     def _erasing(self, records: RecordSet) -> EraseRequest:

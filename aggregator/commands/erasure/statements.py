@@ -8,7 +8,7 @@ from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.erasure.search import Search
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import reader_after
-from aggregator.commands.writes.appending import WRITTEN, written
+from aggregator.commands.writes.appending import WRITTEN, Stored, written
 from aggregator.commands.writes.attempts import turn_of
 from aggregator.commands.writes.delete import selection, table_of
 from aggregator.execution.model import Run
@@ -128,7 +128,7 @@ async def _hidden(run: Run, server: Server, request: erasure_pb2.EraseRequest) -
     await wait_for_revision(server, run, response.revision)
     erasure = await _awaited(run, server, name, response.number, lambda now: now.log_ends)
     at = log_positions(erasure.log_ends)
-    if not erasure.log_ends or (await written(run, server, name, 1, at)).warnings:
+    if not erasure.log_ends or (await written(run, server, name, Stored(1, at))).warnings:
         raise AlderError(
             Reason.DEADLINE,
             f"erasure {erasure.number} of {name} will go on, but queries may still see its rows; "

@@ -46,7 +46,7 @@ class AddColumns:
                 return Answer.of_rows(self.result, [])
             raise
         settings, schema, warnings = collection.settings, Schema(), []
-        if settings.transform_sql or settings.envelope:
+        if settings.converts_records:
             warnings.append(
                 f"{collection.name} has a transformation or an envelope, so declared columns "
                 "apply only to the records that you insert, and queries don't see them"

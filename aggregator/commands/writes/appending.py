@@ -151,7 +151,7 @@ class Stored(NamedTuple):
 
     rows: int
     position: PositionVector
-    warnings: Sequence[str]
+    warnings: Sequence[str] = ()
 
 
 async def commit(run: Run, server: Server, collection: Collection, records: Records) -> Stored:
@@ -159,7 +159,7 @@ async def commit(run: Run, server: Server, collection: Collection, records: Reco
 
     An error has :data:`ROWS_STORED` in its metadata unless it is certain that nothing was stored.
     """
-    read, total, settings = read_end(run), sum(records.rows), collection.settings
+    read, total = read_end(run), sum(records.rows)
     if not (total or read):
         return Stored(0, PositionVector(), records.warnings)
     header = log_pb2.AppendRequest(
@@ -171,8 +171,8 @@ async def commit(run: Run, server: Server, collection: Collection, records: Reco
     else:
         header.statement.number = read.statement_number
         header.statement.read_to.CopyFrom(read.positions.to_proto())
-        is_stored_as_sent = not (settings.transform_sql or settings.envelope)
-        header.statement.key_path = collection.key_path * is_stored_as_sent
+        if not collection.settings.converts_records:
+            header.statement.key_path = collection.key_path
         if not read.statement_number:
             records.warnings.append("writes can race until the controller is upgraded")
     try:
@@ -219,29 +219,12 @@ async def _messages(
         yield request
 
 
-async def append(
-    run: Run, server: Server, request: log_pb2.AppendRequest
-) -> log_pb2.AppendResponse:
-    """Appends one message with the caller's privileges and quota."""
-    return await server.guarded_log.append(single(request), timeout_s=server.queries.left_s(run))
-
-
-async def single(request: log_pb2.AppendRequest) -> AsyncIterator[log_pb2.AppendRequest]:
-    """A stream of one message."""
-    yield request
-
-
-async def visible(run: Run, server: Server, name: str, stored: Stored) -> Answer:
-    """The result of a statement with its warnings, once queries see its rows."""
-    answer = await written(run, server, name, stored.rows, stored.position)
-    return replace(answer, warnings=[*stored.warnings, *answer.warnings])
-
-
-async def written(run: Run, server: Server, name: str, rows: int, at: PositionVector) -> Answer:
+async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer:
     """The result of a write, once the next query on this server is sure to see its rows."""
+    rows, at, warnings = stored
     answer = Answer.of_rows(WRITTEN, [(rows, vectors_text({name: at}) if rows else None)])
     if not rows or run.request.return_when_stored:
-        return answer
+        return replace(answer, warnings=warnings)
     request = query_pb2.ExecuteRequest(sql=f"SELECT 1 FROM {quote(name)}")
     request.min_positions.add(collection=name, positions=at.to_proto())
     deadline_s = time.monotonic() + server.queries.left_s(run) * _WAIT_SHARE
@@ -250,5 +233,5 @@ async def written(run: Run, server: Server, name: str, rows: int, at: PositionVe
         await server.queries.prepare(probe)
     except AlderError:
         # An error would make the client repeat a statement that has succeeded.
-        return replace(answer, warnings=["the rows are stored, but queries may not see them yet"])
-    return answer
+        warnings = [*warnings, "the rows are stored, but queries may not see them yet"]
+    return replace(answer, warnings=warnings)

@@ -8,7 +8,7 @@ from contextlib import nullcontext
 from typing import Final
 
 from aggregator.commands.model import Answer, Server
-from aggregator.commands.writes.appending import ROWS_STORED, Stored, visible
+from aggregator.commands.writes.appending import ROWS_STORED, Stored, written
 from aggregator.execution.model import Run
 from alder.catalog.model import Collection
 from alder.common_errors import conflict
@@ -55,4 +55,4 @@ async def until_stored(
                         "repeat the statement"
                     ) from error
             await asyncio.sleep(random.uniform(0, _PAUSE_S_MAX))
-    return await visible(run, server, collection.name, stored)
+    return await written(run, server, collection.name, stored)

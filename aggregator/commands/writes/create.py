@@ -10,7 +10,7 @@ from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns
-from aggregator.commands.writes.appending import WRITTEN, Records, commit, visible
+from aggregator.commands.writes.appending import WRITTEN, Records, commit, written
 from aggregator.commands.writes.insert import converted, source_rows
 from aggregator.execution.model import Run
 from aggregator.statement.privileges import resolved
@@ -95,7 +95,7 @@ class CreateCollection:
         await records.check(run, server, planned)
         async with new_collection(run, server, self.request) as collection:
             stored = await commit(run, server, collection, records)
-        return await visible(run, server, collection.name, stored)
+        return await written(run, server, collection.name, stored)
 
 
 def _planned(request: CreateCollectionRequest) -> Collection:

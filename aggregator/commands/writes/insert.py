@@ -109,9 +109,7 @@ async def source_rows(run: Run, server: Server, sql: str) -> Answer:
 async def fields_of(run: Run, server: Server, collection: Collection) -> columns.Fields:
     """The declared columns, and the other fields if the caller may know them."""
     settings, schema = collection.settings, Schema()
-    # The stored fields are not those of the records if these are transformed or unwrapped.
-    is_stored_as_sent = not (settings.transform_sql or settings.envelope)
-    if is_stored_as_sent and run.rights.may(Right.QUERY, collection.name):
+    if not settings.converts_records and run.rights.may(Right.QUERY, collection.name):
         schema = await server.queries.schema(collection.name, server.queries.left_s(run))
     declared = {one.name: columns.plain_type(one.sql_type) for one in settings.columns}
     return columns.Fields(declared, schema)

@@ -6,27 +6,26 @@ then drops the original. It is refused where the copy would differ in more than 
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar, Final
+from typing import ClassVar
 
 from aggregator.commands.definitions import Creation
+from aggregator.commands.log_reading import records_before
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import plain_name, reader_after
-from aggregator.commands.writes.appending import WRITTEN, allow_deletions, append, written
+from aggregator.commands.writes.appending import WRITTEN, Stored, allow_deletions, written
 from aggregator.commands.writes.create import new_collection
 from aggregator.commands.writes.drop import Drop
 from aggregator.execution.model import Run
 from alder.catalog.definitions import Definition
 from alder.catalog.model import Collection, CollectionSettings
 from alder.catalog.positions import PositionVector
-from alder.client.documents import MESSAGE_BYTES_MAX
 from alder.common_errors import conflict, unsupported
-from alder.contract.arrow_ipc import from_bytes, to_bytes
+from alder.contract.arrow_ipc import to_bytes
 from alder.contract.log_records import TIMESTAMP_US
 from alder.errors import AlderError, Reason
+from alder.rpc.uploads import as_stream
 from alder.sql.tokens import Token
 from alder.v1 import catalog_pb2, log_pb2
-
-_READ_WAIT_MS: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,33 +91,16 @@ class Rename:
                 await allow_deletions(run, server, new)
             position = PositionVector()
             for partition, end in ends.items():
-                position = position.merged(await self._copy_partition(run, server, partition, end))
-            answer = await written(run, server, self.new_name, sum(ends.values()), position)
+                async for _, records in records_before(run, server, self.name, partition, end):
+                    data = to_bytes(records.drop_columns(TIMESTAMP_US))
+                    copy = log_pb2.AppendRequest(topic=new.name, partition=partition, records=data)
+                    left_s = server.queries.left_s(run)
+                    appended = await server.guarded_log.append(as_stream(copy), left_s)
+                    position = position.merged(PositionVector.from_proto(appended.token))
+            answer = await written(run, server, new.name, Stored(sum(ends.values()), position))
             if await _ends(run, server, old) != ends:
                 raise conflict(f"{old.name} got new rows while it was renamed; stop its writers")
         return answer
-
-    async def _copy_partition(
-        self, run: Run, server: Server, partition: int, end: int
-    ) -> PositionVector:
-        position = PositionVector()
-        read = log_pb2.ReadRequest(
-            topic=self.name,
-            partition=partition,
-            size_bytes_max=MESSAGE_BYTES_MAX,
-            wait_ms=_READ_WAIT_MS,
-            types=True,
-        )
-        while read.offset < end:
-            response = await server.log.read(read, timeout_s=server.queries.left_s(run))
-            if data := response.records:
-                records = from_bytes(data).drop_columns(TIMESTAMP_US)
-                request = log_pb2.AppendRequest(
-                    topic=self.new_name, partition=partition, records=to_bytes(records)
-                )
-                position = PositionVector.from_proto((await append(run, server, request)).token)
-                read.offset = response.offset + records.num_rows
-        return position
 
 
 async def _ends(run: Run, server: Server, collection: Collection) -> dict[int, int]:

@@ -153,8 +153,8 @@ def _overlap(path: str, other: str) -> bool:
 
 
 def _check_updatable(collection: Collection, changed: Sequence[str]) -> None:
-    settings, key = collection.settings, collection.key_path
-    if settings.transform_sql or settings.envelope or key in paths.RECORD_FIELDS:
+    key = collection.key_path
+    if collection.settings.converts_records or key in paths.RECORD_FIELDS:
         raise unsupported(
             f"the documents of {collection.name} can't be appended again, because it has a "
             "transformation, an envelope or the keys of Kafka records; use DELETE and INSERT"

@@ -35,8 +35,7 @@ class Checks:
 
     def __init__(self, collection: Collection) -> None:
         settings = collection.settings
-        is_converted = bool(settings.transform_sql or settings.envelope)
-        wanted = () if is_converted else (collection.key_path, settings.version_path)
+        wanted = () if settings.converts_records else (collection.key_path, settings.version_path)
         self.required: Final = {path: paths.split(path) for path in wanted if path}
         self.allows_nan: Final = collection.rules >= _NAN_RULES_MIN
 

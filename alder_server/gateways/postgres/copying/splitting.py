@@ -10,12 +10,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow import csv
 
+from alder.catalog.model import COLUMNS_MAX
 from alder_server.gateways.postgres.copying.options import BINARY_HEADER, BINARY_TRAILER, Options
 from alder_server.gateways.postgres.errors import PgError, State
 from alder_server.gateways.postgres.values.reading import sized_values
 from alder_server.gateways.postgres.words import unescaped
 
-COLUMNS_MAX: Final = 1_600
 ROW_BYTES_MAX: Final = 16 << 20
 _END_MARK: Final = re.compile(rb"(?:\A|(?<=\n))\\\.\r?\n\Z")
 

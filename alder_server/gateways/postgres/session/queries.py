@@ -19,10 +19,11 @@ from alder.contract.arrow_ipc import from_bytes
 from alder.contract.subscriptions import subscription_of
 from alder.errors import AlderError, Reason
 from alder.rpc.caller import RECHECKS, Recheck
+from alder.rpc.uploads import as_stream
 from alder.sql.postgres_dialect import PREFIX
 from alder.sql.tokens import ROW_VERBS
 from alder.v1 import log_pb2, query_pb2
-from alder_server.gateways.backend import Backend, as_stream
+from alder_server.gateways.backend import Backend
 from alder_server.gateways.pieces import Pieces
 from alder_server.gateways.postgres.catalog.model import pid_of
 from alder_server.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
