@@ -60,14 +60,13 @@ class Records:
     ) -> "Records":
         """A document for each row."""
         documents.check_required(collection, rows)
-        documents.check_mergeable(collection, rows)
         target = Target(collection.name, None)
 
         def make() -> Iterator[Part]:
             for batch in documents.batches(rows):
                 yield Part(None, message(target, batch).records, len(batch.values))
 
-        return cls(make, list(warnings))
+        return cls(make, [*warnings, *documents.lost_types(collection, rows)])
 
     async def check(
         self, run: Run, server: Server, collection: Collection, with_keys: bool = False

@@ -83,11 +83,11 @@ class CreateCollection:
         run.writes_to = self.request.name
         source = await source_rows(run, server, self.sql)
         rows = source.rows
-        for field in rows.schema if rows.column_names != ["_doc"] else ():
+        keys = ["" if name == paths.escape("") else name for name in rows.column_names]
+        for key, field in zip(keys, rows.schema, strict=True) if keys != ["_doc"] else ():
             sql_type = columns.plain_type(columns.sql_type(field))
-            self.request.settings.columns.add(name=field.name, sql_type=sql_type)
-        targets = [columns.Target()] * rows.num_columns
-        rows, _ = await converted(run, server, rows, rows.column_names, targets)
+            self.request.settings.columns.add(name=key, sql_type=sql_type)
+        rows, _ = await converted(run, server, rows, keys, [columns.Target()] * len(keys))
         # Whatever can refuse the rows belongs here, while a table that they replace still exists.
         planned = _planned(self.request)
         records = Records.of_rows(planned, rows, source.warnings)

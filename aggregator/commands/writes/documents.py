@@ -141,24 +141,41 @@ def check_required(collection: Collection, rows: pa.Table, are_whole: bool = Tru
             raise invalid(f"every row of {collection.name} needs a value for {name}")
 
 
-def check_mergeable(collection: Collection, rows: pa.Table) -> None:
-    """Refuses values that need their type, because merge patches have only those of JSON."""
-    if not collection.settings.merge or _are_documents(rows):
-        return
-    for at, name in enumerate(rows.column_names):
+def lost_types(collection: Collection, rows: pa.Table) -> list[str]:
+    """Warns of values that become strings, where only JSON's types can be stored.
+
+    That is so in lists of objects or lists, and in merge patches. Raises AlderError(UNSUPPORTED)
+    for a patch with a value that queries could not read as before.
+    """
+    is_patch, warnings = collection.settings.merge, set()
+    where = "a merge patch" if is_patch else "a map or a list of objects or lists"
+    for at, name in enumerate(() if _are_documents(rows) else rows.column_names):
         for batch in rows.select([at]).to_batches():
-            if any(map(_needs_its_type, innermost(batch[0]))) or any(
-                _with_long_decimals(batch, "")
+            leaves = innermost(batch[0]) if is_patch else _stored_as_json(batch[0])
+            present = [one for one in leaves if one.null_count < len(one)]
+            if is_patch and (
+                any(map(_needs_its_type, present)) or any(_with_long_decimals(batch, ""))
             ):
                 raise unsupported(
                     f"{collection.name} has merge patches, so it can't keep the bytes, intervals "
                     f"or long decimals of {name}; write them as strings"
                 )
+            if any(pa.types.is_temporal(one.type) or one.type == pa.binary() for one in present):
+                warnings.add(f"values of {name} became strings, as {where} has only JSON's types")
+    return sorted(warnings)
+
+
+def _stored_as_json(values: pa.Array) -> Iterator[pa.Array]:
+    """Yields the scalars that have no path of their own, and so can't be declared."""
+    if pa.types.is_struct(values.type):
+        for member in values.flatten():
+            yield from _stored_as_json(member)
+    elif pa.types.is_nested(values.type) and pa.types.is_nested(values.type.field(0).type):
+        yield from innermost(values)
 
 
 def _needs_its_type(values: pa.Array) -> bool:
     if pa.types.is_decimal(values.type) and values.type.scale:
         digits = pc.replace_substring_regex(values.cast(pa.string()), r"^[-0.]+|\.|0+$", "")
         return (pc.max(pc.binary_length(digits)).as_py() or 0) > _FLOAT_DIGITS
-    is_typed = pa.types.is_binary(values.type) or pa.types.is_interval(values.type)
-    return bool(is_typed and values.null_count < len(values))
+    return bool(pa.types.is_binary(values.type) or pa.types.is_interval(values.type))

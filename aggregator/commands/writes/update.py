@@ -89,15 +89,15 @@ class Update:
         newest_us = pc.max(external.cast(pa.int64())).as_py() or 0
         if collection.keyed and newest_us > time.time_ns() // 1_000:
             raise unsupported("a row has a future log time, so it would win over its update")
-        values, rounded = await converted(
+        values, warnings = await converted(
             run, server, rows.select(range(count)), changed, plan.targets
         )
         named = [".".join(paths.split(path)) for path in changed]
         documents.check_required(collection, values.rename_columns(named), are_whole=False)
-        documents.check_mergeable(collection, values)
+        warnings += documents.lost_types(collection, values)
         rows = pa.table([*values.columns, *rows.columns[count:]], names=rows.column_names)
         make = partial(_Changes(collection, changed, plan.kept).parts, rows)
-        records = appending.Records(make, rounded)
+        records = appending.Records(make, warnings)
         await records.check(run, server, collection, with_keys=collection.keyed)
         version = collection.settings.version_path
         if version and len(rows) and any(_overlap(path, version) for path in changed):

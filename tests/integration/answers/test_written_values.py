@@ -91,3 +91,37 @@ def test_one_value_at_a_time_beside_those_of_its_field(connection, field, option
     connection.execute(f'UPDATE {name} SET copied = "{field}"')
     for one in (field, "changed", "o.member", "copied"):
         check(connection, name, one, values)
+
+
+@pytest.mark.parametrize(
+    ("options", "value", "warns"),
+    [
+        ("", "DATE '2020-01-02'", False),
+        ("", "{'on': [DATE '2020-01-02']}", False),
+        ("", "[{'on': NULL::DATE, 'n': 1}]", False),
+        ("", "[{'on': DATE '2020-01-02'}]", True),
+        ("", "{'all': [['a'::BLOB]]}", True),
+        ("", "MAP {'took': INTERVAL 1 DAY}", True),
+        (", merge = true", "NULL::DATE", False),
+        (", merge = true", "{'at': TIMESTAMP '2020-01-02 03:04:05'}", True),
+    ],
+)
+def test_a_value_that_becomes_a_string_gets_a_warning(connection, options, value, warns):
+    for sql in (
+        f"CREATE OR REPLACE TABLE lost WITH (key = 'id'{options}) AS SELECT 1 AS id, {value} AS v",
+        f"INSERT INTO lost (id, v) VALUES (2, {value})",
+        f"UPDATE lost SET v = {value}",
+    ):
+        (cursor := connection.execute(sql)).fetchall()
+        warnings = cursor.trailer.warnings
+        assert ["values of v became strings" in one for one in warnings] == [True] * warns, sql
+
+
+def test_a_copied_table_has_the_same_keys(connection):
+    document = '{"":1,"_id":2,"a.b":3,"A":4,"a":5}'
+    connection.execute("CREATE COLLECTION odd")
+    connection.append("odd", [document])
+    connection.execute("CREATE TABLE copied AS FROM odd")
+    connection.execute("INSERT INTO copied FROM odd")
+    assert connection.execute("SELECT _doc FROM copied").fetchall() == [(document,)] * 2
+    assert connection.execute("FROM copied").fetchall() == [(1, 2, 3, 4, 5)] * 2
