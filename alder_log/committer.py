@@ -57,6 +57,7 @@ class GroupCommitter:
     group_bytes_max: int
     release: Callable[[int], None]
     fail_store: Callable[[AlderError], AlderError]
+    check_name: Callable[[str], None] = lambda name: None
     _unsettled: dict[int, Submission] = field(default_factory=dict)
     """The submissions of the current group that have no outcome yet, by their ``id``."""
     _queue: deque[Submission] = field(default_factory=deque)
@@ -112,6 +113,7 @@ class GroupCommitter:
                 entry.call.check()
                 if entry.partition.topic.deleted:
                     raise _deleted(entry)
+                self.check_name(entry.partition.topic.spec.name)
                 placed.append((entry, group.add(entry)))
             except AlderError as error:
                 self._fail(entry, error)

@@ -34,6 +34,7 @@ from alder_log.place import Place
 from alder_log.producers import connector_key, producer_key
 from alder_log.reading import Reads
 from alder_log.registry import Topics
+from alder_log.reservations import Reservations
 from alder_log.settings import LogSettings
 from alder_log.statements import StatementCall
 from alder_log.storage import LogDirectory
@@ -90,6 +91,7 @@ class EmbeddedLog:
         )
         """None if the backend can't change records."""
         self._exclusive = asyncio.Lock()
+        self._reservations = Reservations()
         self._pending = ByteBudget(self.settings.pending_bytes_max)
         self._changes: set[asyncio.Task[object]] = set()
 
@@ -106,6 +108,7 @@ class EmbeddedLog:
             self.settings.group_bytes_max,
             self._pending.give_back,
             self._disk.fail,
+            self._reservations.check,
         )
         self.topics.is_open = True
         self._committing = asyncio.create_task(keep_running("log commits", self._committer.run))
@@ -314,6 +317,9 @@ class EmbeddedLog:
         async for request in requests:
             self.topics.check_open()
             if topic is None:
+                if request.statement.HasField("reserve_s"):
+                    await self._change(self._reserve, request)
+                    break
                 topic = self.topics.get(request.topic)
                 if request.HasField("statement"):
                     log = self.settings, self.reads, self._writes, self._change, self._check_open
@@ -328,6 +334,10 @@ class EmbeddedLog:
         call.check()
         return call.response()
 
+    async def _reserve(self, request: log_pb2.AppendRequest) -> None:
+        name = request.topic
+        self._reservations.change(name, self.topics.by_name.get(name), request.statement)
+
     def _check_open(self, topic: Topic, request: log_pb2.AppendRequest) -> None:
         """Raises the error with which the topic refuses an append, if there is one."""
         name = topic.spec.name
@@ -337,6 +347,8 @@ class EmbeddedLog:
             request.topic_id and request.topic_id != str(topic.spec.topic_id)
         ):
             raise AlderError(Reason.IDENTITY_CHANGED, f"{name} was dropped and created again")
+        if request.HasField("statement"):
+            self._reservations.check(name, request.statement)
 
     async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
         self._check_open(topic, request)

@@ -114,7 +114,8 @@ class StatementCall:
             await self._receive(request, usual)
             size_bytes = sum(one.payload.size_bytes for one in self._waiting)
             if (is_last := request.statement.last) or size_bytes >= self.settings.group_bytes_max:
-                if is_last and size_bytes and not (self._parts_stored or self._read.number):
+                is_ordered = self._parts_stored or self._read.number or self._read.reservation
+                if is_last and size_bytes and not is_ordered:
                     # It has read nothing and is stored at once, so it is like any other append.
                     await self.alone(self._write)
                 else:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.scope import Scope, Table
+from aggregator.statement import tree
 from aggregator.statement.ambiguities import Ambiguity
 
 Findings = Iterator[tuple[Ambiguity, str]]
@@ -46,6 +47,13 @@ def of_future_field(level: Scope, inner: Table, parts: Sequence[str]) -> Finding
         reason = "has no fields yet, and its first rows may lack this one"
         other = f"{outer.alias}.{'.'.join(parts)}"
         yield Ambiguity.CONTESTED, _advice(parts, inner, other, reason)
+
+
+def of_select_list(subquery: tree.Node, outer: Sequence[str]) -> list[str]:
+    """The advice among ``outer`` for the names that a subquery returns, which is hardly meant."""
+    names = filter(None, (one.get("column_names") for one in subquery.get("select_list", ())))
+    starts = tuple(f"{'.'.join(parts)} in a subquery " for parts in names)
+    return [advice for advice in outer if advice.startswith(starts)]
 
 
 def _from_outside(scope: Scope, level: Scope, parts: Sequence[str], other: str) -> Findings:

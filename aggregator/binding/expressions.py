@@ -191,7 +191,11 @@ class Expressions:
 
     def _subquery(self, node: tree.Node, scope: Scope) -> Value:
         exists = node["subquery_type"] in {"EXISTS", "NOT_EXISTS"}
-        query = self.query(node["subquery"]["node"], scope, scope.ctes, closed=not exists)
+        inner, outer = node["subquery"]["node"], self.outputs.bindings.ambiguities.outer
+        earlier = len(outer)
+        query = self.query(inner, scope, scope.ctes, closed=not exists)
+        for advice in () if exists else ambiguous_names.of_select_list(inner, outer[earlier:]):
+            self.context.warn(advice)
         made = {**node, "subquery": {**node["subquery"], "node": query.node}}
         example = Value(tree.constant("BOOLEAN", "true"), types.BOOLEAN)
         if node["subquery_type"] == "SCALAR":

@@ -50,8 +50,8 @@ class Server:
     directory: NodeDirectory
     subscriptions: Subscriptions
     webhooks: Webhooks
-    write_turns: WeakValueDictionary[int, asyncio.Lock] = field(default_factory=WeakValueDictionary)
-    """By collection id, the lock of the statements that read and write the collection."""
+    write_turns: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
+    """By name, the lock of the statements that read and write the collection."""
 
 
 @dataclass(frozen=True, slots=True)

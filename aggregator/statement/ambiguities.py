@@ -36,6 +36,8 @@ class Ambiguities:
 
     def __init__(self) -> None:
         self.found: dict[Ambiguity, str] = {}
+        self.outer: list[str] = []
+        """The advice for each name that means a column of an outer query."""
         self._is_strict: bool | None = None
 
     @contextmanager
@@ -51,5 +53,6 @@ class Ambiguities:
         """Records a name. Raises AlderError(UNKNOWN_COLUMN) inside a strict definition."""
         if self._is_strict is None:
             self.found.setdefault(kind, advice)
+            self.outer += [advice] * (kind is Ambiguity.OUTER)
         elif self._is_strict and kind in FROM_FIRST_ROWS:
             raise AlderError(Reason.UNKNOWN_COLUMN, f"{advice}, and publish the definition again")

@@ -279,6 +279,8 @@ def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
 
 def _with_literal(context: Context, operator: str, value: Value, text: str) -> tree.Node:
     _warn_of_epoch(context, value, [text])
+    if not is_equality(operator):
+        _warn_of_words(context, value, text)
     [text] = time_zones.literals_for(context, value, [text])
     literal = tree.constant("STRING", text)
     number, moment = spelled_number(text), text_times.key_of(text)
@@ -329,6 +331,23 @@ def _warn_of_epoch(context: Context, value: Value, texts: Sequence[str]) -> None
             f"the numbers in {name} are compared with '{time}' as strings, not as times; if they "
             f"count from 1970, write epoch_ms({name}) for milliseconds or to_timestamp({name}) for "
             "seconds"
+        )
+
+
+def _warn_of_words(context: Context, value: Value, text: str) -> None:
+    """Warns if numbers or times are ordered against a word, which sorts after all their digits."""
+    name = context.label(value) or "value"
+    if value.kind is Kind.NUMBER:
+        if spelled_number(text) is None and not text_times.key_of(text):
+            context.warn(f"the numbers in {name} are ordered as strings; compare with a number")
+    elif (
+        text_times.is_relative(text)
+        and value.kind in {Kind.TEXT, Kind.MIXED}
+        and text_times.has_times(context.spellings(value.type.string_origins))
+    ):
+        context.warn(
+            f"{name} is compared with '{text}' as a string, not as a time; for a time, write an "
+            "expression such as now() - INTERVAL 1 DAY"
         )
 
 

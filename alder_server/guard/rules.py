@@ -54,6 +54,8 @@ def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None
         _node()
     if request.statement.number or request.statement.keys:
         caller.require(QUERY, name)  # A conflict tells that a key was written.
+    if request.statement.reservation:
+        caller.require(DEFINE, name)
     # The log accepts only uncompressed records, so a deletion record can't hide its marker.
     if MARKER in request.records:
         note_action("Log.Delete", name, is_change=False)

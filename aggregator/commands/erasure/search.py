@@ -107,7 +107,7 @@ class Search:
             raise conflict(f"the log is paused; run `alder source {collection.name} resume` first")
         # With a run of its own, the query keeps no segments alive, and stays out of the logs.
         run = replace(self.run, may_read_stored=True, writes_to=collection.name)
-        run.node = await query_of(run, server, collection, sql, ["_id"] * collection.keyed)
+        run.node = await query_of(run, server, collection, sql, collection.keyed)
         rows = await matching_rows(run, server, collection, sql)
         self.read = read_end(run)
         if collection.keyed:

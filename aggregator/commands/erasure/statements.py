@@ -53,7 +53,7 @@ class Erase:
         run.request.return_when_stored = False
         collection = await server.queries.collection(self.name)
         name = collection.name
-        async with turn_of(server, collection):
+        async with turn_of(server, name):
             jobs = await self._hide_all(Search(run, server, collection))
         jobs = [
             await _awaited(run, server, name, one.number, lambda now: now.finished_us)

@@ -1,8 +1,10 @@
 """Appends the records of a statement to a collection's log, after a tailer has tried them."""
 
 import asyncio
+import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -18,6 +20,7 @@ from alder.catalog.positions import PositionVector, vectors_text
 from alder.client.documents import Target, message
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
+from alder.rpc.uploads import as_stream
 from alder.v1 import catalog_pb2, log_pb2, query_pb2, tailer_pb2
 
 WRITTEN: Final[Columns] = [("rows", "BIGINT"), ("position", "VARCHAR")]
@@ -25,6 +28,7 @@ ROWS_STORED: Final = "rows_stored"
 """The key in an error's metadata that tells clients not to repeat the statement."""
 _WAIT_SHARE: Final = 0.8
 """How much of its remaining time a statement waits for its rows to become visible."""
+_RELEASE_S_MAX: Final = 5.0
 _KEPT_BYTES_MAX: Final = 64 << 20
 """The parts of a larger statement are made twice, instead of staying in memory."""
 
@@ -153,7 +157,40 @@ class Stored(NamedTuple):
     warnings: Sequence[str] = ()
 
 
-async def commit(run: Run, server: Server, collection: Collection, records: Records) -> Stored:
+@asynccontextmanager
+async def reserved(run: Run, server: Server, name: str) -> AsyncIterator[int]:
+    """Keeps other writes away from a name, and yields the number that :func:`commit` then needs.
+
+    Raises AlderError(CONFLICT) if the statement has read the collection, and it has changed since.
+    """
+    request = log_pb2.AppendRequest(topic=name, partition=-1, statement=_as_read(read_end(run)))
+    request.statement.reservation = 1 + secrets.randbits(62)
+
+    async def reserve(seconds: float) -> None:
+        request.statement.reserve_s = seconds
+        try:
+            await server.guarded_log.append(as_stream(request), seconds or _RELEASE_S_MAX)
+        except AlderError as error:
+            # The log of an earlier release takes this for an empty append.
+            if seconds and error.reason is not Reason.UNKNOWN_COLLECTION:
+                raise
+
+    try:
+        await reserve(server.queries.left_s(run))
+        yield request.statement.reservation
+    finally:
+        await reserve(0)
+
+
+def _as_read(read: LogEnd | None) -> log_pb2.StatementPart:
+    if read is None:
+        return log_pb2.StatementPart()
+    return log_pb2.StatementPart(number=read.statement_number, read_to=read.positions.to_proto())
+
+
+async def commit(
+    run: Run, server: Server, collection: Collection, records: Records, reservation: int = 0
+) -> Stored:
     """Appends checked records, unless another write has changed what the statement read.
 
     An error has :data:`ROWS_STORED` in its metadata unless it is certain that nothing was stored.
@@ -162,14 +199,15 @@ async def commit(run: Run, server: Server, collection: Collection, records: Reco
     if not (total or read):
         return Stored(0, PositionVector(), records.warnings)
     header = log_pb2.AppendRequest(
-        topic=collection.name, partition=-1, topic_id=collection.source(LOG_SOURCE).topic_id
+        topic=collection.name,
+        partition=-1,
+        topic_id=collection.source(LOG_SOURCE).topic_id,
+        statement=_as_read(read),
     )
-    header.statement.SetInParent()
+    header.statement.reservation = reservation
     if read is None:
         records.keys.clear()
     else:
-        header.statement.number = read.statement_number
-        header.statement.read_to.CopyFrom(read.positions.to_proto())
         if not collection.settings.converts_records:
             header.statement.key_path = collection.key_path
         if not read.statement_number:

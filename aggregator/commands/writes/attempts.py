@@ -19,12 +19,12 @@ _PAUSE_S_MAX: Final = 0.005
 """A short random pause keeps two aggregators from racing in the same order again and again."""
 
 
-def turn_of(server: Server, collection: Collection) -> asyncio.Lock:
+def turn_of(server: Server, name: str) -> asyncio.Lock:
     """The lock with which statements that read their own collection take turns in an aggregator.
 
     It only saves work: of statements that overlap, the log would accept just one.
     """
-    return server.write_turns.setdefault(collection.collection_id, asyncio.Lock())
+    return server.write_turns.setdefault(name, asyncio.Lock())
 
 
 async def until_stored(
@@ -35,16 +35,27 @@ async def until_stored(
     takes_turns: bool = True,
 ) -> Answer:
     """Calls ``attempt`` until it has stored its records, and waits until queries see them."""
-    collection, request = await server.queries.collection(name), run.request
-    async with turn_of(server, collection) if takes_turns else nullcontext():
-        for number in range(1, ATTEMPTS_MAX + 1):
-            begun_s = time.monotonic()
+    name = (await server.queries.collection(name)).name
+
+    async def on_newest() -> Stored:
+        return await attempt(await server.queries.collection(name))
+
+    return await written(
+        run, server, name, await repeated(run, server, name, on_newest, takes_turns)
+    )
+
+
+async def repeated(
+    run: Run, server: Server, name: str, attempt: Callable[[], Awaitable[Stored]], takes_turns: bool
+) -> Stored:
+    """Calls ``attempt`` again while it loses races with other writes to ``name``."""
+    request, run.writes_to, number = run.request, name, 0
+    async with turn_of(server, name) if takes_turns else nullcontext():
+        while True:
+            begun_s, number = time.monotonic(), number + 1
             run.request, run.prepared, run.node = request, None, None
-            collection = await server.queries.collection(name)
-            run.writes_to = collection.name
             try:
-                stored = await attempt(collection)
-                break
+                return await attempt()
             except AlderError as error:
                 if error.reason is not Reason.CONFLICT or ROWS_STORED in error.metadata:
                     raise
@@ -55,4 +66,3 @@ async def until_stored(
                         "repeat the statement"
                     ) from error
             await asyncio.sleep(random.uniform(0, _PAUSE_S_MAX))
-    return await written(run, server, collection.name, stored)

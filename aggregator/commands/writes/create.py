@@ -3,14 +3,17 @@
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from copy import deepcopy
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import ClassVar, Final
 
 from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns
-from aggregator.commands.writes.appending import WRITTEN, Records, commit, written
+from aggregator.commands.writes.appending import WRITTEN, Records, Stored, commit, reserved, written
+from aggregator.commands.writes.attempts import repeated
 from aggregator.commands.writes.insert import converted, source_rows
 from aggregator.execution.model import Run
 from aggregator.statement.privileges import resolved
@@ -80,22 +83,28 @@ class CreateCollection:
             return Answer.of_rows(WRITTEN, [(0, None)])
 
     async def _filled(self, run: Run, server: Server) -> Answer:
-        run.writes_to = self.request.name
+        name, attempt = self.request.name, partial(self._attempt, run, server)
+        return await written(run, server, name, await repeated(run, server, name, attempt, True))
+
+    async def _attempt(self, run: Run, server: Server) -> Stored:
+        request = deepcopy(self.request)
         source = await source_rows(run, server, self.sql)
         rows = source.rows
         keys = ["" if name == paths.escape("") else name for name in rows.column_names]
         for key, field in zip(keys, rows.schema, strict=True) if keys != ["_doc"] else ():
             sql_type = columns.plain_type(columns.sql_type(field))
-            self.request.settings.columns.add(name=key, sql_type=sql_type)
+            request.settings.columns.add(name=key, sql_type=sql_type)
         rows, _ = await converted(run, server, rows, keys, [columns.Target()] * len(keys))
         # Whatever can refuse the rows belongs here, while a table that they replace still exists.
-        planned = _planned(self.request)
+        planned = _planned(request)
         records = Records.of_rows(planned, rows, source.warnings)
-        run.prepared = None  # What the query has read does not belong to the new table.
-        await records.check(run, server, planned)
-        async with new_collection(run, server, self.request) as collection:
-            stored = await commit(run, server, collection, records)
-        return await written(run, server, collection.name, stored)
+        filling = replace(run, prepared=None)  # What the query has read is not the new table.
+        await records.check(filling, server, planned)
+        async with (
+            reserved(run, server, request.name) as reservation,
+            new_collection(run, server, request) as collection,
+        ):
+            return await commit(filling, server, collection, records, reservation)
 
 
 def _planned(request: CreateCollectionRequest) -> Collection:
@@ -251,7 +260,7 @@ def _option(reader: TokenReader, request: CreateCollectionRequest) -> None:
                 setattr(owner, name, int(reader.take().text))
             case str():
                 setattr(owner, name, reader.text())
-            case repeated:
-                repeated.append(reader.text())
+            case several:
+                several.append(reader.text())
     except ValueError as error:
         raise invalid(f"the option {option.lower()} is invalid: {error}") from None

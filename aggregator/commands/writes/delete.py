@@ -38,6 +38,7 @@ from alder.sql.tokens import Token
 ROWS_MAX: Final = 10_000_000
 """Leaves hold 32 bytes in memory for each deleted row."""
 _LOCATION: Final = ("_source", "_partition", "_offset")
+_AFTER_TABLE: Final = frozenset({";", "WHERE", "SET", "USING", "RETURNING", "ORDER", "LIMIT"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +59,7 @@ class Delete:
         return len(await self._rows(run, server, collection))
 
     async def _rows(self, run: Run, server: Server, collection: Collection) -> pa.Table:
-        more = ["_id"] * collection.settings.merge
-        run.node = await query_of(run, server, collection, self.sql, more)
+        run.node = await query_of(run, server, collection, self.sql, collection.settings.merge)
         return await matching_rows(run, server, collection, self.sql)
 
     async def _attempt(self, run: Run, server: Server, collection: Collection) -> Stored:
@@ -107,9 +107,9 @@ def by_partition(rows: pa.Table) -> Iterator[tuple[PartitionKey, int, pa.Table]]
 
 
 async def query_of(
-    run: Run, server: Server, collection: Collection, sql: str, more: Sequence[str] = ()
+    run: Run, server: Server, collection: Collection, sql: str, with_keys: bool
 ) -> tree.Node:
-    """Checks a query from :func:`selection`, and adds the system columns ``more`` at its end."""
+    """Checks a query from :func:`selection`, and may add the column ``_id`` at its end."""
     if collection.settings.ordinal_bits:
         raise unsupported(
             f"the rows of {collection.name} can't be changed, because its transformation makes "
@@ -120,12 +120,12 @@ async def query_of(
     query = (await server.queries.statement(sql)).statement.node
     if any(map(_multiplies_rows, query["select_list"])):
         raise unsupported(
-            "a new value can't be COLUMNS or a function that returns rows; use a subquery"
+            "a new value can't be *, COLUMNS or a function that returns rows; use a subquery"
         )
     if run.may_read_stored:
         stored = TableName(collection.name, as_of=AsOf(STORED, "")).encode()
         query = {**query, "from_table": tree.renamed_table(query["from_table"], stored)}
-    items = [*query["select_list"], *map(tree.column, more)]
+    items = [*query["select_list"], *[tree.column("_id")] * with_keys]
     return {**query, "select_list": items, "modifiers": [tree.limit(ROWS_MAX + 1)]}
 
 
@@ -147,7 +147,7 @@ async def matching_rows(run: Run, server: Server, collection: Collection, sql: s
 def _multiplies_rows(node: tree.Node) -> bool:
     if node.get("type") == "SUBQUERY":
         return False
-    is_set = tree.function_name(node) in CHANGING_ROWS or bool(node.get("columns"))
+    is_set = tree.function_name(node) in CHANGING_ROWS or node.get("class") == "STAR"
     return is_set or any(map(_multiplies_rows, tree.children(node)))
 
 
@@ -155,7 +155,7 @@ def table_of(reader: TokenReader) -> tuple[str, str]:
     """Consumes a name and its alias. Returns the name, and both as SQL."""
     name = alias = plain_name(reader)
     follows = reader.next.text.upper() if reader.next else ";"
-    if reader.accept("AS") or follows not in {";", "WHERE", "SET", "USING", "RETURNING"}:
+    if reader.accept("AS") or follows not in _AFTER_TABLE:
         alias = reader.name()
     return name, f"{quote(name)} AS {quote(alias)}"
 

@@ -17,6 +17,8 @@ from alder.catalog.schema import Schema
 from alder.contract.sent_types import BASE64
 
 _NOT_IN_JSON: Final = re.compile(r"date|time|interval|decimal|binary")
+_AMBIGUOUS: Final = frozenset({"float", "list<float>", "json"})
+"""NaN and infinities look like strings, and a map looks like an object with fields."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,10 +40,9 @@ class KeptTypes:
             if f"{path}.".startswith(replaced):
                 continue
             own = tags - {EMPTY_LIST}
-            # A float needs its type if it is NaN or infinite, because its JSON is then a string.
-            typed = {one for one in own if _NOT_IN_JSON.search(one) or one == "float"}
+            typed = {one for one in own if _NOT_IN_JSON.search(one) or one in _AMBIGUOUS}
             is_plain = own == typed or (typed == {"float"} and "string" not in own)
-            if len(typed) == 1 and is_plain and "binary" not in min(typed):
+            if len(typed) == 1 and is_plain and not re.search("binary|json", min(typed)):
                 same[path] = min(typed)
             else:
                 varying += [(tag, path) for tag in sorted(typed)]
@@ -67,18 +68,24 @@ class KeptTypes:
             columns.append((column if "binary" in tag else column.is_valid()).to_pylist())
         for document, *values in zip(documents, *columns, strict=True):
             yield self.same | {
-                path: _encoding(tag, path, value, document)
+                path: declared
                 for (tag, path), value in zip(self.varying, values, strict=True)
-                if value is not None and value is not False
+                if value not in (None, False)
+                and (declared := _encoding(tag, path, value, document))
             }
 
 
 def _encoding(tag: str, path: str, value: object, document: Any) -> str:
-    """Clients write bytes in Base64, and the readers of files escape them as SQL does."""
-    if "binary" not in tag:
+    """Clients write bytes in Base64, and the readers of files escape them as SQL does.
+
+    Of JSON values, only maps and empty lists need their type; the others get "".
+    """
+    if "binary" not in tag and tag != "json":
         return tag
     for key in paths.split(path):
         document = document.get(key) if isinstance(document, dict) else None
+    if tag == "json":
+        return tag if isinstance(document, dict) or document == [] else ""
     return tag.replace("binary", BASE64) if document == _in_base64(value) else tag
 
 

@@ -4,8 +4,9 @@ import json
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import partial, reduce
 from itertools import permutations
+from operator import getitem
 from typing import Any, ClassVar, Final, NamedTuple
 
 import numpy as np
@@ -72,7 +73,7 @@ class Update:
         return await appending.commit(run, server, collection, records)
 
     async def _records(self, run: Run, server: Server, collection: Collection) -> appending.Records:
-        query = await delete.query_of(run, server, collection, self.sql)
+        query = await delete.query_of(run, server, collection, self.sql, collection.settings.merge)
         fields, request = await fields_of(run, server, collection), run.request
         plan = await self._plan(run, server, collection, query, fields)
         while True:
@@ -211,6 +212,8 @@ class _Changes:
             own, rows = rows.slice(0, len(texts)), rows.slice(len(texts))
             new_types = {text: self._by_path(text) for text in set(declared)}
             old, new = _decoded(own["_doc"].combine_chunks()), _decoded(texts)
+            if self.collection.settings.merge:
+                old = list(map(self._with_own_key, old, own["_id"].to_pylist()))
             for before, kept, row, text in zip(
                 old, self.kept.of_rows(own, old), new, declared, strict=True
             ):
@@ -220,6 +223,14 @@ class _Changes:
                     yield TypedDocument(after.decode(), types.decode())
                 else:
                     yield after
+
+    def _with_own_key(self, document: dict[str, Any], key: str) -> dict[str, Any]:
+        """A patch removes null members, also from an object that is the key. Puts them back."""
+        if not key.startswith("{"):
+            return document
+        keys = paths.split(self.collection.key_path)
+        is_object = isinstance(reduce(getitem, keys, document), dict)
+        return _with(document, keys, _DECODER.decode(key)) if is_object else document
 
     def _by_path(self, declared: str) -> dict[str, str]:
         """The new values were converted with their whole paths as keys."""

@@ -3,6 +3,7 @@
 import asyncio
 import io
 import json
+import math
 import os
 import re
 import shutil
@@ -28,7 +29,7 @@ from waiting import eventually
 
 import alder
 from aggregator.commands.erasure import statements as erasure
-from aggregator.commands.writes import appending, attempts, delete, insert, rename
+from aggregator.commands.writes import appending, attempts, create, delete, insert, rename
 from alder.catalog.model import CollectionSettings, DeclaredColumn
 from alder.client.channel import _only_reads
 from alder.contract import log_records
@@ -613,6 +614,77 @@ def test_an_update_never_keeps_an_erased_row(ask, monkeypatch, options, first):
     in_between(monkeypatch, lambda _: ask(*statements.values()))
     ask(sql)
     assert ask("FROM t") == [(2, "bob", 1)]
+
+
+@pytest.mark.parametrize(
+    ("other", "rows"),
+    [
+        ("INSERT INTO t VALUES (5)", [(2,), (10,)]),
+        ("UPDATE t SET n = 3", [(6,)]),
+        ("ERASE FROM t WHERE n = 1", []),
+        ("CREATE OR REPLACE TABLE t AS SELECT n + 1 AS n FROM t", [(4,)]),
+    ],
+)
+def test_a_replacement_from_its_own_rows_undoes_no_write(ask, monkeypatch, other, rows):
+    ask("CREATE TABLE t AS SELECT 1 AS n")
+    for module in (attempts, erasure):
+        monkeypatch.setattr(module, "turn_of", lambda *_: asyncio.Lock())
+    in_between(monkeypatch, lambda _: ask(other), module=create)
+    ask("CREATE OR REPLACE TABLE t AS SELECT n * 2 AS n FROM t")
+    assert ask("FROM t ORDER BY n") == rows
+
+
+@pytest.mark.parametrize(
+    "other",
+    ["UPDATE t SET n = 9", "INSERT INTO t VALUES (9)", "CREATE OR REPLACE TABLE t AS FROM t"],
+)
+def test_no_write_finds_a_new_table_empty(ask, monkeypatch, other):
+    async def commit(*arguments, real=create.commit):
+        monkeypatch.setattr(create, "commit", real)
+        with pytest.raises(alder.Error, match="is creating or replacing t; nothing was written"):
+            await asyncio.to_thread(ask, other)
+        return await real(*arguments)
+
+    monkeypatch.setattr(attempts, "turn_of", lambda *_: asyncio.Lock())
+    monkeypatch.setattr(attempts, "ATTEMPTS_MAX", 2)
+    monkeypatch.setattr(create, "commit", commit)
+    ask("CREATE TABLE t AS SELECT 1 AS n")
+    assert ask("FROM t") == [(1,)]
+
+
+def test_update_keeps_maps_and_lists_with_nan(server, ask):
+    ask("CREATE COLLECTION t")
+    tags = pa.array([[("a", 1)], []], pa.map_(pa.string(), pa.int64()))
+    rows = pa.table({"n": [1, 2], "tags": tags, "f": [[math.nan, 1.5], []], "l": [[{"a": 1}], []]})
+    with server.connect() as connection:
+        connection.append("t", rows)
+    ask("UPDATE t SET n = 0 WHERE false")
+    before = ask("DESCRIBE t"), repr(ask("SELECT tags, f, l FROM t ORDER BY n"))
+    ask("UPDATE t SET n = n + 1")
+    assert (ask("DESCRIBE t"), repr(ask("SELECT tags, f, l FROM t ORDER BY n"))) == before
+
+
+def test_a_patch_keeps_a_key_with_a_null_member(server, ask):
+    ask("CREATE COLLECTION t WITH (key = 'k', merge = true)")
+    with server.connect() as connection:
+        connection.append("t", [{"k": {"a": 1, "b": None}, "x": 1}, {"k": {"a": 1}, "x": 2}])
+        connection.append("t", [{"k": "{", "x": 3}])
+    ask("UPDATE t SET x = x + 100 WHERE x <> 2")
+    assert ask("SELECT x FROM t ORDER BY x") == [(2,), (101,), (103,)]
+
+
+def test_an_unfinished_or_ambiguous_statement_changes_nothing(ask):
+    ask("CREATE TABLE t AS SELECT 1 AS n, 2 AS m")
+    ask("CREATE TABLE u AS SELECT 3 AS other")
+    for sql, words in {
+        "UPDATE t SET n = *, m = 5": r"can't be \*",
+        "DELETE FROM t LIMIT": "LIMIT",
+        "DELETE FROM t WHERE n IN (SELECT n FROM u)": "write u.n or t.n",
+        "DELETE FROM t WHERE n < 'yesterday'": "ordered as strings",
+    }.items():
+        with pytest.raises(alder.Error, match=words):
+            ask(sql)
+    assert ask("FROM t") == [(1, 2)]
 
 
 @pytest.mark.quick

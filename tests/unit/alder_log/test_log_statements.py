@@ -12,7 +12,7 @@ from log_scenario import append, bounds, create, message, refused, stream, use
 from alder.contract import log_records
 from alder.errors import Reason
 from alder.v1 import log_pb2
-from alder_log import key_hashes
+from alder_log import key_hashes, reservations
 from tailer.decode.engine import Engine
 from tailer.rows.rules import rules_of
 
@@ -128,3 +128,27 @@ def test_a_record_has_the_hash_of_the_key_that_a_tailer_gives_it(values, version
     keys = rules.same_keys(rules.text_at(["id"], texts, Engine()))
     records = log_records.decode(log_records.encode(texts.cast(pa.binary())))
     assert key_hashes.of_records(records, "id").tolist() == key_hashes.of_keys(keys).tolist()
+
+
+def test_a_reserved_name_refuses_other_writes_until_it_is_released_or_expires(
+    tmp_path, monkeypatch
+):
+    async def reserve(log, owner, seconds):
+        [request] = await statement(log)
+        request.statement.reservation, request.statement.reserve_s = owner, seconds
+        await log.append(stream(request))
+
+    async def scenario(log):
+        await create(log)
+        await reserve(log, 7, 1e9)
+        await refused(append(log, message("{}")), Reason.UNAVAILABLE)
+        await refused(append(log, *await statement(log, "a")), Reason.CONFLICT)
+        for seconds in (0, 1):
+            await refused(reserve(log, 8, seconds), Reason.CONFLICT)
+        await reserve(log, 7, 0)
+        await append(log, message("{}"))
+        monkeypatch.setattr(reservations, "RESERVED_S_MAX", 0)
+        await reserve(log, 8, 1e9)
+        await append(log, message("{}"))
+
+    use(tmp_path, scenario)
