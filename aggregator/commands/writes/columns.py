@@ -188,11 +188,15 @@ def is_rounded(source: str, field: Target) -> str:
 
     A scale is often implied, as by CREATE TABLE AS. The last digits of a float are only noise.
     """
-    is_decimal = field.is_declared and re.fullmatch(r"DECIMAL\(.*\)", field.sql_type)
-    if not is_decimal or source == field.sql_type or source in INTEGERS:
+    decimal = re.fullmatch(r"DECIMAL\(\d+,(\d+)\)(\[\])?", field.sql_type * field.is_declared)
+    if not decimal or source == field.sql_type or source in INTEGERS:
         return ""
     given = f"try_cast({_JSON_TEXT if source == 'JSON' else 'a0'} AS DOUBLE)"
-    return f"abs({given} - ({conversion(source, field)})::DOUBLE) > abs({given}) * 1e-14"
+    differs = f"abs({given} - ({conversion(source, field)})::DOUBLE) > abs({given}) * 1e-14"
+    if source in {"DOUBLE", "FLOAT"} and not decimal[2]:
+        return differs
+    has_more = rf"regexp_matches(a0::VARCHAR, '\.\d{{{decimal[1]}}}\d*[1-9]\d*([^\deE]|$)')"
+    return has_more if decimal[2] else f"({has_more} OR {differs})"
 
 
 def conversion(source: str, field: Target) -> str:

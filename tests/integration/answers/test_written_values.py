@@ -125,3 +125,22 @@ def test_a_copied_table_has_the_same_keys(connection):
     connection.execute("INSERT INTO copied FROM odd")
     assert connection.execute("SELECT _doc FROM copied").fetchall() == [(document,)] * 2
     assert connection.execute("FROM copied").fetchall() == [(1, 2, 3, 4, 5)] * 2
+
+
+@pytest.mark.parametrize(
+    ("column", "value", "warns"),
+    [
+        ("p", "1234567890123456789.125", True),
+        ("p", "1234567890123456789.120", False),
+        ("p", "1.2345e2", False),
+        ("p", "1e-25", True),
+        ("p", "0.1::DOUBLE + 0.2::DOUBLE", False),
+        ("l", "[1.5, 0.125]", True),
+        ("l", "'{1.5,0.125}'", True),
+        ("l", "[1.5, 0.120, NULL]", False),
+    ],
+)
+def test_a_declared_decimal_warns_of_each_digit_that_it_drops(connection, column, value, warns):
+    connection.execute("CREATE OR REPLACE TABLE prices (p DECIMAL(30, 2), l DECIMAL(9, 2)[])")
+    (cursor := connection.execute(f"INSERT INTO prices ({column}) VALUES ({value})")).fetchall()
+    assert ["were rounded" in one for one in cursor.trailer.warnings] == [True] * warns

@@ -2,12 +2,15 @@
 
 import random
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import volume
 from deployment import cluster, node
 from jvm import free_port
 from write_histories import Write, has_serial_order, run_history
+
+import alder
 
 
 @pytest.fixture(scope="module")
@@ -36,6 +39,30 @@ def test_nearly_all_statements_succeed(nodes, keyed):
     statements = [one.outcome for one in writes if one.kind != "append"]
     assert "unknown" not in statements
     assert statements.count("done") >= 0.95 * len(statements)
+
+
+def test_replacements_from_own_rows_lose_no_acknowledged_write(nodes):
+    def client(number):
+        """The marks of its acknowledged statements. One may find no table, and then fails."""
+        done = []
+        with alder.connect(nodes[1][number % 2]) as connection:
+            for mark in range(number * 1000, number * 1000 + volume.cases(30)):
+                replace = f"CREATE OR REPLACE TABLE marks AS FROM marks UNION ALL SELECT {mark}"
+                try:
+                    connection.execute(
+                        replace if mark % 3 else f"INSERT INTO marks VALUES ({mark})"
+                    )
+                    done.append(mark)
+                except alder.Error as error:
+                    print(error)
+        return done
+
+    with alder.connect(nodes[1][0]) as connection, ThreadPoolExecutor(4) as threads:
+        connection.execute("CREATE TABLE marks AS SELECT -1 AS mark")
+        done = [mark for own in threads.map(client, range(4)) for mark in own]
+        connection.execute("DELETE FROM marks WHERE mark = -1")
+        assert connection.execute("FROM marks ORDER BY 1").fetchall() == [(one,) for one in done]
+    assert done
 
 
 @pytest.mark.parametrize("keyed", [False, True])
