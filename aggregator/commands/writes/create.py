@@ -94,10 +94,10 @@ class CreateCollection:
         for key, field in zip(keys, rows.schema, strict=True) if keys != ["_doc"] else ():
             sql_type = columns.plain_type(columns.sql_type(field))
             request.settings.columns.add(name=key, sql_type=sql_type)
-        rows, _ = await converted(run, server, rows, keys, [columns.Target()] * len(keys))
+        rows, warnings = await converted(run, server, rows, keys, [columns.Target()] * len(keys))
         # Whatever can refuse the rows belongs here, while a table that they replace still exists.
         planned = _planned(request)
-        records = Records.of_rows(planned, rows, source.warnings)
+        records = Records.of_rows(planned, rows, [*source.warnings, *warnings])
         filling = replace(run, prepared=None)  # What the query has read is not the new table.
         await records.check(filling, server, planned)
         async with (

@@ -1,5 +1,6 @@
 """``INSERT INTO NAME [(COLUMNS) | BY NAME] VALUES ... | SELECT ...``."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -14,6 +15,7 @@ from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns, literals
 from aggregator.commands.writes.appending import WRITTEN, Records, Stored, commit, read_end
 from aggregator.commands.writes.attempts import until_stored
+from aggregator.commands.writes.kept_types import NOT_IN_JSON
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
 from aggregator.statement import parameters, tree
@@ -30,6 +32,8 @@ from alder.v1.query_pb2 import ExecuteRequest
 
 _FORM: Final = "INSERT INTO NAME [(COLUMNS) | BY NAME] VALUES (...) or SELECT ..."
 _QUERY_STARTS: Final = frozenset({"SELECT", "WITH", "VALUES", "FROM", "("})
+_LOCAL_TIME: Final = re.compile(r"TIMESTAMP(_\w+)?([,)\[]|$)")
+"""Finds a timestamp without a zone, where no conversion has reached it."""
 _CLAUSES: Final = ("RETURNING", "ON CONFLICT", "DEFAULT")
 
 
@@ -122,10 +126,16 @@ async def converted(
     names: Sequence[str],
     targets: Sequence[columns.Target],
 ) -> tuple[pa.Table, list[str]]:
-    """The rows with the names and types of their fields, and a warning for each that rounds.
+    """The rows with the names and types of their fields, and warnings of changed values.
 
     Raises AlderError(WRONG_TYPE).
     """
+    warnings = set()
+    if "JSON" in map(columns.sql_type, rows.schema) and _reads_typed_members(run):
+        warnings.add(
+            "a copied object has only JSON's types, so its dates became strings and its decimals "
+            "floats; to keep them, list its members, as in {'day': o.day}"
+        )
     for at, (field, target) in enumerate(zip(rows.schema, targets, strict=True)):
         if target == columns.VALID_JSON:
             rows = rows.set_column(at, field.with_metadata({SQL_TYPE_KEY: b"JSON"}), rows[at])
@@ -141,9 +151,25 @@ async def converted(
         sql = f"SELECT {', '.join([*items, *(test for test, _ in tests)])} FROM inserted"
         rows = await server.queries.combined(sql, [table], run.zone)
     outcomes = zip(tests, rows.columns[len(items) :], strict=True)
-    warnings = {warning for (_, warning), rounded in outcomes if pc.any(rounded).as_py()}
+    warnings |= {warning for (_, warning), rounded in outcomes if pc.any(rounded).as_py()}
+    for name, field in zip(names if run.zone else (), rows.schema, strict=False):
+        if _LOCAL_TIME.search(columns.sql_type(field)):
+            warnings.add(f"the timestamps in {name} were read as UTC; cast them to TIMESTAMPTZ")
     values = map(columns.as_seen_decimals, with_json_types(rows).columns, sources.values(), targets)
     return pa.table(list(values), names=list(names)), sorted(warnings)
+
+
+def _reads_typed_members(run: Run) -> bool:
+    """True if the statement's query has read a whole object with a member such as a date."""
+    assert run.prepared is not None
+    at = run.prepared.at
+    for read in run.prepared.plan.reads:
+        objects = tuple(f"{one.path}." for one in read.fragment.columns)
+        fields = at.states[at.collections[read.collection].collection_id].schema.fields
+        inside = (tags for path, tags in fields.items() if path.startswith(objects))
+        if any(NOT_IN_JSON.search(tag) for tags in inside for tag in tags):
+            return True
+    return False
 
 
 def with_json_types(rows: pa.Table) -> pa.Table:

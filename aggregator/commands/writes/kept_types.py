@@ -16,7 +16,7 @@ from alder.catalog.field_types import EMPTY_LIST
 from alder.catalog.schema import Schema
 from alder.contract.sent_types import BASE64
 
-_NOT_IN_JSON: Final = re.compile(r"date|time|interval|decimal|binary")
+NOT_IN_JSON: Final = re.compile(r"date|time|interval|decimal|binary")
 _AMBIGUOUS: Final = frozenset({"float", "list<float>", "json"})
 """NaN and infinities look like strings, and a map looks like an object with fields."""
 
@@ -40,7 +40,7 @@ class KeptTypes:
             if f"{path}.".startswith(replaced):
                 continue
             own = tags - {EMPTY_LIST}
-            typed = {one for one in own if _NOT_IN_JSON.search(one) or one in _AMBIGUOUS}
+            typed = {one for one in own if NOT_IN_JSON.search(one) or one in _AMBIGUOUS}
             is_plain = own == typed or (typed == {"float"} and "string" not in own)
             if len(typed) == 1 and is_plain and not re.search("binary|json", min(typed)):
                 same[path] = min(typed)

@@ -144,3 +144,28 @@ def test_a_declared_decimal_warns_of_each_digit_that_it_drops(connection, column
     connection.execute("CREATE OR REPLACE TABLE prices (p DECIMAL(30, 2), l DECIMAL(9, 2)[])")
     (cursor := connection.execute(f"INSERT INTO prices ({column}) VALUES ({value})")).fetchall()
     assert ["were rounded" in one for one in cursor.trailer.warnings] == [True] * warns
+
+
+def test_a_copied_object_or_a_nested_local_time_gets_a_warning(connection):
+    def warnings(sql):
+        (cursor := connection.execute(sql)).fetchall()
+        return " ".join(cursor.trailer.warnings)
+
+    assert not warnings("CREATE TABLE own AS SELECT {'on': DATE '2020-01-02'} AS o, {'n': 1} AS p")
+    assert "a copied object" in warnings("CREATE TABLE own_copy AS FROM own")
+    assert "a copied object" in warnings("UPDATE own SET other = o")
+    assert not warnings("UPDATE own SET other = {'on': o.on}, q = p")
+    local = "TIMESTAMP '2020-01-01 05:00'"
+    connection.execute("SET timezone = 'Asia/Tokyo'")
+    try:
+        assert not warnings(f"UPDATE own SET t = {local}, o = {{'t': {local}::TIMESTAMPTZ}}")
+        assert not warnings("UPDATE own SET o = {'t': t}")
+        assert "in o were read as UTC" in warnings(
+            f"UPDATE own SET t = {local}, o = {{'t': {local}}}"
+        )
+        assert "in n were read as UTC" in warnings(
+            f"INSERT INTO own (n) VALUES ({local}::TIMESTAMP_NS)"
+        )
+        assert not warnings("INSERT INTO own (n) SELECT n FROM own")
+    finally:
+        connection.execute("RESET timezone")
