@@ -19,7 +19,7 @@ from aggregator.binding.binder import Bound
 from aggregator.reads import member_terms
 from aggregator.reads.plan import Plan
 from aggregator.statement import memberships, tree
-from alder.sql.text_times import is_relative, key_of
+from alder.sql.text_times import key_of, resembles_time
 from alder.v1 import leaf_pb2
 
 Literal = tuple[str, str]
@@ -378,7 +378,7 @@ def _slot_of(node: tree.Node) -> str | None:
 def _can_be_replaced(value: Literal) -> bool:
     kind, text = value
     if kind == "STRING":
-        return text.isprintable() and key_of(text) is None and not is_relative(text)
+        return text.isprintable() and key_of(text) is None and not resembles_time(text)
     return kind == "INTEGER" and len(text) < 18 and abs(int(text)) < _INTEGER_MAX
 
 

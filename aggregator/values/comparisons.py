@@ -341,7 +341,7 @@ def _warn_of_words(context: Context, value: Value, text: str) -> None:
         if spelled_number(text) is None and not text_times.key_of(text):
             context.warn(f"the numbers in {name} are ordered as strings; compare with a number")
     elif (
-        text_times.is_relative(text)
+        text_times.resembles_time(text)
         and value.kind in {Kind.TEXT, Kind.MIXED}
         and text_times.has_times(context.spellings(value.type.string_origins))
     ):

@@ -42,6 +42,7 @@ class Target(NamedTuple):
 
     sql_type: str = ""
     is_declared: bool = False
+    gets_literals: bool = False
 
 
 AS_JSON: Final = Target("JSON", is_declared=True)
@@ -166,7 +167,7 @@ def parameter_types(
     return {
         node["identifier"]: sql_type if is_declared else sql_type.replace("BIGINT", "DECIMAL")
         for row in rows
-        for node, (sql_type, is_declared) in zip(row, targets, strict=True)
+        for node, (sql_type, is_declared, _) in zip(row, targets, strict=True)
         if node["class"] == "PARAMETER" and sql_type
     }
 
@@ -197,6 +198,14 @@ def is_rounded(source: str, field: Target) -> str:
         return differs
     has_more = rf"regexp_matches(a0::VARCHAR, '\.\d{{{decimal[1]}}}\d*[1-9]\d*([^\deE]|$)')"
     return has_more if decimal[2] else f"({has_more} OR {differs})"
+
+
+def lacks_offset(source: str, field: Target) -> str:
+    """SQL that is true if ``a0`` may be a stored time in UTC that its conversion takes as local."""
+    is_time = field.is_declared and re.fullmatch(r"TIMESTAMP( WITH TIME ZONE)?", field.sql_type)
+    if not is_time or field.gets_literals or source not in {"VARCHAR", "VARIANT", "JSON"}:
+        return ""
+    return r"regexp_full_match(a0::VARCHAR, '[^:]*:[^-+Z]*')"
 
 
 def conversion(source: str, field: Target) -> str:

@@ -146,6 +146,12 @@ async def converted(
         if test := columns.is_rounded(source, target):
             warning = f"values of {name} were rounded to its declared type {target.sql_type}"
             tests.append((test.replace("a0", column), warning))
+        if run.zone and (test := columns.lacks_offset(source, target)):
+            warning = (
+                f"times without an offset were read in {run.zone} for {name}, but stored ones are "
+                "in UTC; cast them to TIMESTAMPTZ in the statement"
+            )
+            tests.append((test.replace("a0", column), warning))
     if items != list(sources):
         table = Input("inserted", tuple(sources.items()), rows.rename_columns(list(sources)))
         sql = f"SELECT {', '.join([*items, *(test for test, _ in tests)])} FROM inserted"

@@ -60,7 +60,10 @@ def as_written(rows: Rows, targets: Sequence[Target], given: Sequence[Parameter]
             forms[form][row] = tree.named(node, cell["alias"])
         columns += forms.values()
         written.places.extend([place] * len(forms))
-        written.targets.extend(VALID_JSON if form == "JSON" else target for form in forms)
+        written.targets.extend(
+            VALID_JSON if form == "JSON" else target._replace(gets_literals=form == "text")
+            for form in forms
+        )
     return written._replace(rows=[list(row) for row in zip(*columns, strict=True)])
 
 

@@ -167,5 +167,12 @@ def test_a_copied_object_or_a_nested_local_time_gets_a_warning(connection):
             f"INSERT INTO own (n) VALUES ({local}::TIMESTAMP_NS)"
         )
         assert not warnings("INSERT INTO own (n) SELECT n FROM own")
+        warnings("CREATE TABLE zoned (w TIMESTAMPTZ)")
+        assert not warnings(
+            "INSERT INTO zoned (w, s) VALUES ('2020-01-01 05:00', '2020-01-01 05:00')"
+        )
+        assert "stored ones are in UTC" in warnings("UPDATE zoned SET w = s")
+        for value in ("s::TIMESTAMPTZ", "s || ':00+02'", "'2020-01-01 06:00'"):
+            assert not warnings(f"UPDATE zoned SET w = {value}")
     finally:
         connection.execute("RESET timezone")

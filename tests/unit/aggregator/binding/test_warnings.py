@@ -30,6 +30,7 @@ def cluster():
         ("FROM c WHERE mixed > '2018-02-05'", "epoch_ms(mixed)"),
         ("FROM c WHERE time < 'recent'", "numbers in time are ordered as strings"),
         ("FROM c WHERE ts < 'yesterday'", "ts is compared with 'yesterday' as a string"),
+        ("FROM c WHERE ts < '31.12.2019'", "as a string, not as a time"),
         ("FROM c WHERE ts < '7 days ago'", "now() - INTERVAL"),
         ("FROM c WHERE ts IN (SELECT ts FROM (SELECT time FROM c) d)", "write d.ts or c.ts"),
         ("SELECT u.nmae FROM (SELECT * FROM c)", MISSPELT),
