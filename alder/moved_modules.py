@@ -43,6 +43,7 @@ class MovedModules:
         """Finds an old package, which is empty, or an old module, which is an alias."""
         if name in _SUCCESSORS:
             return ModuleSpec(name, None, is_package=True)
+        # Not a subclass of importlib.abc.Loader, whose import would slow down every command.
         return ModuleSpec(name, self) if any(_find_new_names(name)) else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:

@@ -40,7 +40,7 @@ def tls_mistake(details: str) -> str:
     """Returns the likely TLS cause of a connection failure, with advice; "" if there is none."""
     if not details.startswith("failed to connect"):
         return ""
-    return next((cure for words, cure in _TLS_MISTAKES.items() if re.search(words, details)), "")
+    return next((hint for words, hint in _TLS_MISTAKES.items() if re.search(words, details)), "")
 
 
 @dataclass(frozen=True, slots=True)

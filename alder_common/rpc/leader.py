@@ -267,8 +267,8 @@ class Controllers:
                 task.cancel()
         if _Role.STANDBY in roles:
             return self._no_leader()
-        cure = self._refusal or "check that it runs"
-        message = f"the controller can't be reached ({', '.join(self._names)}); {cure}"
+        remedy = self._refusal or "check that it runs"
+        message = f"the controller can't be reached ({', '.join(self._names)}); {remedy}"
         return Unreachable(Reason.UNAVAILABLE, message)
 
     async def _ask(self, address: str) -> tuple[str, _Role]:
