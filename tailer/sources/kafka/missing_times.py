@@ -5,6 +5,7 @@ The time must not depend on where reading began (invariant I1), so the earlier r
 from the topic if needed.
 """
 
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Final
 
@@ -12,6 +13,7 @@ import numpy as np
 from confluent_kafka import Consumer, TopicPartition
 
 from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.sources import SkippedRange
 from alder_common.kafka.brokers import unreadable
 from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.kafka.records import before_error, offsets_of, times_of
@@ -36,8 +38,14 @@ def filled(times_us: TimesUs, before_us: int) -> TimesUs:
     return found
 
 
-def time_before(clients: KafkaClients, url: TopicUrl, partition: int, offset: int) -> int | None:
-    """Returns the timestamp of the last record before ``offset`` that has a timestamp.
+def time_before(
+    clients: KafkaClients,
+    url: TopicUrl,
+    partition: int,
+    offset: int,
+    skipped: Sequence[SkippedRange] = (),
+) -> int | None:
+    """Returns the last timestamp before ``offset``, ignoring the records in ``skipped``.
 
     The result is in microseconds, or None if there is no such record. Raises
     AlderError(UNAVAILABLE) and KafkaException.
@@ -48,14 +56,20 @@ def time_before(clients: KafkaClients, url: TopicUrl, partition: int, offset: in
         begin = max(first, end - window)
         with closing(clients.consumer(url, _QUEUE_BYTES)) as consumer:
             consumer.assign([TopicPartition(url.topic, partition, begin)])
-            found = _last_time(clients, url, consumer, end)
+            found = _last_time(clients, url, consumer, end, skipped)
         if found is not None:
             return found
         end, window = begin, 2 * window
     return None
 
 
-def _last_time(clients: KafkaClients, url: TopicUrl, consumer: Consumer, end: int) -> int | None:
+def _last_time(
+    clients: KafkaClients,
+    url: TopicUrl,
+    consumer: Consumer,
+    end: int,
+    skipped: Sequence[SkippedRange],
+) -> int | None:
     """Returns the timestamp of the last record before offset ``end`` that has a timestamp.
 
     The partition must have a record at or after ``end``, because that record ends the search.
@@ -65,7 +79,7 @@ def _last_time(clients: KafkaClients, url: TopicUrl, consumer: Consumer, end: in
         records, trouble = before_error(messages + consumer.consume(_WINDOW, 0))
         if trouble is not None:
             raise clients.failure(url, trouble)
-        is_before, times = offsets_of(records) < end, times_of(records)
+        is_before, times = offsets_of(records) < end, times_of(records, skipped)
         known = times[is_before & (times >= 0)]
         if len(known):
             found = int(known[-1])

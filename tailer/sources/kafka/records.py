@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from confluent_kafka import KafkaError, Message
 
+from alder.catalog.sources import SkippedRange
 from tailer.sources.model import Offsets, TimesUs
 
 Headers = list[tuple[str, str | bytes | None]] | dict[str, str | bytes | None]
@@ -47,13 +48,17 @@ def offsets_of(messages: Sequence[Message]) -> Offsets:
     return np.fromiter(map(Message.offset, messages), np.int64, len(messages))
 
 
-def times_of(messages: Sequence[Message]) -> TimesUs:
+def times_of(messages: Sequence[Message], skipped: Sequence[SkippedRange] = ()) -> TimesUs:
     """The timestamp of each message in microseconds since 1970 UTC; negative if it has none.
 
-    Timestamps after the year 9999 are clamped.
+    Timestamps after the year 9999 are clamped. The messages in ``skipped`` count as having none.
     """
     times_ms = map(itemgetter(1), map(Message.timestamp, messages))
     found = np.fromiter(times_ms, np.int64, len(messages))
+    if skipped:
+        offsets = offsets_of(messages)
+        for one in skipped:
+            found[(offsets >= one.begin) & (offsets < one.end)] = -1
     return np.clip(found, -1, _TIME_MS_MAX) * 1_000
 
 

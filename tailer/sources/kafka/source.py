@@ -27,6 +27,7 @@ from alder.errors import AlderError, Reason
 from alder_common.cluster.log_reach import seek_past_gap
 from alder_common.kafka.brokers import unreadable
 from tailer.sources.kafka.clients import KafkaClients
+from tailer.sources.kafka.future_times import FutureTimes
 from tailer.sources.kafka.lost_offsets import Expired, judged
 from tailer.sources.kafka.missing_times import filled, time_before
 from tailer.sources.kafka.records import (
@@ -88,6 +89,11 @@ class KafkaSource(PartitionSource):
         self._added_us = added_us
         self._last_time_us: int | None = None
         """The time of the last record that this consumer returned."""
+        self._future_times = (
+            FutureTimes(clients, url, partition, collection)
+            if collection and collection.settings.retain_us
+            else None
+        )
         self._consumer: Consumer | None = None
         # Where the last batch ended, and whether the consumer can continue from there.
         self._end, self._leader_epoch = _UNKNOWN, _UNKNOWN
@@ -129,16 +135,20 @@ class KafkaSource(PartitionSource):
             return self._explained(consumer, offset, trouble)
         self._was_served |= any(one.offset() is not None for one in messages)
         end, epoch = offset, self._leader_epoch
-        if trouble is None:
+        consumed = len(records)
+        if records and self._future_times is not None:
+            records = self._future_times.before_jump(records)
+        is_whole = trouble is None and len(records) == consumed
+        if is_whole:
             (position,) = consumer.position([self._place()])
             if position.offset > offset:
                 end, epoch = position.offset, _epoch(position.leader_epoch)
         else:
-            # End the batch before the error, so that the next read begins there and meets it again.
+            # End the batch before the obstacle, so that the next read meets it again.
             end = int(offsets_of(records[-1:])[0]) + 1
             epoch = _epoch(records[-1].leader_epoch())
         batch = self._batch(consumer, offset, records)
-        self._end, self._leader_epoch, self._can_continue = end, epoch, trouble is None
+        self._end, self._leader_epoch, self._can_continue = end, epoch, is_whole
         return replace(batch, end=end, leader_epoch=epoch)
 
     def _consumer_at(self, offset: int, leader_epoch: int) -> Consumer:

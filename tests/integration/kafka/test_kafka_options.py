@@ -1,5 +1,6 @@
 """Start offsets, topic patterns, ACLs and unusual records, with a real broker and server."""
 
+import time
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
@@ -187,6 +188,39 @@ def test_a_record_without_a_time_inherits_the_previous_one_wherever_reading_begi
         eventually(read_up_to(connection, name, 1_202), "reading it")
         rows = connection.execute(f"SELECT epoch_ms(_time), count(*) FROM {name} GROUP BY 1")
         assert rows.fetchall() == [(time_ms, 1_202 - start)]
+
+
+def test_a_record_from_the_future_stops_its_partition_instead_of_expiring_all_rows(
+    kafka: KafkaCluster, deployment: Deployment, connection: Connection
+) -> None:
+    topic = kafka.new_topic(message_timestamp_after_max_ms=str(2**62))
+    now_ms, year_ms = time.time_ns() // 1_000_000, 365 * 86_400_000
+    ahead_ms = [0, 60_000, year_ms, year_ms, 0]
+    kafka.produce(topic, [stamped(n, now_ms + ahead) for n, ahead in enumerate(ahead_ms)])
+    kept = CollectionSettings(retain_us=3_600_000_000)
+    connection.create_collection("c", source_urls=[kafka.url(topic)], settings=kept)
+    # A skipped record does not vouch for the next one.
+    for offset in (2, 3):
+        says(connection, "c", f"`alder source c seek SOURCE {offset + 1} --partition 0`")
+        has(connection, "c", [0, 1])
+        for step in ("pause", f"seek kafka1 {offset + 1} --partition 0 --yes", "resume"):
+            alder(deployment, f"source c {step}")
+    has(connection, "c", [0, 1, 4])
+    alder(deployment, "rebuild c")
+    has(connection, "c", [0, 1, 4])
+
+
+def test_a_partition_whose_records_are_all_dated_ahead_is_read_from_any_offset(
+    kafka: KafkaCluster, connection: Connection
+) -> None:
+    topic = kafka.new_topic(message_timestamp_after_max_ms=str(2**62))
+    later_ms = time.time_ns() // 1_000_000 + 86_400_000
+    kafka.produce(topic, [stamped(n, later_ms + n) for n in range(3)])
+    kept = CollectionSettings(retain_us=3_600_000_000)
+    for start in (0, 2):
+        url = kafka.url(topic, f"start={start}")
+        connection.create_collection(f"c{start}", source_urls=[url], settings=kept)
+        has(connection, f"c{start}", [*range(start, 3)])
 
 
 def test_unusual_records_do_not_stop_ingest(kafka: KafkaCluster, connection: Connection) -> None:
