@@ -16,8 +16,8 @@ _REPLACEMENTS: Final = {
     'MAP("NULL"': "MAP(INTEGER",
 }
 _TYPE_NAMES: Final = re.compile(
-    r"""(MAP\("NULL"|\b(?:BIT|BIGNUM|TYPE|TIME WITH TIME ZONE|GEOMETRY|UHUGEINT|VARIANT|ENUM))"""
-    r"""(?:\((?:'[^']*'|, )*\))?(?=[,)\[]|$)|"[^"]*"|'[^']*'"""
+    r"""(MAP\("NULL"|\b(?:BIT|BIGNUM|TYPE|TIME WITH TIME ZONE|GEOMETRY|UHUGEINT|VARIANT|ENUM|"""
+    r"""INTERVAL))(?:\((?:'[^']*'|, )*\))?(?=[,)\[]|$)|"[^"]*"|'[^']*'"""
 )
 """Matches the types that need a conversion, even inside a nested type.
 
@@ -32,6 +32,12 @@ _LONG_INTERVAL: Final = (
 
 Arrow stores the hours of an interval as nanoseconds, which could otherwise overflow.
 """
+_CHECK_NESTED_INTERVALS: Final = (
+    r"if(list_max(regexp_extract_all({0}::VARCHAR, '(\d{{7,}}):\d\d:\d\d', 1)::DOUBLE[]) "
+    ">= 2562047, error('an interval inside a list, struct or map has too many hours for Arrow; "
+    "use days, or cast the column to VARCHAR'), {0})"
+)
+"""SQL that refuses such an interval at any depth of a nested value, by looking at its text."""
 
 
 def result_type(sql_type: str) -> str:
@@ -62,4 +68,7 @@ def _converted(column: str, sql_type: str) -> str:
         # DuckDB, which also formats results, reads an Arrow enum in such an array as its number.
         replacements = replacements | {"ENUM": "VARCHAR"}
     sent = _TYPE_NAMES.sub(lambda name: replacements.get(name[1], name[0]), result_type(sql_type))
-    return column if sent == sql_type else f"CAST({column} AS {sent})"
+    value = column if sent == sql_type else f"CAST({column} AS {sent})"
+    if "INTERVAL" in _TYPE_NAMES.findall(sent):
+        return _CHECK_NESTED_INTERVALS.format(value)
+    return value

@@ -267,6 +267,14 @@ def test_a_number_too_large_for_arrow_is_refused_with_advice(alder, pg):
         pg.execute(sql)
 
 
+@pytest.mark.parametrize("nested", ["[{}]", "{{'a': [-{}]}}", "map([1], [{}])", "array_value({})"])
+def test_a_nested_interval_too_long_for_arrow_is_refused_with_advice(alder, nested):
+    sql = f"SELECT {nested.format('to_hours(h)')} FROM (VALUES (1), (NULL), (?)) AS t(h)"
+    assert str(2_562_046 * 3_600 * 10**9) in str(alder.execute(sql, [2_562_046]).fetchall()[2])
+    with pytest.raises(Error, match="too many hours for Arrow; use days"):
+        alder.execute(sql, [2_562_048])
+
+
 def test_the_client_reads_a_map_with_null_keys_from_an_older_server():
     with duckdb.connect() as engine, fake_server() as (address, model), connect(address) as old:
         model.answer = engine.sql("SELECT map([], []) AS m").to_arrow_table()
