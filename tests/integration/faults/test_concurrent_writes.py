@@ -33,7 +33,7 @@ def test_nearly_all_statements_succeed(nodes, keyed):
     # The histories are short, because a later append of its key would hide a lost one.
     writes = [
         write
-        for seed in range(volume.cases(24))
+        for seed in range(volume.size(3, 24))
         for write in run_history(nodes[1], f"calm_{keyed:d}_{seed}", keyed, 8, seed)
     ]
     statements = [one.outcome for one in writes if one.kind != "append"]

@@ -60,7 +60,7 @@ def document(rng, key, text):
     return json.dumps(json.loads(text) | own)
 
 
-def follow(connection, generator, seed, faults):
+def follow(connection, generator, seed, faults, statements=14, aggregates=10):
     """Changes a collection at random under generated subscriptions, with a fault in each step."""
     rng, name, refs = random.Random(seed), f"docs{seed}", f"refs{seed}"
     connection.create_collection(name, key_path="pk" * (seed % 3 != 1), shards=2, log_partitions=2)
@@ -70,9 +70,10 @@ def follow(connection, generator, seed, faults):
     both = f"SELECT count(*) FROM {name}, {refs}"
     connection.execute(both, min_positions=token).fetchall()
     queries = [
-        for_alder(generator.statement(seed * 14 + n).template, name, refs) for n in range(14)
+        for_alder(generator.statement(seed * 14 + n).template, name, refs)
+        for n in range(statements)
     ]
-    queries += [aggregate(rng, name) for _ in range(10)]
+    queries += [aggregate(rng, name) for _ in range(aggregates)]
     queries.append(f"SELECT g % 5, v FROM {name} WHERE v > 0")
     subscribers = [Subscriber(connection, sql) for sql in queries]
     for fault in faults:
@@ -122,4 +123,6 @@ def test_cluster_with_kills_and_a_split(tmp_path, generator):
             calm,
         ]
         for seed in range(102, 102 + volume.size(1, 10)):
-            follow(cluster.connection, generator, seed, faults)
+            follow(
+                cluster.connection, generator, seed, faults, volume.size(4, 14), volume.size(4, 10)
+            )

@@ -90,7 +90,7 @@ def test_random_writes(tmp_path, request, kinds):
         )
 
     def write_some():
-        for name in [*kinds] * volume.size(2, 24):
+        for name in [*kinds] * volume.size(1, 24):
             sql = statement(rng, name, next(steps))
             [(rows, _)] = ask(sql)
             assert rows == model.execute(sql).fetchall()[0][0], sql

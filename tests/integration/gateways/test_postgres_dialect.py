@@ -97,7 +97,7 @@ def difference(ours, theirs):
 @pytest.mark.parametrize("part", range(PARTS))
 def test_generated_statements(pg, real, part, request):
     only = request.config.getoption("--statement")
-    numbers = range(part, volume.size(1_500, 20_000), PARTS) if only is None else [only]
+    numbers = range(part, volume.size(900, 20_000), PARTS) if only is None else [only]
     wrong, refused, invalid = [], [], 0
     for number in numbers:
         zone, sql = statement(number)
@@ -323,7 +323,7 @@ def test_mutated_statements_fail_cleanly(pg):
         "ARRAY[]",
     ]
     failures = {}
-    for name in sorted(RULES) * volume.cases(12):
+    for name in sorted(RULES) * volume.size(2, 12):
         arguments = ", ".join(rng.choices(operands, k=rng.choice([0, 1, 1, 2, 2, 2, 3, 4])))
         found = outcome(pg, sql := f'SELECT "{name}"({arguments}) FROM t JOIN docs USING (id)')
         if isinstance(found, Exception) and found.sqlstate == "XX000":

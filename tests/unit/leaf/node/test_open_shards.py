@@ -84,7 +84,18 @@ def test_a_replica_with_flipped_bytes_is_rebuilt(tmp_path: Path, pattern: str) -
 
         await until(emptied)
         await leaf.apply(push({0: rows()}, 0, ROWS))
-        assert await count(leaf) == ROWS
+
+        async def serves() -> bool:
+            """The replica refuses queries until it has learned where its sources end."""
+            try:
+                assert await count(leaf) == ROWS
+            except AlderError as error:
+                if error.reason is not Reason.UNAVAILABLE:
+                    raise
+                return False
+            return True
+
+        await until(serves)
         await leaf.close()
 
     asyncio.run(filled())
