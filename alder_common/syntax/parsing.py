@@ -1,0 +1,182 @@
+"""Parses SQL with DuckDB's parser, so grammar, precedence and function names are exactly DuckDB's.
+
+The text must be one SELECT; for any other statement, the error message includes the statement type.
+Size and depth are limited here, so that no later step recurses too deeply. Any thread may parse.
+"""
+
+import re
+import threading
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cache
+from typing import Any, Final
+
+import duckdb
+
+from alder.common_errors import over_limit, unsupported
+from alder.errors import AlderError, Reason
+from alder.sql import duckdb_engine
+from alder.sql.tokens import ROW_VERBS, Kind, tokens
+from alder_common.syntax import budget, masking
+from alder_common.syntax.decoding import Decoder, SyntaxFault
+from alder_common.syntax.nodes import Constant, Expression, Query, Select
+
+SQL_BYTES_MAX: Final = 1 << 20
+NODES_MAX: Final = 50_000
+EXPRESSION_DEPTH_MAX: Final = 128
+_SUPPORTED: Final = "write a SELECT, or another statement that the manual lists under SQL"
+_DEPTH_EXCEEDED: Final = "Max expression depth"
+_ESCAPED_NUL: Final = "Null character not permitted"
+_OPENING: Final = threading.Lock()
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """A parsed SELECT: its tree and its parameter names (``1``, ``2``, … for ``?``).
+
+    ``literals``: each literal of the tree, with its offset in bytes in the text that was parsed.
+    """
+
+    sql: str
+    node: Query
+    parameters: frozenset[str]
+    literals: Sequence[tuple[Constant, int | None]] = ()
+
+
+def parse_statement(sql: str) -> Statement:
+    """Parses one SELECT. Raises AlderError: SYNTAX, UNSUPPORTED (not one SELECT), LIMIT."""
+    check_size(sql)
+    if "\0" in sql and any("\0" in one.text for one in tokens(sql) if one.kind is Kind.SIGN):
+        raise AlderError(Reason.SYNTAX, "the statement contains a NUL character; remove it")
+    masked, decoder = masking.mask_spaces(sql), Decoder()
+    queries = _decode(masked, decoder)
+    if isinstance(queries, SyntaxFault):
+        # Masks would shift the position of the error.
+        as_written = queries if masked == sql else _decode(sql, Decoder())
+        raise _refusal(sql, as_written if isinstance(as_written, SyntaxFault) else queries)
+    if len(queries) != 1:
+        raise _not_one_statement(len(queries))
+    _check_nodes(decoder.size)
+    literals = decoder.literals if masked == sql else ()
+    return Statement(sql, queries[0], frozenset(decoder.parameters), literals)
+
+
+def parse_select(sql: str) -> Select:
+    """Parses a plain SELECT that Alder wrote."""
+    query = parse_statement(sql).node
+    assert isinstance(query, Select)
+    return query
+
+
+def parse_expression(sql: str) -> Expression:
+    """Parses an expression that Alder or DuckDB wrote."""
+    return parse_select(f"SELECT {sql}").items[0]
+
+
+@cache
+def keywords() -> frozenset[str]:
+    """The words that need quotes as names, in lower case."""
+    return frozenset(_evaluate("list(keyword_name) FROM duckdb_keywords()"))
+
+
+def _decode(sql: str, decoder: Decoder) -> list[Query] | SyntaxFault:
+    budget.spend(1)
+    try:
+        text = _evaluate("json_serialize_sql(?::VARCHAR)", sql)
+        # Loading a long text would block all other threads. Each expression has a class.
+        _check_nodes(text.count('"class":'))
+        return decoder.decode(masking.unmask(text))
+    except RecursionError as error:
+        raise too_deep() from error
+    except duckdb.Error as error:
+        raise AlderError(
+            Reason.SYNTAX, f"the statement can't be parsed: {str(error).splitlines()[0]}"
+        ) from error
+
+
+def _evaluate(expression: str, *parameters: str) -> Any:
+    with _OPENING:
+        cursor = _database().cursor()
+    with cursor:
+        return cursor.execute(f"SELECT {expression}", parameters).fetchall()[0][0]
+
+
+@cache
+def _database() -> duckdb.DuckDBPyConnection:
+    return duckdb_engine.connect(settings={"max_expression_depth": EXPRESSION_DEPTH_MAX})
+
+
+def check_size(sql: str) -> None:
+    """Raises AlderError(LIMIT) for a statement that is too long."""
+    if len(sql.encode("utf-8", "surrogatepass")) > SQL_BYTES_MAX:
+        raise over_limit(
+            f"the statement is longer than {SQL_BYTES_MAX} bytes; "
+            "pass long lists as parameters or join with a collection"
+        )
+
+
+def _check_nodes(count: int) -> None:
+    if count > NODES_MAX:
+        raise over_limit(
+            f"the statement has more than {NODES_MAX} syntax nodes; pass long lists as "
+            "parameters or join with a collection"
+        )
+
+
+def too_deep() -> AlderError:
+    """The error for a statement that is nested too deeply."""
+    return over_limit(
+        f"the statement is nested too deeply; at most {EXPRESSION_DEPTH_MAX} levels are allowed"
+    )
+
+
+def _refusal(sql: str, fault: SyntaxFault) -> AlderError:
+    message = fault.message
+    if _DEPTH_EXCEEDED in message:
+        return too_deep()
+    if message.startswith(_ESCAPED_NUL):
+        return AlderError(
+            Reason.SYNTAX,
+            "an E'…' string can't contain a NUL character; write chr(0), or pass the string as a "
+            "parameter",
+        )
+    if "Only SELECT" in message:
+        try:
+            statements = duckdb.extract_statements(sql)
+        except duckdb.Error:
+            return unsupported(f"this statement is not supported; {_SUPPORTED}")
+        if len(statements) > 1:
+            return _not_one_statement(len(statements))
+        kind = _kind(statements[0]) if statements else "this"
+        first = re.match(r"\s*(\w+)", sql)
+        name = first[1].upper() if kind in {"MULTI", "INVALID"} and first else kind
+        if name in ROW_VERBS:
+            advice = f"write a SELECT, or begin with {name}"
+            return unsupported(f"nested {name} statements are not supported; {advice}")
+        advice = "each statement commits by itself" if name == "TRANSACTION" else _SUPPORTED
+        return unsupported(f"{name} statements are not supported; {advice}")
+    place = ""
+    if fault.offset is not None:
+        line, column = _line_and_column(sql, fault.offset)
+        place = f" (line {line}, column {column})"
+    return AlderError(Reason.SYNTAX, f"the statement can't be parsed: {message}{place}")
+
+
+def _kind(statement: duckdb.Statement) -> str:
+    """The name of a statement's type, such as INSERT; INVALID if the type has no name."""
+    try:
+        return str(statement.type.name).replace("_", " ")
+    except ValueError:
+        return "INVALID"
+
+
+def _not_one_statement(count: int) -> AlderError:
+    if count == 0:
+        return AlderError(Reason.SYNTAX, "there is no statement; write one SELECT")
+    return unsupported(f"the request has {count} statements; send one at a time")
+
+
+def _line_and_column(sql: str, position_bytes: int) -> tuple[int, int]:
+    before = sql.encode("utf-8", "surrogatepass")[:position_bytes].decode("utf-8", "replace")
+    line = before.count("\n") + 1
+    return line, len(before) - (before.rfind("\n") + 1) + 1
