@@ -43,8 +43,21 @@ class Statement:
     literals: Sequence[tuple[Constant, int | None]] = ()
 
 
-def parse_statement(sql: str) -> Statement:
-    """Parses one SELECT. Raises AlderError: SYNTAX, UNSUPPORTED (not one SELECT), LIMIT."""
+def parse_statement(sql: str, *, verbatim: bool = False) -> Statement:
+    """Parses one SELECT. Raises AlderError: SYNTAX, UNSUPPORTED (not one SELECT), LIMIT.
+
+    ``verbatim`` reads the text as a plain DuckDB connection does, without Alder's limits and masks.
+    A SYNTAX error then has only DuckDB's message, and any number of statements but one is an
+    INVALID_ARGUMENT. The caller must limit the work, and handle RecursionError and duckdb.Error.
+    """
+    if verbatim:
+        decoder = Decoder()
+        queries = decoder.decode(_evaluate("json_serialize_sql(?::VARCHAR)", sql, verbatim=True))
+        if isinstance(queries, SyntaxFault):
+            raise AlderError(Reason.SYNTAX, queries.message)
+        if len(queries) != 1:
+            raise AlderError(Reason.INVALID_ARGUMENT, "expected one statement; send one at a time")
+        return Statement(sql, queries[0], frozenset(decoder.parameters), decoder.literals)
     check_size(sql)
     if "\0" in sql and any("\0" in one.text for one in tokens(sql) if one.kind is Kind.SIGN):
         raise AlderError(Reason.SYNTAX, "the statement contains a NUL character; remove it")
@@ -94,16 +107,17 @@ def _decode(sql: str, decoder: Decoder) -> list[Query] | SyntaxFault:
         ) from error
 
 
-def _evaluate(expression: str, *parameters: str) -> Any:
+def _evaluate(expression: str, *parameters: str, verbatim: bool = False) -> Any:
     with _OPENING:
-        cursor = _database().cursor()
+        cursor = _database(verbatim).cursor()
     with cursor:
         return cursor.execute(f"SELECT {expression}", parameters).fetchall()[0][0]
 
 
 @cache
-def _database() -> duckdb.DuckDBPyConnection:
-    return duckdb_engine.connect(settings={"max_expression_depth": EXPRESSION_DEPTH_MAX})
+def _database(verbatim: bool) -> duckdb.DuckDBPyConnection:
+    limits = {} if verbatim else {"max_expression_depth": EXPRESSION_DEPTH_MAX}
+    return duckdb_engine.connect(settings=limits)
 
 
 def check_size(sql: str) -> None:
