@@ -33,7 +33,7 @@ from leaf.query.scan import ScanPart
 from leaf.query.shard_filter import Filtering
 from leaf.query.shard_read import ShardAtCut
 from leaf.rollups.matching import RollupMatcher
-from leaf.rollups.syntax import Syntax
+from leaf.rollups.syntax import TypeResolver
 from leaf.scan.row_values import ValueReader
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
@@ -113,7 +113,7 @@ class ViewPartialsBuilder:
         stored.forget_segments(segment.number for segment in view.segments)
         reader = ValueReader(self.tools.engine, view.schema.fields, shard.keyed, self._cancellation)
         newest = ShardAtCut(0, view, None, None, Filtering((), reader))
-        syntax, kept = Syntax(self.tools.engine, self._cancellation), stored.kept
+        resolver, kept = TypeResolver(self.tools.engine, self._cancellation), stored.kept
         rebuilding_s, failed = 0.0, set[bytes]()
         for name, selected, is_missing in _needed(newest, stored, list(kept)):
             if name in failed or (rebuilding_s >= REBUILD_S_MAX and not is_missing):
@@ -121,7 +121,7 @@ class ViewPartialsBuilder:
             begun_s, one = time.monotonic(), kept[name]
             try:
                 check_overflow({0: view}, one.fragment)
-                matcher = RollupMatcher(name, one.fragment, syntax, self.tools.rollups)
+                matcher = RollupMatcher(name, one.fragment, resolver, self.tools.rollups)
                 rows = [ScanPart(newest, selected)]
                 levels = matcher.levels(
                     run_over_rows(matcher.computing(), rows, reader, self.tools)

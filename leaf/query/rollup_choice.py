@@ -13,7 +13,7 @@ from leaf.query.shard_filter import Filtering, ShardFilter
 from leaf.query.shard_read import ShardAtCut
 from leaf.rollups.matching import RollupMatcher, noting_refusal
 from leaf.rollups.rewriting import Rewritten
-from leaf.rollups.syntax import Syntax
+from leaf.rollups.syntax import TypeResolver
 from leaf.scan.row_values import ValueReader
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import StoredPartial
@@ -64,9 +64,9 @@ def rollup_choices(
     kept = {
         name: one for shard in shards if shard.stored for name, one in shard.stored.kept.items()
     }
-    syntax, found = Syntax(tools.engine, reader.cancellation), []
+    resolver, found = TypeResolver(tools.engine, reader.cancellation), []
     for name, one in sorted(kept.items()):
-        matcher, query = RollupMatcher(name, one.fragment, syntax, tools.rollups), None
+        matcher, query = RollupMatcher(name, one.fragment, resolver, tools.rollups), None
         with noting_refusal(reasons):
             query = matcher.rewritten(prepared.name, prepared.fragment)
         if query is None and name != prepared.name:

@@ -14,10 +14,11 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from alder.v1 import leaf_pb2
-from alder_common.sql.syntax_nodes import Node
+from alder_common.syntax.nodes import Constant, Expression, Function
+from alder_common.syntax.printing import to_sql
 from leaf.engine.duckdb_pool import ROWS
-from leaf.rollups.syntax import Grouping, Syntax, arguments, column_name
-from leaf.rollups.time_steps import bucketed_time
+from leaf.rollups.syntax import Grouping, TypeResolver, get_column_name, parse_grouping
+from leaf.rollups.time_steps import find_bucketed_time
 
 COUNT: Final = "__rows"
 FIRST: Final = "__first"
@@ -37,19 +38,19 @@ class Call:
     """What an aggregate's state depends on."""
 
     function: str
-    arguments: tuple[Node, ...] = ()
-    filter: Node | None = None
+    arguments: tuple[Expression, ...] = ()
+    filter: Expression | None = None
 
     @classmethod
-    def of(cls, node: Node) -> "Call":
+    def from_node(cls, node: Function) -> "Call":
         """Describes a call, ignoring DISTINCT. All quantiles of a value have the same state."""
-        function, values = node["function_name"], tuple(arguments(node))
-        is_never_null = all(one.get("literal", {}).get("kind") == "INTEGER" for one in values)
-        if function == "count" and is_never_null and not node["distinct"]:
-            return cls("count_star", (), node["filter"])
-        return cls(
-            function, values[:1] if function == "approx_quantile" else values, node["filter"]
+        values = node.arguments[:1] if node.name == "approx_quantile" else node.arguments
+        is_never_null = all(
+            isinstance(value, Constant) and value.kind == "INTEGER" for value in values
         )
+        if node.name == "count" and is_never_null and not node.distinct:
+            return cls("count_star", (), node.filter)
+        return cls(node.name, values, node.filter)
 
     @property
     def is_own_state(self) -> bool:
@@ -61,11 +62,11 @@ class Call:
         """The aggregate that merges states."""
         return self.function if self.is_own_state else "combine_aggr"
 
-    def sql(self, syntax: Syntax) -> str:
+    def print_state(self) -> str:
         """The expression that computes the state."""
-        values = ", ".join(map(syntax.sql, self.arguments))
+        values = ", ".join(map(to_sql, self.arguments))
         values += ", 0.5" if self.function == "approx_quantile" else ""
-        only = f" FILTER ({syntax.sql(self.filter)})" if self.filter else ""
+        only = f" FILTER ({to_sql(self.filter)})" if self.filter else ""
         return f"{self.function}({values}){only}{'' if self.is_own_state else ' EXPORT_STATE'}"
 
 
@@ -99,7 +100,7 @@ class Rollup:
     view: Grouping
     key_types: Mapping[str, str]
     states: Mapping[str, State]
-    time: Node | None
+    time: Expression | None
     buckets: tuple[str, ...]
 
     def column_of(self, call: Call) -> str:
@@ -109,7 +110,7 @@ class Rollup:
     @property
     def time_column(self) -> leaf_pb2.ColumnBinding | None:
         """The input column that ``time`` is, unless it is computed."""
-        return self.view.columns.get(column_name(self.time or {}))
+        return self.view.columns.get(get_column_name(self.time))
 
     @property
     def coarse_sql(self) -> str:
@@ -121,20 +122,20 @@ class Rollup:
         ]
         return select([name for name in self.key_types if name not in self.buckets], states, [])
 
-    def fragment(self, syntax: Syntax, only: Collection[str] | None = None) -> leaf_pb2.Fragment:
+    def build_fragment(self, only: Collection[str] | None = None) -> leaf_pb2.Fragment:
         """The fragment that computes all columns from rows, or ``only`` those with these names."""
         wanted = {*self.key_types, *self.states} if only is None else only
         keys = [
-            f"{syntax.sql(one)} AS {name}" for name, one in self.view.keys.items() if name in wanted
+            f"{to_sql(key)} AS {name}" for name, key in self.view.keys.items() if name in wanted
         ]
         if self.time is not None and NO_TIME in wanted:
-            keys.append(f"({syntax.sql(self.time)}) IS NULL AS {NO_TIME}")
+            keys.append(f"({to_sql(self.time)}) IS NULL AS {NO_TIME}")
         states = [
-            f"{one.call.sql(syntax)} AS {name}"
-            for name, one in self.states.items()
+            f"{state.call.print_state()} AS {name}"
+            for name, state in self.states.items()
             if name in wanted
         ]
-        sql = select(keys, states, [syntax.sql(one) for one in self.view.conditions])
+        sql = select(keys, states, [*map(to_sql, self.view.conditions)])
         read = [one for name, one in self.view.columns.items() if name in sql or self.view.unnested]
         return leaf_pb2.Fragment(sql=sql, columns=read)
 
@@ -146,15 +147,18 @@ def select(keys: list[str], states: list[str], conditions: list[str]) -> str:
     return f"SELECT {', '.join([*keys, *states])} FROM {ROWS} WHERE {where}{groups}"
 
 
-def rollup_of(fragment: leaf_pb2.Fragment, syntax: Syntax) -> Rollup:
+def define_rollup(fragment: leaf_pb2.Fragment, resolver: TypeResolver) -> Rollup:
     """Defines the rollup of a view's fragment. Raises Unsupported and AlderError."""
-    view = syntax.grouping(fragment)
+    view = parse_grouping(fragment)
 
-    def state(call: Call) -> State:
-        return State(call, tuple(syntax.type_of(one, view.columns) for one in call.arguments))
+    def infer_type(node: Expression) -> str:
+        return resolver.infer_type(node, view.columns)
 
-    states = {COUNT: state(Call("count_star"))}
-    states |= {name: state(Call.of(node)) for name, node in view.aggregates.items()}
+    def define_state(call: Call) -> State:
+        return State(call, tuple(map(infer_type, call.arguments)))
+
+    states = {COUNT: define_state(Call("count_star"))}
+    states |= {name: define_state(Call.from_node(node)) for name, node in view.aggregates.items()}
     for name, one in list(states.items()):
         if one.call.function in {"sum", "avg"} and (
             one.is_subtractable or one.types == ("DOUBLE",)
@@ -163,12 +167,15 @@ def rollup_of(fragment: leaf_pb2.Fragment, syntax: Syntax) -> Rollup:
                 added = replace(one, call=replace(one.call, function=function))
                 if added not in states.values():
                     states[f"{name}_{function}"] = added
-    key_types = {name: syntax.type_of(node, view.columns) for name, node in view.keys.items()}
-    times = filter(None, map(bucketed_time, view.keys.values()))
-    time = next((one for one in times if _TIME.fullmatch(syntax.type_of(one, view.columns))), None)
+    key_types = {name: infer_type(node) for name, node in view.keys.items()}
+    times = filter(None, map(find_bucketed_time, view.keys.values()))
+    time = next((node for node in times if _TIME.fullmatch(infer_type(node))), None)
     if time is None:
         return Rollup(view, key_types, states, None, ())
-    states |= {FIRST: state(Call("min", (time,))), LAST: state(Call("max", (time,)))}
+    states |= {FIRST: define_state(Call("min", (time,))), LAST: define_state(Call("max", (time,)))}
     # A bucket can be NULL although its time is not. Rows without a time must not join that group.
-    buckets = (*(name for name, one in view.keys.items() if bucketed_time(one) == time), NO_TIME)
+    buckets = (
+        *(name for name, key in view.keys.items() if find_bucketed_time(key) == time),
+        NO_TIME,
+    )
     return Rollup(view, key_types | {NO_TIME: "BOOLEAN"}, states, time, buckets)

@@ -10,9 +10,9 @@ import pyarrow as pa
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from leaf.engine.projection import TABLE
-from leaf.rollups.definition import Rollup, rollup_of
-from leaf.rollups.rewriting import Rewritten, rewritten
-from leaf.rollups.syntax import Syntax
+from leaf.rollups.definition import Rollup, define_rollup
+from leaf.rollups.rewriting import Rewritten, rewrite_query
+from leaf.rollups.syntax import TypeResolver, parse_grouping
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import PageCache
 
@@ -41,12 +41,14 @@ class RollupMatcher:
 
     name: bytes
     fragment: leaf_pb2.Fragment
-    syntax: Syntax
+    resolver: TypeResolver
     cache: PageCache
 
     def rollup(self) -> Rollup:
         """The rollup's definition. Raises Unsupported if it serves only the view's own fragment."""
-        return self._cached("rollup", self.fragment, lambda: rollup_of(self.fragment, self.syntax))
+        return self._cached(
+            "rollup", self.fragment, lambda: define_rollup(self.fragment, self.resolver)
+        )
 
     def computing(self, columns: tuple[str, ...] | None = None) -> leaf_pb2.Fragment:
         """The fragment that computes these columns of the rollup from rows; None means all."""
@@ -54,11 +56,11 @@ class RollupMatcher:
             rollup = self.rollup()
         except Unsupported:
             return self.fragment
-        return self._cached(columns, self.fragment, lambda: rollup.fragment(self.syntax, columns))
+        return self._cached(columns, self.fragment, lambda: rollup.build_fragment(columns))
 
     def levels(self, groups: pa.Table) -> list[pa.Table]:
         """A segment's groups, and also their totals over time if those are much fewer."""
-        engine, cancellation = self.syntax.engine, self.syntax.cancellation
+        engine, cancellation = self.resolver.engine, self.resolver.cancellation
         with noting_refusal([]):
             if (rollup := self.rollup()).buckets:
                 coarse = engine.run(groups, f"FROM {TABLE}", rollup.coarse_sql, cancellation)
@@ -72,8 +74,8 @@ class RollupMatcher:
             raise Unsupported("the query reads a field that the view does not read")
 
         def rewrite() -> Rewritten:
-            grouping = self.syntax.grouping(query)
-            return rewritten(grouping, self.rollup(), bool(query.time_zone), self.syntax)
+            grouping = parse_grouping(query)
+            return rewrite_query(grouping, self.rollup(), bool(query.time_zone), self.resolver)
 
         return self._cached(name, query, rewrite)
 

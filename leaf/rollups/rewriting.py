@@ -5,14 +5,15 @@ must follow from the stored states or from the keys. The result has the columns 
 query's own fragment.
 """
 
-import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from alder_common.sql.syntax_nodes import Node
 from alder_common.sql.zone_names import MAKES_ZONED_VALUES
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Between, Comparison, Expression, Function, Node, Operator
+from alder_common.syntax.printing import to_sql
 from leaf.engine.duckdb_pool import ROWS
 from leaf.engine.projection import TABLE
 from leaf.rollups.definition import (
@@ -26,23 +27,17 @@ from leaf.rollups.definition import (
     State,
     select,
 )
-from leaf.rollups.syntax import Grouping, Syntax, column, mapped
-from leaf.rollups.time_steps import is_zoned, time_step
+from leaf.rollups.syntax import Grouping, TypeResolver
+from leaf.rollups.time_steps import find_time_step, is_zoned
 from leaf.scan.unsupported import Unsupported
 
 SIGN: Final = "__sign"
 """A column that is 1 in stored groups, and -1 in the groups of the rows to subtract."""
-_TRUE: Final[Node] = {
-    "class": "CONSTANT",
-    "type": "VALUE_CONSTANT",
-    "literal": {"kind": "BOOLEAN", "text": "true"},
-}
 _IGNORE_DUPLICATES: Final = frozenset(
     {"min", "max", "approx_count_distinct", "bool_and", "bool_or", "bit_and", "bit_or"}
 )
 _LOOSELY_EQUAL: Final = re.compile("DOUBLE|FLOAT|INTERVAL|VARIANT")
 """Types with equal values that a function can tell apart, such as 0.0 and -0.0."""
-_COMPARES: Final = ("COMPARE_", "OPERATOR_IS_")
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,17 +58,22 @@ class Rewritten:
     ignores_time: bool
 
 
-def rewritten(query: Grouping, rollup: Rollup, zoned: bool, syntax: Syntax) -> Rewritten:
+def rewrite_query(
+    query: Grouping, rollup: Rollup, zoned: bool, resolver: TypeResolver
+) -> Rewritten:
     """Rewrites a query, which may run in another zone than UTC. Raises Unsupported, AlderError."""
-    rewriter, own = _Rewriter(query, rollup, zoned, syntax), rollup.view.conditions
+    rewriter, own = _Rewriter(query, rollup, zoned, resolver), rollup.view.conditions
     if query.unnested != rollup.view.unnested:
         raise Unsupported("the view groups other rows")
     if not all(one in query.conditions and rewriter.is_comparable(one) for one in own):
         raise Unsupported("the query lacks a condition of the view")
     sql = select(
-        [f"{rewriter.sql(node)} AS {name}" for name, node in query.keys.items()],
-        [f"{rewriter.aggregate(node)} AS {name}" for name, node in query.aggregates.items()],
-        [rewriter.sql(one) for one in query.conditions if one not in own],
+        [f"{rewriter.rewrite_value(node)} AS {name}" for name, node in query.keys.items()],
+        [
+            f"{rewriter.rewrite_aggregate(node)} AS {name}"
+            for name, node in query.aggregates.items()
+        ],
+        [rewriter.rewrite_value(term) for term in query.conditions if term not in own],
     )
     keys, states = sorted(rewriter.keys), sorted(rewriter.states)
     times = [FIRST] if rewriter.reads_time else []
@@ -124,6 +124,12 @@ def _split_sql(rollup: Rollup, checks: list[str]) -> str:
     )
 
 
+def _is_comparison(node: Node) -> bool:
+    if isinstance(node, Operator):
+        return node.kind in {"IN", "NOT IN", "IS NULL", "IS NOT NULL"}
+    return isinstance(node, Comparison | Between)
+
+
 @dataclass(slots=True)
 class _Rewriter:
     """Rewrites expressions, and collects the columns and the checks of buckets that they need."""
@@ -131,86 +137,88 @@ class _Rewriter:
     query: Grouping
     rollup: Rollup
     zoned: bool
-    syntax: Syntax
+    resolver: TypeResolver
     keys: set[str] = field(default_factory=set)
     states: set[str] = field(default_factory=set)
     checks: list[str] = field(default_factory=list)
     reads_time: bool = False
 
-    def is_comparable(self, expressions: object) -> bool:
+    def is_comparable(self, *nodes: Expression | None) -> bool:
         """False if the query's time zone may give these trees other values than the view's UTC."""
-        return not (self.zoned and MAKES_ZONED_VALUES.search(json.dumps(expressions)))
+        texts = (to_sql(node) for node in nodes if node)
+        return not (self.zoned and any(map(MAKES_ZONED_VALUES.search, texts)))
 
-    def sql(self, node: Node) -> str:
+    def rewrite_value(self, node: Expression) -> str:
         """Prints an expression over rows as one over the rollup's keys. Raises Unsupported."""
-        return self.syntax.sql(self._over_keys(node, is_compared=True))
+        return to_sql(self._substitute_keys(node, is_compared=True))
 
-    def aggregate(self, node: Node) -> str:
+    def rewrite_aggregate(self, node: Function) -> str:
         """Prints the aggregate over groups that gives a call's state. Raises Unsupported."""
-        call = Call.of(node)
+        call = Call.from_node(node)
         if call.function in DEPEND_ON_ORDER:
             raise Unsupported(f"{call.function} depends on the order of the rows")
-        for stored, only in () if node["distinct"] else self._sources(call):
+        for stored, only in () if node.distinct else self._list_sources(call):
             if name := self.rollup.column_of(stored):
                 self.states.add(name)
-                return f"{call.merge}({name}_state){self._filter(only)}"
-        if node["distinct"] or call.function in _IGNORE_DUPLICATES:
-            return self.syntax.sql(mapped(node, self._over_keys))
-        return f"combine_aggr({self._weighted(call)}){self._filter(call.filter)}"
+                return f"{call.merge}({name}_state){self._print_filter(only)}"
+        if node.distinct or call.function in _IGNORE_DUPLICATES:
+            return to_sql(tree.map_children(node, self._substitute_keys))
+        return f"combine_aggr({self._print_weighted_state(call)}){self._print_filter(call.filter)}"
 
-    def _sources(self, call: Call) -> Iterator[tuple[Call, Node | None]]:
+    def _list_sources(self, call: Call) -> Iterator[tuple[Call, Expression | None]]:
         """The stored calls that would serve, each with the filter that is left to apply."""
-        if self.is_comparable([call.arguments, call.filter]):
+        if self.is_comparable(*call.arguments, call.filter):
             yield call, None
-        if self.is_comparable(call.arguments):
+        if self.is_comparable(*call.arguments):
             yield replace(call, filter=None), call.filter
 
-    def _filter(self, condition: Node | None) -> str:
-        return "" if condition is None else f" FILTER ({self.sql(condition)})"
+    def _print_filter(self, condition: Expression | None) -> str:
+        return "" if condition is None else f" FILTER ({self.rewrite_value(condition)})"
 
-    def _weighted(self, call: Call) -> str:
+    def _print_weighted_state(self, call: Call) -> str:
         """The state of a group in which all rows have the same argument."""
         if call.function in {"count", "count_if", "sum"}:
-            value = self.sql(call.arguments[0])
+            value = self.rewrite_value(call.arguments[0])
             if call.function == "count":
                 rows = f"CASE WHEN ({value}) IS NULL THEN 0 ELSE {COUNT} END"
                 return self.rollup.states[COUNT].restored(rows)
-            kind = self.syntax.type_of(call.arguments[0], self.query.columns)
+            kind = self.resolver.infer_type(call.arguments[0], self.query.columns)
             if INTEGER.fullmatch(kind) if call.function == "sum" else kind == "BOOLEAN":
                 return State(call, (kind,)).restored(f"({value})::HUGEINT * {COUNT}")
         raise Unsupported(f"the view lacks the query's {call.function}")
 
-    def _over_keys(self, node: Node, is_compared: bool = False) -> Node:
+    def _substitute_keys(self, node: Node, is_compared: bool = False) -> Node:
         """``is_compared``: the value is only compared, so any equal value can replace it."""
-        view = self.rollup.view
-        if node in view.conditions and node["type"].startswith(_COMPARES):
-            return _TRUE
+        view, compares = self.rollup.view, _is_comparison(node)
+        if compares and node in view.conditions:
+            return tree.TRUE
         for name, key in view.keys.items():
             is_same = node == key and self.is_comparable(key)
             if is_same and (is_compared or not _LOOSELY_EQUAL.search(self.rollup.key_types[name])):
                 self.keys.add(name)
-                return column(name)
+                return tree.column(name)
         if self._add_time_step(node):
-            return self._at_first_time(node)
-        if not self.query.columns.keys().isdisjoint(node.get("column_names", ())):
+            return self._substitute_first_time(node)
+        if not self.query.columns.keys().isdisjoint(tree.names_of(node)):
             raise Unsupported("the query needs a value that does not follow from the view's keys")
-        compares = str(node.get("type")).startswith(_COMPARES)
-        return mapped(node, lambda child: self._over_keys(child, compares))
+        return tree.map_children(node, lambda child: self._substitute_keys(child, compares))
 
     def _add_time_step(self, node: Node) -> bool:
         """True for a step function of the rollup's time, whose checks are then added."""
         time = self.rollup.time
-        if time is None or (step := time_step(node)) is None or not self.is_comparable(time):
+        if time is None or (step := find_time_step(node)) is None or not self.is_comparable(time):
             return False
         if step.time != time:
             if not is_zoned(step.time, time):
                 return False
             # Local time is monotonic only while the clocks are not set back.
             self.checks.append(f"date_part('timezone', make_timestamptz(epoch_us({FIRST})))")
-        self.checks += step.checks(lambda one: self.syntax.sql(self._at_first_time(one)))
+        self.checks += step.print_checks(lambda check: to_sql(self._substitute_first_time(check)))
         self.keys.update(self.rollup.buckets)
         self.reads_time = True
         return True
 
-    def _at_first_time(self, node: Node) -> Node:
-        return column(FIRST) if node == self.rollup.time else mapped(node, self._at_first_time)
+    def _substitute_first_time(self, node: Node) -> Node:
+        if node == self.rollup.time:
+            return tree.column(FIRST)
+        return tree.map_children(node, self._substitute_first_time)

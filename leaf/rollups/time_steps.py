@@ -9,12 +9,18 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from alder_common.sql.syntax_nodes import Node
-from leaf.rollups.syntax import arguments, is_constant
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Between,
+    Cast,
+    Comparison,
+    Constant,
+    Expression,
+    Function,
+    Node,
+    Operator,
+)
 
-_FROM: Final = "COMPARE_GREATERTHANOREQUALTO"
-_UP_TO: Final = "COMPARE_LESSTHANOREQUALTO"
-_RANGES: Final = frozenset({"COMPARE_LESSTHAN", "COMPARE_GREATERTHAN", _FROM, _UP_TO})
 _UNITS: Final = {
     part: unit
     for unit, parts in {
@@ -35,68 +41,65 @@ _UNITS: Final = {
 class TimeStep:
     """A function of ``time``, which changes only with the ``monotonic`` ones or the ``unit``."""
 
-    time: Node
-    monotonic: tuple[Node, ...] = ()
+    time: Expression
+    monotonic: tuple[Expression, ...] = ()
     unit: str = ""
 
-    def checks(self, sql: Callable[[Node], str]) -> list[str]:
+    def print_checks(self, print_sql: Callable[[Expression], str]) -> list[str]:
         """Prints the monotonic expressions that must not change within a bucket."""
         if self.unit:
-            return [f"date_trunc('{self.unit}', {sql(self.time)})"]
-        return [sql(one) for one in self.monotonic]
+            return [f"date_trunc('{self.unit}', {print_sql(self.time)})"]
+        return [*map(print_sql, self.monotonic)]
 
 
-def bucketed_time(node: Node) -> Node | None:
+def find_bucketed_time(node: Node) -> Expression | None:
     """The time that an expression rounds down to a bucket; None for any other expression."""
-    child: Node | None = node.get("child")
-    if _cast_type(node) == "date":
-        return child
-    match node.get("function_name"), arguments(node):
-        case "date_trunc" | "time_bucket", [width, time] if is_constant(width):
+    match node:
+        case Cast(time) if _get_cast_type(node) == "date":
             return time
-        # With an offset in months instead of an origin, the function would not be monotonic.
-        case "time_bucket", [width, time, origin] if _cast_type(origin) in {"date", "timestamp"}:
-            return time if is_constant(width) and is_constant(origin) else None
+        case Function("date_trunc" | "time_bucket", [width, time]) if _is_constant(width):
+            return time
+        case Function("time_bucket", [width, time, origin]) if _is_constant(width, origin):
+            # With an offset in months instead of an origin, the function would not be monotonic.
+            return time if _get_cast_type(origin) in {"date", "timestamp"} else None
     return None
 
 
-def time_step(node: Node) -> TimeStep | None:
+def find_time_step(node: Node) -> TimeStep | None:
     """Describes an expression that is a step function, provided that its operand is a time."""
-    if (time := bucketed_time(node)) is not None:
-        return TimeStep(time, (node,))
-    kind = node.get("type")
-    if kind in _RANGES:
-        sides = [one for one in (node["left"], node["right"]) if not is_constant(one)]
-        return TimeStep(sides[0], (node,)) if len(sides) == 1 else None
-    if kind == "COMPARE_BETWEEN" and is_constant(node["lower"]) and is_constant(node["upper"]):
-        compared = {"class": "COMPARISON", "left": node["input"]}
-        lower = {**compared, "type": _FROM, "right": node["lower"]}
-        return TimeStep(
-            node["input"], (lower, {**compared, "type": _UP_TO, "right": node["upper"]})
-        )
-    if kind in {"OPERATOR_IS_NULL", "OPERATOR_IS_NOT_NULL"}:
-        return TimeStep(node["children"][0])
-    part, operands = node.get("function_name", ""), arguments(node)
-    if part == "date_part":
-        part = operands.pop(0).get("literal", {}).get("text", "").lower()
-    return TimeStep(operands[0], unit=_UNITS[part]) if part in _UNITS else None
+    match node:
+        case Expression() if time := find_bucketed_time(node):
+            return TimeStep(time, (node,))
+        case Comparison("<" | "<=" | ">" | ">=", left, right):
+            sides = [side for side in (left, right) if not _is_constant(side)]
+            return TimeStep(sides[0], (node,)) if len(sides) == 1 else None
+        case Between(time, low, high) if _is_constant(low, high):
+            return TimeStep(time, (Comparison(">=", time, low), Comparison("<=", time, high)))
+        case Operator("IS NULL" | "IS NOT NULL", [time]):
+            return TimeStep(time)
+        case Function("date_part", [Constant(_, part), time, *_]) | Function(part, [time, *_]):
+            return TimeStep(time, unit=unit) if (unit := _UNITS.get(part.lower())) else None
+    return None
 
 
-def is_zoned(node: Node, time: Node) -> bool:
+def is_zoned(node: Expression, time: Expression) -> bool:
     """True for the conversion through which a query under a time zone reads a stored time."""
-    if node.get("type") == "OPERATOR_COALESCE":
-        node, *others = node["children"]
-        if not all(
-            _cast_type(one).startswith("timestamp") and one["child"] == time for one in others
-        ):
-            return False
-    for name in ("make_timestamptz", "epoch_us"):
-        if node.get("function_name") != name or len(arguments(node)) != 1:
-            return False
-        [node] = arguments(node)
-    return node == time
+    match node:
+        case Operator("COALESCE", [Function() as first, *others]):
+            return is_zoned(first, time) and all(
+                isinstance(other, Cast)
+                and _get_cast_type(other).startswith("timestamp")
+                and other.child == time
+                for other in others
+            )
+        case Function("make_timestamptz", [Function("epoch_us", [stored])]):
+            return stored == time
+    return False
 
 
-def _cast_type(node: Node) -> str:
-    is_cast = node.get("class") == "CAST" and not node["try_cast"]
-    return str(node["type_expr"]["type_name"]).lower() if is_cast else ""
+def _is_constant(*nodes: Expression) -> bool:
+    return not tree.last_names(*nodes)
+
+
+def _get_cast_type(node: Expression) -> str:
+    return node.type.name.lower() if isinstance(node, Cast) and not node.is_try else ""
