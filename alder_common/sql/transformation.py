@@ -264,8 +264,8 @@ def ordinal_bits_of(sql: str) -> int:
     ``sql`` is the collection's transformation, or empty. The result is 0 if a record yields at most
     one document. Raises AlderError if the transformation is invalid.
     """
-    # DuckDB cuts strings at a NUL when it prints a tree. Only new transformations pass through
-    # here; a stored one must keep making the same documents, or replays would differ.
+    # Compiling cuts strings at a NUL. Only new transformations pass through here; a stored one
+    # must keep making the same documents, or replays would differ.
     if "\0" in sql:
         raise AlderError(
             Reason.SYNTAX, "the transformation contains a NUL character; write it as chr(0)"

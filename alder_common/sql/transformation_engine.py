@@ -6,8 +6,6 @@ element positions in the lists in FROM. This is necessary because DuckDB joins t
 order that depends on the other rows. Lists in the select list keep their order.
 """
 
-import itertools
-import json
 import os
 import re
 from collections.abc import Sequence
@@ -21,19 +19,23 @@ from alder.catalog.field_types import quote
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.sql import duckdb_engine
-from alder_common.sql.syntax_nodes import Node
 from alder_common.sql.transformation_tree import (
     BRANCH,
     BRANCHES_MAX,
     INPUT,
     PLACES,
     ROW,
-    branches_of,
-    lists_max,
-    numbered,
-    unnests,
+    add_order_columns,
+    check_branches,
+    count_lists,
+    cut_at_nul,
+    has_unnest,
     unsupported,
 )
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Node, Query
+from alder_common.syntax.parsing import parse_statement, too_deep
+from alder_common.syntax.printing import quote_string, to_sql
 
 DOCUMENT: Final = "_doc"
 COLUMNS: Final = pa.schema(
@@ -87,19 +89,24 @@ class TransformationEngine:
 
     def compile(self, sql: str) -> Compiled:
         """Raises AlderError: SYNTAX, FORBIDDEN, UNSUPPORTED, WRONG_TYPE, LIMIT."""
-        node = self._parsed(sql)
-        branches = list(branches_of(node))
-        explodes = len(branches) > 1 or any(map(unnests, branches))
+        query = _parse_transformation(sql)
+        branches = list(check_branches(query))
+        explodes = len(branches) > 1 or any(map(has_unnest, branches))
         if len(branches) > BRANCHES_MAX:
             raise over_limit(
                 f"a transformation may combine at most {BRANCHES_MAX} SELECTs with UNION ALL"
             )
-        order = ROW, BRANCH, *PLACES[: lists_max(branches)]
+        lists_max = max(map(count_lists, branches))
+        order = ROW, BRANCH, *PLACES[:lists_max]
         try:
-            return Compiled(self._prepared(node, COLUMNS, order), order, explodes)
+            select = to_sql(tree.replace_all(add_order_columns(query, lists_max), Node, cut_at_nul))
+        except RecursionError as error:
+            raise too_deep() from error
+        try:
+            return Compiled(self._build_sql(select, COLUMNS, order), order, explodes)
         except AlderError:
             # Add the Kafka columns only if needed: they would shadow aliases with the same names.
-            return Compiled(self._prepared(node, KAFKA_COLUMNS, order), order, explodes)
+            return Compiled(self._build_sql(select, KAFKA_COLUMNS, order), order, explodes)
 
     def run(self, compiled: Compiled, records: pa.Table) -> pa.Table | str:
         """Returns the documents of all records, or the reason why the statement failed."""
@@ -134,12 +141,11 @@ class TransformationEngine:
                     return f"it becomes more than {MADE_BYTES_MAX >> 20} MB of documents"
             return pa.Table.from_batches(batches, reader.schema).cast(compiled.schema)
 
-    def _prepared(self, node: Node, columns: pa.Schema, order: Sequence[str]) -> str:
-        """Generates the SQL to execute from the transformation's validated syntax tree.
+    def _build_sql(self, select: str, columns: pa.Schema, order: Sequence[str]) -> str:
+        """Generates the SQL to execute from the validated SELECT with its order columns.
 
         Raises AlderError if DuckDB can't run that SQL.
         """
-        select = self._text(numbered(node, itertools.count(), len(order) - 2))
         given = ", ".join(
             f"CAST({name} AS JSON) AS {name}" if name in {DOCUMENT, "_headers"} else name
             for name in columns.names
@@ -147,18 +153,18 @@ class TransformationEngine:
         source = f"WITH {INPUT} AS (SELECT {given}, {ROW} FROM records)"
         self._connection.register("records", NO_RECORDS)
         try:
-            found = self._connection.execute(f"DESCRIBE {source} {select}").fetchall()
+            outputs = self._connection.execute(f"DESCRIBE {source} {select}").fetchall()
         except duckdb.Error as error:
             raise AlderError(
                 Reason.WRONG_TYPE, f"the transformation is invalid: {_reason(error)}"
             ) from error
         finally:
             self._connection.unregister("records")
-        every = [str(name) for name, *_ in found]
+        every = [str(name) for name, *_ in outputs]
         if len({name.lower() for name in every}) < len(every):
             raise invalid("the transformation names a column twice; use AS to rename one")
         names = [name for name in every if name not in order]
-        quoted = [f"{_literal(name)}, made.{quote(name)}" for name in names]
+        quoted = [f"{quote_string(name)}, made.{quote(name)}" for name in names]
         whole = names == [DOCUMENT]
         document = f"made.{DOCUMENT}" if whole else f"json_object({', '.join(quoted)})"
         casts = ", ".join(f"CAST(made.{name} AS BIGINT) AS {name}" for name in order)
@@ -167,30 +173,20 @@ class TransformationEngine:
             f"FROM ({source} {select}) AS made"
         )
 
-    def _parsed(self, sql: str) -> Node:
-        query = "SELECT json_serialize_sql(?::VARCHAR)"
-        try:
-            parsed: Node = json.loads(self._connection.execute(query, [sql]).fetchall()[0][0])
-        except (duckdb.Error, RecursionError) as error:
-            raise AlderError(
-                Reason.SYNTAX, f"the transformation can't be parsed: {_reason(error)}"
-            ) from error
-        if parsed["error"]:
-            message = str(parsed["error_message"]).splitlines()[0]
-            raise AlderError(Reason.SYNTAX, f"the transformation can't be parsed: {message}")
-        if len(parsed["statements"]) != 1:
-            raise unsupported("it is not exactly one statement")
-        node: Node = parsed["statements"][0]["node"]
-        return node
 
-    def _text(self, node: Node) -> str:
-        tree = {"error": False, "statements": [{"node": node, "named_param_map": []}]}
-        query = "SELECT json_deserialize_sql(?::JSON)"
-        return str(self._connection.execute(query, [json.dumps(tree)]).fetchall()[0][0])
-
-
-def _literal(text: str) -> str:
-    return "'" + text.replace("'", "''") + "'"
+def _parse_transformation(sql: str) -> Query:
+    try:
+        # A stored transformation must keep its meaning, whatever the limits for queries are.
+        return parse_statement(sql, verbatim=True).node
+    except AlderError as error:
+        if error.reason is Reason.INVALID_ARGUMENT:
+            raise unsupported("it is not exactly one statement") from error
+        if error.reason is not Reason.SYNTAX:
+            raise unsupported(error.message) from error
+        message = error.message
+    except (duckdb.Error, RecursionError) as error:
+        message = _reason(error)
+    raise AlderError(Reason.SYNTAX, f"the transformation can't be parsed: {message}")
 
 
 def _reason(error: Exception) -> str:

@@ -8,7 +8,8 @@ ORDER BY, LIMIT and joins of records are rejected, with an error that names the 
 The added columns number the records and sort the documents of each record.
 """
 
-from collections.abc import Iterator, Sequence
+import itertools
+from collections.abc import Iterator
 from functools import cache
 from typing import Final
 
@@ -16,7 +17,8 @@ from alder.common_errors import forbidden, over_limit
 from alder.errors import AlderError, Reason
 from alder.sql import duckdb_engine
 from alder.sql.refused_functions import is_refused
-from alder_common.sql.syntax_nodes import Node, walk
+from alder_common.syntax import nodes, tree
+from alder_common.syntax.nodes import Expression, Node, Query, Select, TableRef
 
 INPUT: Final = "_input"
 LISTS_MAX: Final = 8
@@ -35,158 +37,146 @@ _IMPURE: Final = frozenset({"age", "version", "error"})
 _MACROS: Final = frozenset(
     {"array_append", "date_add", "list_append", "list_prepend", "split_part"}
 )
-_EMPTY: Final[dict[str, object]] = {
-    "modifiers": [],
-    "group_expressions": [],
-    "group_sets": [],
-    "having": None,
-    "qualify": None,
-    "sample": None,
-}
+_GROUPS_ROWS: Final = "it groups, orders, limits or samples rows, or has DISTINCT"
 
 
-def branches_of(node: Node) -> Iterator[Node]:
+def check_branches(query: Query) -> Iterator[Select]:
     """Validates a transformation and returns its SELECTs: one, or each branch of a UNION ALL.
 
     Raises AlderError for everything that is not allowed in a transformation.
     """
-    if node["cte_map"]["map"]:
+    if query.ctes:
         raise unsupported("it has a WITH clause")
-    if any(node.get(name) not in (value, None) for name, value in _EMPTY.items()):
-        raise unsupported("it groups, orders, limits or samples rows, or has DISTINCT")
-    if node["type"] == "SET_OPERATION_NODE":
-        if node["setop_type"] not in {"UNION", "UNION_BY_NAME"} or not node["setop_all"]:
+    if query.has_modifiers:
+        raise unsupported(_GROUPS_ROWS)
+    if isinstance(query, nodes.SetOperation):
+        if query.kind != "UNION" or not query.keeps_duplicates:
             raise unsupported("it has a set operation other than UNION ALL")
-        for child in node["children"]:
-            yield from branches_of(child)
+        for branch in query.inputs:
+            yield from check_branches(branch)
         return
-    if node["type"] != "SELECT_NODE":
+    if not isinstance(query, Select):
         raise unsupported("it is not a plain SELECT")
-    _check_source(_lists(node)[0])
-    for expression in [*node["select_list"], node["where_clause"], node["from_table"]]:
-        for part in walk(expression or {}):
+    if query.groups or query.group_sets or query.having or query.qualify or query.sample:
+        raise unsupported(_GROUPS_ROWS)
+    _check_tables(query)
+    for clause in filter(None, [*query.items, query.where, query.source]):
+        for part in tree.walk(clause):
             _check_expression(part)
-    yield node
+    yield query
 
 
-def _lists(node: Node) -> list[Node]:
-    """Returns the tables in a SELECT's FROM clause: the input, then each ``unnest`` of a list.
-
-    Raises AlderError for any other table or join.
-    """
-    found = list(_joined(node["from_table"]))
-    for one in found[1:]:
-        if one["type"] != "TABLE_FUNCTION" or one["function"]["function_name"] != _UNNEST:
+def _check_tables(select: Select) -> None:
+    """Raises AlderError unless the FROM clause has the input, and then only ``unnest`` calls."""
+    source, *lists = _flatten_joins(select.source)
+    for table in lists:
+        if not isinstance(table, nodes.TableFunction) or tree.function_name(table.call) != _UNNEST:
             raise unsupported(f"it joins something other than unnest(...) to {INPUT}")
-        if not one["alias"] or one["sample"]:
+        if not table.alias or table.sample:
             raise unsupported(
                 "an unnest in its FROM has no alias; write unnest(...) AS name(column)"
             )
-        for name in one["column_name_alias"]:
-            if str(name).lower() in _OWN:
+        for name in table.column_aliases:
+            if name.lower() in _OWN:
                 raise _impure(name)
-    if len(found) - 1 > LISTS_MAX:
+    if len(lists) > LISTS_MAX:
         raise over_limit(f"a transformation may unnest at most {LISTS_MAX} lists in one FROM")
-    return found
-
-
-def _joined(table: Node) -> Iterator[Node]:
-    """Yields the tables of a FROM clause from left to right."""
-    if table["type"] != "JOIN":
-        yield table
-        return
-    inner = table["join_type"] == "INNER" and table["ref_type"] in {"CROSS", "REGULAR"}
-    left = table["join_type"] == "LEFT" and table["ref_type"] == "REGULAR"
-    if not (inner or left) or table["using_columns"]:
-        raise unsupported("it has a join other than a comma, JOIN or LEFT JOIN ... ON")
-    yield from _joined(table["left"])
-    yield from _joined(table["right"])
-
-
-def _check_source(table: Node) -> None:
-    if table["type"] != "BASE_TABLE" or table["qualified_name"]["path"] != [INPUT]:
+    if not isinstance(source, nodes.BaseTable) or source.qualifier or source.name != INPUT:
         raise unsupported(f"it reads something other than {INPUT}")
-    if table["alias"] or table["sample"] or table["at_clause"] or table["column_name_alias"]:
+    if source.alias or source.sample or source.column_aliases:
         raise unsupported(f"{INPUT} has an alias, a sample or an AT clause")
 
 
-def unnests(branch: Node) -> bool:
+def _flatten_joins(table: TableRef) -> list[TableRef]:
+    """Returns the tables of a FROM clause from left to right."""
+    match table:
+        case nodes.Join(left, right, "INNER", "CROSS") | nodes.Join(
+            left, right, "INNER" | "LEFT", "REGULAR", using=()
+        ):
+            return [*_flatten_joins(left), *_flatten_joins(right)]
+        case nodes.Join():
+            raise unsupported("it has a join other than a comma, JOIN or LEFT JOIN ... ON")
+    return [table]
+
+
+def has_unnest(branch: Select) -> bool:
     """True if a SELECT can return several rows for one row of its input."""
-    return len(_lists(branch)) > 1 or any(
-        part.get("function_name") == _UNNEST
-        for expression in branch["select_list"]
-        for part in walk(expression)
-    )
+    return count_lists(branch) > 0 or any(tree.calls(item, {_UNNEST}) for item in branch.items)
 
 
-def lists_max(branches: Sequence[Node]) -> int:
-    """Counts the ``unnest`` calls in each SELECT's FROM clause, and returns the highest count."""
-    return max(len(_lists(branch)) - 1 for branch in branches)
+def count_lists(branch: Select) -> int:
+    """Counts the ``unnest`` calls in the FROM clause of a validated SELECT."""
+    return len(_flatten_joins(branch.source)) - 1
 
 
-def numbered(node: Node, numbers: Iterator[int], places: int) -> Node:
+def add_order_columns(query: Query, lists_max: int) -> Query:
     """Returns the syntax tree with extra output columns that define the order of the documents.
 
     The columns are the record's index, the number of the SELECT within a union, and the element's
     position in each unnested list.
     """
-    if node["type"] == "SET_OPERATION_NODE":
-        children = [numbered(child, numbers, places) for child in node["children"]]
-        return {**node, "children": children}
-    table, ordinals = _with_ordinals(node["from_table"])
-    ordinals += [_constant(0)] * (places - len(ordinals))
-    own = [
-        _column(ROW),
-        {**_constant(next(numbers)), "alias": BRANCH},
-        *({**one, "alias": name} for one, name in zip(ordinals, PLACES, strict=False)),
-    ]
-    return {**node, "select_list": [*node["select_list"], *own], "from_table": table}
+    numbers = itertools.count()
+
+    def extend_branch(branch: Select) -> Select:
+        ordinals = [
+            tree.column(table.alias, (*table.column_aliases[1:], "ordinality")[0])
+            for table in _flatten_joins(branch.source)[1:]
+        ]
+        ordinals += [tree.integer(0)] * (lists_max - len(ordinals))
+        own = [tree.column(ROW), tree.named(tree.integer(next(numbers)), BRANCH)]
+        own += map(tree.named, ordinals, PLACES)
+        source = tree.replace_outermost(
+            branch.source, nodes.TableFunction, lambda table: table.replace(with_ordinality=True)
+        )
+        return branch.replace(items=[*branch.items, *own], source=source)
+
+    return tree.replace_outermost(query, Select, extend_branch)
 
 
-def _with_ordinals(table: Node) -> tuple[Node, list[Node]]:
-    """Adds WITH ORDINALITY to each list in a FROM. Returns the new FROM and the ordinal columns."""
-    if table["type"] == "JOIN":
-        left, before = _with_ordinals(table["left"])
-        right, after = _with_ordinals(table["right"])
-        return {**table, "left": left, "right": right}, [*before, *after]
-    if table["type"] != "TABLE_FUNCTION":
-        return table, []
-    named = table["column_name_alias"]
-    ordinal = _column(table["alias"], named[1] if len(named) > 1 else "ordinality")
-    return {**table, "with_ordinality": "WITH_ORDINALITY"}, [ordinal]
+def cut_at_nul(node: Node) -> Node:
+    """Ends the strings and names of one node at their first NUL character.
 
+    A new transformation can't contain a NUL. In a stored one, the text after it has no effect on
+    the documents, and replays must make the same documents.
+    """
 
-def _column(*names: str) -> Node:
-    return {"class": "COLUMN_REF", "type": "COLUMN_REF", "alias": "", "column_names": list(names)}
+    def cut_texts(*texts: str) -> tuple[str, ...]:
+        return tuple(text.partition("\0")[0] for text in texts)
 
-
-def _constant(number: int) -> Node:
-    literal = {"kind": "INTEGER", "text": str(number)}
-    return {"class": "CONSTANT", "type": "VALUE_CONSTANT", "alias": "", "literal": literal}
+    match node:
+        case nodes.Constant():
+            node = node.replace(text=cut_texts(node.text)[0])
+        case nodes.ColumnRef():
+            node = node.replace(names=cut_texts(*node.names))
+        case nodes.Function():
+            node = node.replace(labels=cut_texts(*node.labels))
+        case nodes.TypeName():
+            node = node.replace(name=cut_texts(node.name)[0])
+        case nodes.Collate():
+            node = node.replace(collation=cut_texts(node.collation)[0])
+        case TableRef():
+            node = node.replace(column_aliases=cut_texts(*node.column_aliases))
+    if isinstance(node, Expression | TableRef):
+        return node.replace(alias=cut_texts(node.alias)[0])
+    return node
 
 
 def _check_expression(part: Node) -> None:
-    match part.get("class"):
-        case "SUBQUERY":
+    match part:
+        case nodes.Subquery():
             raise unsupported("it has a subquery")
-        case "WINDOW":
+        case nodes.Window():
             raise unsupported("it has a window function")
-        case "STAR":
+        case nodes.Star():
             raise unsupported("it has a *; list the fields that the document should have")
-        case "PARAMETER":
+        case nodes.Parameter():
             raise unsupported("it has a parameter")
-        case "FUNCTION":
-            _check_function(part)
-        case "COLUMN_REF" if str(part["column_names"][-1]).lower() in _CLOCKS | _OWN:
-            raise _impure(part["column_names"][-1])
-
-
-def _check_function(part: Node) -> None:
-    name = str(part["function_name"]).lower()
-    if len(part["qualified_name"]["path"]) > 1 or part["export_state"]:
-        raise forbidden(f"call {name} by its plain name, without a schema or EXPORT_STATE")
-    if name != _UNNEST and name not in _functions():
-        raise _impure(name)
+        case nodes.Function(name) if part.qualifier or part.export_state:
+            raise forbidden(f"call {name} by its plain name, without a schema or EXPORT_STATE")
+        case nodes.Function(name) if name != _UNNEST and name not in _functions():
+            raise _impure(name)
+        case nodes.ColumnRef([*_, name]) if name.lower() in _CLOCKS | _OWN:
+            raise _impure(name)
 
 
 @cache

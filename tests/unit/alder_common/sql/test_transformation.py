@@ -70,6 +70,19 @@ def test_columns_become_a_document() -> None:
     assert "not a number" in failed[2]
 
 
+@pytest.mark.parametrize(
+    ("item", "document"),
+    [
+        pytest.param("_offset" + "::INT" * 240 + " AS a", {"a": 0}, id="deep"),
+        pytest.param("len([" + "1," * 8000 + "1]) AS a", {"a": 8001}, id="wide"),
+        pytest.param("{'k\0l': 'x\0y'} AS \"a\0b\"", {"a": {"k": "x"}}, id="nul"),
+        pytest.param("/* it's */ 'x\u00a0y' AS a", {"a": "x  y"}, id="unicode_space"),
+    ],
+)
+def test_a_stored_transformation_keeps_its_documents(item: str, document: object) -> None:
+    assert applied(f"SELECT {item} FROM _input", ["{}"]) == ({0: document}, {})
+
+
 def test_a_single_doc_column_becomes_the_document() -> None:
     sql = 'SELECT json_merge_patch(_doc, \'{"secret": null, "kept": 1}\') AS _doc FROM _input'
     made, failed = applied(sql, ['{"secret": 7, "a": {"b": 1}}', '{"a": "x"}'])
@@ -155,6 +168,7 @@ def test_a_bad_record_does_not_affect_the_others() -> None:
         ("SELECT a FROM _input WHERE unnest([1]) = 1", Reason.WRONG_TYPE, "UNNEST"),
         ("SELECT 1 AS a FROM _input" + " UNION ALL SELECT 1 FROM _input" * 64, Reason.LIMIT, "64"),
         ("SELECT 1 AS a FROM _input" + ", unnest([1]) AS t(x)" * 9, Reason.LIMIT, "8"),
+        ("SELECT 1" + "::INT" * 700 + " AS a FROM _input", Reason.LIMIT, "too deeply"),
         ("SELECT ? AS a FROM _input", Reason.UNSUPPORTED, "parameter"),
         ("SELECT __row AS a FROM _input", Reason.FORBIDDEN, "__row"),
         ("SELECT nope AS a FROM _input", Reason.WRONG_TYPE, "nope"),
