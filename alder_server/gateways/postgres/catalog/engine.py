@@ -68,7 +68,7 @@ class Engine:
             "FROM duckdb_columns() WHERE database_name = 'memory' AND NOT internal"
         )
         types = {name: TYPE_OIDS.get(kind, 0) for name, kind in columns.fetchall()}
-        self._translator = Translator(self._database, types)
+        self._translator = Translator(types)
         self._translations: LruCache[str, Translation] = LruCache(100)
         self._context: Context | None = None
         self._failure: AlderError | None = None

@@ -1,27 +1,33 @@
 """Translates a system catalog query to DuckDB's dialect, and refuses any other statement.
 
-The translation edits the query's syntax tree, which DuckDB serializes as JSON. A query may read
-only the system tables.
+The translation rewrites the query's syntax tree. A query may read only the system tables.
 """
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
-import duckdb
-
-from aggregator.statement.memberships import unnested
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.refused_functions import is_refused
+from alder_common.syntax import nodes, tree
+from alder_common.syntax.nodes import (
+    Call,
+    Cast,
+    ColumnRef,
+    Expression,
+    Function,
+    Node,
+    Query,
+    Select,
+)
+from alder_common.syntax.parsing import parse_statement
+from alder_common.syntax.printing import to_sql
 from alder_server.gateways.postgres.catalog.functions import BARE, FUNCTIONS
 from alder_server.gateways.postgres.catalog.spelling import respelled
 from alder_server.gateways.postgres.catalog.tables import INPUTS
 from alder_server.gateways.postgres.catalog.type_names import TYPE_OIDS
 from alder_server.gateways.postgres.types import ARRAYS
-
-Node = dict[str, Any]
 
 _RENAMED: Final = {"json_build_object": "json_object", "btrim": "trim", "cardinality": "length"}
 _LIKE: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*": "not_ilike"}
@@ -66,118 +72,84 @@ class Translator:
     compared with such a column gets the column's type.
     """
 
-    def __init__(self, parser: duckdb.DuckDBPyConnection, column_types: Mapping[str, int]) -> None:
-        self._parser = parser
+    def __init__(self, column_types: Mapping[str, int]) -> None:
         self._column_types = column_types
-        self._templates: dict[str, Node] = {}
         self._made = Translation()
         self._ctes: set[str] = set()
 
     def translate(self, sql: str) -> Translation:
         """Translates one SELECT. Raises AlderError if the SQL is invalid or is not a SELECT."""
         self._made, self._ctes = Translation(), set()
-        parsed = self._parse(respelled(sql))
-        statement = parsed["statements"][0]
-        statement["node"] = self._visit(self._with_output_names(statement["node"]))
+        query = _parse_query(respelled(sql))
+        if isinstance(query, Select):
+            query = query.replace(items=[*map(_convert_output, query.items)])
+        self._made.sql = to_sql(self._translate_query(query))
         if _ASYNCPG_TYPES in self._ctes:
             self._made.inputs -= {"relations", "columns"}
-        self._made.sql = self._ask("json_deserialize_sql(?::JSON)", json.dumps(parsed))
         return self._made
 
-    def _ask(self, call: str, text: str) -> str:
-        return str(self._parser.execute(f"SELECT {call}", [text]).fetchall()[0][0])
-
-    def _parse(self, sql: str) -> Node:
-        parsed: Node = json.loads(self._ask("json_serialize_sql(?::VARCHAR)", sql))
-        if parsed["error"]:
-            raise AlderError(Reason.SYNTAX, parsed["error_message"])
-        if len(parsed["statements"]) != 1:
-            raise AlderError(Reason.SYNTAX, "expected one statement; send one at a time")
-        return parsed
-
-    def _template(self, sql: str) -> Node:
-        if sql not in self._templates:
-            self._templates[sql] = self._parse(sql)["statements"][0]["node"]
-        return self._templates[sql]
-
-    def _cast(self, child: Node, type_name: str) -> Node:
-        return {**self._template(f"SELECT x::{type_name}")["select_list"][0], "child": child}
-
-    def _text(self, text: str) -> Node:
-        constant = self._template("SELECT ''")["select_list"][0]
-        return {**constant, "literal": {"kind": "STRING", "text": text}}
-
-    def _call(self, name: str, *arguments: Node) -> Node:
-        call = _renamed(self._template("SELECT f()")["select_list"][0], name)
-        return {**call, "arguments": [{"name": "", "expression": one} for one in arguments]}
-
-    def _with_output_names(self, query: Node) -> Node:
-        """Converts OIDs to object names in result columns that have a type such as regclass.
-
-        Everywhere else in the query, values of these types stay numeric OIDs.
-        """
-        items = query.get("select_list", [])
-        for place, item in enumerate(items):
-            if _object_id_type(item):
-                items[place] = {**self._cast({**item, "alias": ""}, "text"), "alias": _label(item)}
-        return query
-
-    def _visit(self, value: Any) -> Any:
-        if isinstance(value, list):
-            return [self._visit(one) for one in value]
-        if not isinstance(value, dict):
-            return value
-        made = self._translated(value)
-        return {**made, "alias": value["alias"]} if "class" in value else made
-
-    def _inside(self, node: Node) -> Node:
-        return {key: self._visit(value) for key, value in node.items()}
-
-    def _translated(self, node: Node) -> Node:
-        if "cte_map" in node:
-            return self._query(node)
-        match node.get("class") or node.get("type"):
-            case "BASE_TABLE":
-                return self._table(self._inside(node))
-            case "TABLE_FUNCTION":
-                return self._table_function(node)
-            case "SHOW_REF":
+    def _translate_node(self, node: Node) -> Node:
+        match node:
+            case Expression():
+                return tree.named(self._translate_expression(node), node.alias)
+            case Query():
+                return self._translate_query(node)
+            case nodes.BaseTable():
+                return self._translate_table(node)
+            case nodes.TableFunction(Call() as call):
+                return self._translate_table_function(node, call)
+            case nodes.Show():
                 raise _unsupported("SHOW or DESCRIBE")
-            case "FUNCTION" | "WINDOW":
-                return self._function(node)
-            case "COLUMN_REF" if ".".join(node["column_names"]) in BARE:
-                return self._function(self._call(node["column_names"][0]))
-            case "COLUMN_REF" if node["column_names"][0] in {"pg_catalog", "information_schema"}:
-                return {**node, "column_names": node["column_names"][-2:]}
-            case "CAST":
-                return self._translated_cast(node)
-            case "TYPE" if name := _TYPES.get(node["type_name"].lower()):
-                return {**node, "type_name": name, "qualified_name": {"path": [name]}}
-            case "COMPARISON" if _label(node["left"]) in _FUNCTION_COLUMNS:
-                return self._inside({**node, "right": self._cast(node["right"], "text")})
-            case "COMPARISON" if node["left"]["class"] == "COLUMN_REF":
-                self._note_parameter(node["right"], self._column_types.get(_label(node["left"]), 0))
-            case "SUBQUERY" if node.get("subquery_type") == "ANY" and (listed := unnested(node)):
-                element = self._column_types.get(_label(node["child"]), 0)
-                self._note_parameter(listed, ARRAYS.get(element, 0))
-            case "PARAMETER":
+        return self._translate_children(node)
+
+    def _translate_children(self, node: tree.N) -> tree.N:
+        return tree.map_children(node, self._translate_node)
+
+    def _translate_expression(self, node: Expression) -> Expression:
+        match node:
+            case Call():
+                return self._translate_call(node)
+            case ColumnRef([name]) if name in BARE:
+                return self._translate_call(Function(name))
+            case ColumnRef(["pg_catalog" | "information_schema", *_]):
+                return ColumnRef(node.names[-2:])
+            case Cast():
+                return self._translate_cast(node)
+            case nodes.TypeName(name) if name.lower() in _TYPES:
+                return node.replace(name=_TYPES[name.lower()], qualifier=())
+            case nodes.Comparison(_, left, right) if _derive_label(left) in _FUNCTION_COLUMNS:
+                node = node.replace(right=tree.cast(right, "text"))
+            case nodes.Comparison(_, ColumnRef() as left, right):
+                self._note_parameter(right, self._column_types.get(_derive_label(left), 0))
+            case nodes.Subquery(
+                "ANY",
+                Select([Function("unnest", [array, *_])], nodes.NoTable(), where=None),
+                Expression() as operand,
+            ):
+                element = self._column_types.get(_derive_label(operand), 0)
+                self._note_parameter(array, ARRAYS.get(element, 0))
+            case nodes.Parameter():
                 self._note_parameter(node, 0)
-        return self._inside(node)
+        return self._translate_children(node)
 
-    def _query(self, node: Node) -> Node:
-        if node["type"] not in {"SELECT_NODE", "SET_OPERATION_NODE", "RECURSIVE_CTE_NODE"}:
-            raise unsupported("the system catalog is read-only")
-        self._ctes.update(entry["key"].lower() for entry in node["cte_map"]["map"])
-        for item in node.get("select_list", ()):
-            if item["class"] != "STAR":
-                item["alias"] = _label(item)
-        return self._inside(node)
+    def _translate_query(self, query: Query) -> Query:
+        self._ctes.update(cte.name.lower() for cte in query.ctes)
+        if isinstance(query, Select):
+            query = query.replace(items=[*map(_add_label, query.items)])
+        # The order matters: a parameter gets its type from the first use that implies one.
+        modifiers = Query(distinct=query.distinct, orders=query.orders, limit=query.limit)
+        modifiers = self._translate_children(modifiers)
+        ctes = tuple(map(self._translate_children, query.ctes))
+        body = query.replace(ctes=(), distinct=None, orders=(), limit=None)
+        return self._translate_children(body).replace(
+            ctes=ctes, distinct=modifiers.distinct, orders=modifiers.orders, limit=modifiers.limit
+        )
 
-    def _table(self, node: Node) -> Node:
-        *qualifier, name = (part.lower() for part in node["qualified_name"]["path"])
+    def _translate_table(self, table: nodes.BaseTable) -> nodes.BaseTable:
+        *qualifier, name = (part.lower() for part in (*table.qualifier, table.name))
         # Outside the scope of its WITH, a name could mean one of DuckDB's own views.
         if not qualifier and name in self._ctes and not name.startswith(_ENGINE_PREFIXES):
-            return node
+            return table
         known = f"info.{name}" if qualifier[-1:] == ["information_schema"] else name
         if known not in INPUTS:
             raise AlderError(
@@ -186,112 +158,129 @@ class Translator:
                 "separate query that uses no system tables or PostgreSQL system functions",
             )
         self._made.inputs |= INPUTS[known]
-        table = self._template(f"FROM memory.{known}")["from_table"]
-        return {**table, "alias": node["alias"], "column_name_alias": node["column_name_alias"]}
+        *schema, name = known.split(".")
+        return table.replace(name=name, qualifier=("memory", *schema), sample=None)
 
-    def _table_function(self, node: Node) -> Node:
+    def _translate_table_function(self, table: nodes.TableFunction, call: Call) -> nodes.TableRef:
         """Translates a function call in a FROM clause.
 
         PostgreSQL allows any function in FROM, even a scalar one, and uses the alias as both the
         table name and the column name.
         """
-        call = node["function"]
-        name = call["function_name"].lower()
-        alias = node["alias"] or name
-        names = {"alias": alias, "column_name_alias": node["column_name_alias"] or [alias]}
-        if name in INPUTS:
-            return self._table({**self._template(f"FROM {name}")["from_table"], "alias": alias})
-        if name in {"generate_series", "unnest"}:
-            return {**node, **names, "function": self._inside(self._with_array(call))}
-        table = self._template("FROM (SELECT 1)")["from_table"]
-        query = {**table["subquery"]["node"], "select_list": [self._visit(call)]}
-        return {**table, **names, "subquery": {**table["subquery"], "node": query}}
+        alias = table.alias or call.name
+        columns = table.column_aliases or (alias,)
+        if call.name in INPUTS:
+            return self._translate_table(tree.table(call.name, alias))
+        if call.name in {"generate_series", "unnest"}:
+            call = self._translate_children(_cast_arrays(call))
+            return table.replace(call=call, alias=alias, column_aliases=columns)
+        query = Select([self._translate_call(call)])
+        return nodes.DerivedTable(query, alias=alias, column_aliases=columns)
 
-    def _function(self, node: Node) -> Node:
-        name = node["function_name"].lower()
-        name = _RENAMED.get(name, name)
+    def _translate_call(self, call: Call) -> Expression:
+        name = _RENAMED.get(call.name, call.name)
         if name in _LIKE:
-            operands = (self._visit(one["expression"]) for one in node["arguments"])
-            return self._call(f"{_LIKE[name]}_escape", *operands, self._text("\\"))
-        if node.get("is_operator"):
-            if "." in name:  # DuckDB would print the schema unquoted, allowing SQL injection.
+            operands = map(self._translate_expression, call.arguments)
+            return tree.function(f"{_LIKE[name]}_escape", *operands, tree.string("\\"))
+        if isinstance(call, Function) and call.is_operator:
+            if "." in name:
                 raise _unsupported("an operator with a schema")
-            return self._inside(node)
+            return self._translate_children(call)
         if name not in FUNCTIONS:
             if is_refused(name) and name not in {"pg_size_pretty", "pg_typeof"}:
                 raise _unsupported(f"the function {name}")
-            return self._inside(_renamed(self._with_array(node), name))
+            return self._translate_children(_cast_arrays(call).replace(name=name, qualifier=()))
         function = FUNCTIONS[name]
         if function.reads:
             self._made.inputs.add(function.reads)
         runner = "postgres_action" if function.reads == "activity" else "postgres"
-        texts = (self._cast(self._visit(one["expression"]), "text") for one in node["arguments"])
-        call = self._call(runner, self._text(name), self._call("list_value", *texts))
-        return self._cast(call, function.result)
+        texts = (tree.cast(self._translate_expression(value), "text") for value in call.arguments)
+        result = tree.function(runner, tree.string(name), tree.function("list_value", *texts))
+        return tree.cast(result, function.result)
 
-    def _translated_cast(self, node: Node) -> Node:
-        target, child = _type_name(node["type_expr"]), node["child"]
+    def _translate_cast(self, cast: Cast) -> Expression:
+        target, child = _format_type(cast.type), cast.child
         if target in _OBJECT_IDS or target == "regproc":
-            return self._function(self._call(target, child))
-        if target in {"text", "varchar", "name"} and (source := _object_id_type(child)):
-            return self._function(self._call(f"{source}out", child))
+            return self._translate_call(Function(target, (child,)))
+        if target in {"text", "varchar", "name"} and (source := _find_object_id_type(child)):
+            return self._translate_call(Function(f"{source}out", (child,)))
         self._note_parameter(child, TYPE_OIDS.get(target, 0))
-        return self._inside({**node, "child": self._array(child)} if "[" in target else node)
+        if "[" in target and (text := tree.string_value(child)) and text.startswith("{"):
+            cast = cast.replace(child=tree.string(f"[{text[1:-1]}]"))
+        return self._translate_children(cast)
 
-    def _with_array(self, call: Node) -> Node:
-        """Casts a literal argument of ``unnest`` to text[], so that it is read as an array.
-
-        This also covers ``ANY('{a}')``, which DuckDB parses as a call of ``unnest``.
-        """
-        if call["function_name"].lower() == "unnest":
-            for argument in call["arguments"]:
-                if argument["expression"]["class"] == "CONSTANT":
-                    argument["expression"] = self._cast(argument["expression"], "text[]")
-        return call
-
-    def _array(self, node: Node) -> Node:
-        text = node.get("literal", {}).get("text", "")
-        return self._text(f"[{text[1:-1]}]") if text.startswith("{") else node
-
-    def _note_parameter(self, node: Node, type_oid: int) -> None:
-        if node["class"] == "PARAMETER":
-            if not node["identifier"].isdecimal() or int(node["identifier"]) >= 1 << 16:
+    def _note_parameter(self, node: Expression, type_oid: int) -> None:
+        if isinstance(node, nodes.Parameter):
+            if not node.name.isdecimal() or int(node.name) >= 1 << 16:
                 raise AlderError(
                     Reason.SYNTAX, "parameters must be numbered $1, $2 and so on, up to $65535"
                 )
-            number = int(node["identifier"])
+            number = int(node.name)
             self._made.parameters[number] = self._made.parameters.get(number) or type_oid
 
 
-def _renamed(call: Node, name: str) -> Node:
-    names = {"function_name": name, "schema": "", "catalog": ""}
-    return {**call, **names, "qualified_name": {"path": [name]}}
+def _parse_query(sql: str) -> Query:
+    try:
+        # The worker process limits the time and memory that a large statement can take.
+        return parse_statement(sql, verbatim=True).node
+    except AlderError as error:
+        if error.reason is Reason.INVALID_ARGUMENT:
+            raise AlderError(Reason.SYNTAX, error.message) from error
+        raise
 
 
-def _type_name(node: Node) -> str:
-    name = str(node.get("type_name", "")).lower()
-    return f"{_type_name(node['children'][0])}[]" if name == "list" and node["children"] else name
+def _convert_output(item: Expression) -> Expression:
+    """Converts OIDs to object names in a result column that has a type such as regclass.
+
+    Everywhere else in the query, values of these types stay numeric OIDs.
+    """
+    if not _find_object_id_type(item):
+        return item
+    return tree.named(tree.cast(tree.named(item, ""), "text"), _derive_label(item))
 
 
-def _object_id_type(node: Node) -> str | None:
-    """Returns an expression's type if it is an OID alias type such as regclass, else None."""
-    name = _type_name(node.get("type_expr", {})) or node.get("function_name", "").removeprefix(
-        "to_"
+def _cast_arrays(call: Call) -> Call:
+    """Casts a literal argument of ``unnest`` to text[], so that it is read as an array.
+
+    This also covers ``ANY('{a}')``, which DuckDB parses as a call of ``unnest``.
+    """
+    if call.name != "unnest":
+        return call
+    values = (
+        tree.cast(value, "text[]") if tree.literal(value) else value for value in call.arguments
     )
+    return call.replace(arguments=tuple(values))
+
+
+def _format_type(node: Expression) -> str:
+    if not isinstance(node, nodes.TypeName):
+        return ""
+    name = node.name.lower()
+    return f"{_format_type(node.parameters[0])}[]" if name == "list" and node.parameters else name
+
+
+def _find_object_id_type(node: Expression) -> str | None:
+    """Returns an expression's type if it is an OID alias type such as regclass, else None."""
+    name = node.name.removeprefix("to_") if isinstance(node, Call) else ""
+    name = _format_type(node.type) if isinstance(node, Cast) else name
     return name if name in _OBJECT_IDS else None
 
 
-def _label(item: Node) -> str:
+def _add_label(item: Expression) -> Expression:
+    return item if isinstance(item, nodes.Star) else tree.named(item, _derive_label(item))
+
+
+def _derive_label(item: Expression) -> str:
     """Returns the name that PostgreSQL would give to a result column."""
-    if item["alias"]:
-        return str(item["alias"])
-    match item["class"]:
-        case "COLUMN_REF":
-            return str(item["column_names"][-1])
-        case "CAST":
-            return _label(item["child"])
-        case "FUNCTION" | "WINDOW" if not item.get("is_operator"):
-            return str(item["function_name"]).removesuffix("_star")
+    if item.alias:
+        return item.alias
+    match item:
+        case ColumnRef([*_, name]):
+            return name
+        case Cast(child):
+            return _derive_label(child)
+        case Function(name, is_operator=False) | nodes.Window(name):
+            return name.removesuffix("_star")
     return "?column?"
 
 

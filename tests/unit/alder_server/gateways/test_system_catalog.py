@@ -105,6 +105,17 @@ def test_every_view_has_rows_and_every_other_table_none(engine):
         assert has_rows == (f"VIEW {name} " in DEFINITIONS), name
 
 
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT 1 FROM pg_type WHERE typreceive = $1",
+        "WITH names AS (SELECT $1::text) SELECT $1::int FROM names",
+    ],
+)
+def test_a_parameter_gets_its_type_from_its_first_use(engine, sql):
+    assert engine.describe(sql)[0] == [25]
+
+
 def test_names_with_one_hash_get_two_oids():
     assert len(set(oids_of(["plumless", "buckeroo"]).values())) == 2
 
