@@ -35,7 +35,6 @@ from aggregator.protection.running import Progress, Running, Stage
 from aggregator.proving import VerifyRouter
 from aggregator.quarantine import Quarantine
 from aggregator.statement import privileges
-from aggregator.statement.syntax import check_size
 from aggregator.statement.table_name import TableName
 from aggregator.subscriptions.service import Resources, Subscriptions
 from alder.auth.model import Right
@@ -47,6 +46,7 @@ from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.cluster import ClusterClient
 from alder_common.interfaces.tiers import CatalogClient, LogClient, NodeDirectory, QueryService
 from alder_common.rpc.caller import CALLER, IDENTITY
+from alder_common.syntax.parsing import check_size
 from alder_common.tasks.supervisor import Supervisor
 from alder_common.tasks.watchdog import WATCHDOG, Owner
 from alder_common.telemetry.latency import LATENCIES, Timed

@@ -12,7 +12,7 @@ from aggregator.alerts.notifications import DETAILS_MAX, Causes
 from aggregator.alerts.query import rows_of
 from aggregator.alerts.transitions import ROWS_MAX, Transition
 from aggregator.execution.queries import Queries
-from aggregator.planning.diff_plan import reads_one_table
+from aggregator.planning.diff_plan import only_table
 from aggregator.subscriptions.feed import TEMPORARY
 from aggregator.subscriptions.position import OPAQUE, Position
 from alder.catalog.positions import vectors_text
@@ -48,7 +48,7 @@ async def causes_of(
     if earlier.cut == later.cut:
         return {}
     parsed = await queries.statement(definition.sql)
-    if not reads_one_table(parsed.statement.node) or await queries.views(parsed.tables):
+    if not only_table(parsed.statement.node) or await queries.views(parsed.tables):
         return None  # DIFF would run the query twice, and list no records.
     between = f"POSITION '{vectors_text(earlier.cut)}' AND '{vectors_text(later.cut)}'"
     sql = f"DIFF ({definition.sql}\n) BETWEEN {between} OFFSETS {OFFSETS_MAX}"

@@ -2,15 +2,16 @@
 
 from collections.abc import Sequence
 
-from aggregator.statement import tree
 from aggregator.statement.aliases import explicit
 from aggregator.statement.security import reads_clock
 from alder.common_errors import invalid
 from alder.errors import AlderError
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression, Node, Pivot, Query, Select, Star, Subquery, Window
 
 
 def default_key(
-    query: tree.Node, views: Sequence[tree.Node], aggregates: frozenset[str]
+    query: Query, views: Sequence[Query], aggregates: frozenset[str]
 ) -> list[int] | None:
     """The indexes of a query's group keys in its result; None if each row fires on its own.
 
@@ -18,29 +19,39 @@ def default_key(
     fire the alert whenever a count changes.
     """
 
-    def varies(item: tree.Node) -> bool:
-        return tree.calls(item, aggregates) or tree.has_window(item) or reads_clock(item)
-
-    def selects_varying(node: tree.Node) -> bool:
-        inner = tree.children({**node, "where_clause": None, "having": None, "qualify": None})
-        items = (*node.get("select_list", ()), *node.get("aggregates", ()))
-        return any(map(varies, items)) or any(map(selects_varying, inner))
-
-    def aggregates_rows(item: tree.Node) -> bool:
-        return item.get("class") != "SUBQUERY" and (
-            (item.get("class") != "WINDOW" and tree.function_name(item) in aggregates)
-            or any(map(aggregates_rows, tree.children(item)))
+    def varies(item: Expression) -> bool:
+        return (
+            tree.calls(item, aggregates)
+            or tree.contains(item, Window)
+            or reads_clock(tree.walk(item))
         )
 
-    items = query.get("select_list", [])
-    by_all = query.get("aggregate_handling") == "FORCE_AGGREGATES"
-    if by_all or query.get("group_expressions"):
-        if any(part.get("type") == "STAR" for one in items for part in tree.walk(one)):
+    def selects_varying(node: Node) -> bool:
+        if isinstance(node, Select):
+            node = node.replace(where=None, having=None, qualify=None)
+        items = (
+            node.items
+            if isinstance(node, Select)
+            else node.aggregates
+            if isinstance(node, Pivot)
+            else ()
+        )
+        return any(map(varies, items)) or any(map(selects_varying, tree.children(node)))
+
+    def aggregates_rows(item: Node) -> bool:
+        return not isinstance(item, Subquery) and (
+            tree.function_name(item) in aggregates or any(map(aggregates_rows, tree.children(item)))
+        )
+
+    select = query if isinstance(query, Select) else Select([])
+    items, by_all = select.items, select.groups_by_all
+    if by_all or select.groups:
+        if tree.find_all(Star, *items):
             raise _unclear()
         if not by_all:
-            return sorted({_index(group, items) for group in query["group_expressions"]})
+            return sorted({_index(group, items) for group in select.groups})
         return [at for at, one in enumerate(items) if not varies(explicit(one, items[:at]) or one)]
-    if query.get("having") or any(map(aggregates_rows, items)):
+    if select.having or any(map(aggregates_rows, items)):
         return []
     if any(map(selects_varying, (query, *views))):
         raise _unclear()
@@ -61,9 +72,9 @@ def key_columns(key: Sequence[str], names: Sequence[str]) -> list[int]:
     return found
 
 
-def _index(group: tree.Node, items: list[tree.Node]) -> int:
+def _index(group: Expression, items: list[Expression]) -> int:
     for at, item in enumerate(items):
-        is_alias = [one.lower() for one in group.get("column_names", ())] == [item["alias"].lower()]
+        is_alias = [one.lower() for one in tree.names_of(group)] == [item.alias.lower()]
         is_number = tree.literal(group) == ("INTEGER", str(at + 1))
         if is_alias or is_number or tree.identity(group) == tree.identity(item):
             return at

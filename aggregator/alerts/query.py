@@ -12,16 +12,18 @@ from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
 from aggregator.execution.queries import Queries
 from aggregator.functions.allowed import CURRENT_CLAIM, CURRENT_CLAIM_LIST
-from aggregator.statement import security, tree
+from aggregator.statement import security
 from alder.common_errors import invalid
 from alder.conversion import json_rows, json_type
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.v1.alert_pb2 import AlertDefinition
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Query
 
 ROW_BYTES_MAX: Final = 8 << 10
 
 
-async def checked_trees(queries: Queries, run: Run) -> list[tree.Node]:
+async def checked_trees(queries: Queries, run: Run) -> list[Query]:
     """The syntax trees of a query and of its views. Raises AlderError if no alert may run it."""
     await queries.authorize(run)
     parsed = await queries.statement(run.sql)
@@ -45,7 +47,7 @@ async def defined(queries: Queries, run: Run, key: Sequence[str] | None) -> Aler
     query, *views = await checked_trees(queries, run)
     names = (await queries.columns(replace(run))).names
     if key is None:
-        found = await queries.with_parser(lambda _: default_key(query, views, queries.aggregates))
+        found = await queries.in_planner(lambda: default_key(query, views, queries.aggregates))
         key = None if found is None else [names[at] for at in found]
     key_columns(key or (), names)
     return AlertDefinition(sql=run.sql, time_zone=run.zone, key=key, each_row=key is None)

@@ -8,8 +8,9 @@ from collections.abc import Iterator, Sequence
 
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.scope import Scope, Table
-from aggregator.statement import tree
 from aggregator.statement.ambiguities import Ambiguity
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Query, Select
 
 Findings = Iterator[tuple[Ambiguity, str]]
 
@@ -49,9 +50,9 @@ def of_future_field(level: Scope, inner: Table, parts: Sequence[str]) -> Finding
         yield Ambiguity.CONTESTED, _advice(parts, inner, other, reason)
 
 
-def of_select_list(subquery: tree.Node, outer: Sequence[str]) -> list[str]:
+def of_select_list(subquery: Query, outer: Sequence[str]) -> list[str]:
     """The advice among ``outer`` for the names that a subquery returns, which is hardly meant."""
-    names = filter(None, (one.get("column_names") for one in subquery.get("select_list", ())))
+    names = filter(None, map(tree.names_of, subquery.items if isinstance(subquery, Select) else ()))
     starts = tuple(f"{'.'.join(parts)} in a subquery " for parts in names)
     return [advice for advice in outer if advice.startswith(starts)]
 

@@ -14,31 +14,32 @@ from aggregator.binding import ctes as common_tables
 from aggregator.binding import gap_filling, set_operations
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.from_clause import FromClause
-from aggregator.binding.query import Outputs, Query
-from aggregator.binding.scope import Cte, Scope
-from aggregator.binding.select import Select
+from aggregator.binding.query import BoundQuery, Outputs
+from aggregator.binding.scope import Scope, ScopedCte
+from aggregator.binding.select import SelectBinder
 from aggregator.functions.text_statistics import Statistics
-from aggregator.statement import barriers, instants, published, tree
+from aggregator.statement import reader_values
 from aggregator.statement.assumptions import Assumptions
+from aggregator.statement.barriers import Barrier
+from aggregator.statement.evaluator import Evaluator
+from aggregator.statement.instants import Instant
 from aggregator.statement.names import Names
-from aggregator.statement.postgres_text import IS_POSTGRES
 from aggregator.statement.scope import Bindings
-from aggregator.statement.syntax import Parser
 from aggregator.values import time_zones
 from aggregator.values.context import Context
 from alder.common_errors import unsupported
 from alder.errors import AlderError
+from alder_common.syntax.nodes import Cte, Query, RecursiveUnion, Select, SetOperation
 
 _QUERY_NODES: Final = 150
 """Binding a query counts as this many nodes against the limit on a statement's size."""
-_DEFINITION_MARKS: Final = published.OF_VIEW, published.STRICT
 
 
 @dataclass(frozen=True, slots=True)
 class Bound:
     """A bound statement, its references to collections, and its column names."""
 
-    node: tree.Node
+    node: Query
     bindings: Bindings
     columns: list[str]
     instants: tuple[int, ...] = ()
@@ -46,24 +47,27 @@ class Bound:
 
 
 def bind(
-    query: tree.Node,
+    query: Query,
     sql: str,
     collections: Mapping[str, Names],
-    parser: Parser,
+    evaluator: Evaluator,
     statistics: Statistics = MappingProxyType({}),
     assumptions: Assumptions | None = None,
     inline_ctes: bool = True,
+    user: reader_values.Value = None,
 ) -> Bound:
-    """Binds a statement in the parser's time zone. ``collections`` are by name as written.
+    """Binds a statement in the evaluator's time zone. ``collections`` are by name as written.
+
+    ``user`` is what a bare ``current_user`` means, unless it is a column.
 
     Raises AlderError: UNKNOWN_COLUMN, WRONG_TYPE, UNSUPPORTED, LIMIT, and the errors of Alder's own
     functions.
     """
     bindings = Bindings(sql, collections, statistics, assumptions)
-    outputs = Outputs(bindings, Context(parser, bindings))
+    outputs = Outputs(bindings, Context(evaluator, bindings), user)
     bound = Binder(outputs, inline_ctes).query(query, None, {}, closed=True)
     outputs.remove_unused(bound.node)
-    in_utc = [at for at, one in enumerate(bound.columns) if instants.is_conversion(one.value.node)]
+    in_utc = [at for at, one in enumerate(bound.columns) if isinstance(one.value.node, Instant)]
     node = gap_filling.with_gaps_filled(bound.node, outputs) if outputs.gap_fills else bound.node
     return Bound(node, bindings, [column.name for column in bound.columns], tuple(in_utc))
 
@@ -78,61 +82,64 @@ class Binder:
         self._from = FromClause(self.expressions, self.cte_query)
 
     def query(
-        self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, Cte], closed: bool = False
-    ) -> Query:
+        self, node: Query, parent: Scope | None, ctes: Mapping[str, ScopedCte], closed: bool = False
+    ) -> BoundQuery:
         """Binds a query. The select list of a ``closed`` one has exactly its columns.
 
         Stored timestamps are not converted there (:mod:`aggregator.statement.instants`).
         """
         context = self.outputs.context
-        if node.get(IS_POSTGRES, context.is_postgres) != context.is_postgres:
+        if isinstance(node, Barrier):
+            query = self.query(node.query, parent, ctes, closed)
+            query.is_barrier = True
+            return query
+        if node.is_postgres not in {None, context.is_postgres}:
             return self._in_other_dialect(node, parent, ctes, closed)
-        if published.OF_VIEW in node or published.STRICT in node:
-            own = {key: one for key, one in node.items() if key not in _DEFINITION_MARKS}
-            with self.outputs.bindings.ambiguities.in_definition(published.STRICT in node):
-                return self.query(own, parent, ctes, closed)
+        if node.is_view or node.is_strict:
+            with self.outputs.bindings.ambiguities.in_definition(node.is_strict):
+                return self.query(
+                    node.replace(is_view=False, is_strict=False), parent, ctes, closed
+                )
         context.spend(_QUERY_NODES)
-        entries = node["cte_map"]["map"]
-        uses = common_tables.table_names(node) if entries else {}
+        uses = common_tables.table_names(node) if node.ctes else {}
         shared = []
-        for entry in entries:
-            name = entry["key"].lower()
+        for entry in node.ctes:
+            name = entry.name.lower()
             cte = common_tables.defined(entry, parent, ctes, uses.get(name, 0), self._inline_ctes)
             if not cte.depth:
                 shared.append((cte, self._shared(cte)))
             ctes = {**ctes, name: cte}
         scope = Scope(parent, ctes, keys=parent.keys if parent else {})
-        if node["type"] == "SELECT_NODE":
-            select, table = node, self._from.bound(node["from_table"], scope)
-        elif node["type"] == "SET_OPERATION_NODE":
+        if isinstance(node, Select):
+            select, table = node, self._from.bound(node.source, scope)
+        elif isinstance(node, SetOperation):
             select, table = set_operations.combined(self.expressions, node, scope)
         else:
-            raise unsupported(f"{node['type']} is not supported in a query")
-        query = Select(self.expressions, select, scope, table, closed).bound()
-        query.node["cte_map"] = {"map": [entry for cte, entry in shared if cte.is_used]}
-        if barriers.is_marked(node):
-            query.node = barriers.marked(query.node)
+            raise unsupported("a recursive UNION must be the whole query of its CTE")
+        query = SelectBinder(self.expressions, select, scope, table, closed).bound()
+        if used := tuple(entry for cte, entry in shared if cte.is_used):
+            query.select = query.select.replace(ctes=used)
         return query
 
     def _in_other_dialect(
-        self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, Cte], closed: bool
-    ) -> Query:
+        self, node: Query, parent: Scope | None, ctes: Mapping[str, ScopedCte], closed: bool
+    ) -> BoundQuery:
         """A view keeps its own dialect, but its reader sees times as in a collection."""
         context = self.outputs.context
-        with context.in_dialect(node[IS_POSTGRES]):
+        with context.in_dialect(bool(node.is_postgres)):
             query = self.query(node, parent, ctes, closed)
-        if not (closed or context.parser.zone):
+        if not (closed or context.evaluator.zone):
             convert = time_zones.from_utc if context.is_postgres else time_zones.unconverted
             query.columns = [replace(one, value=convert(one.value)) for one in query.columns]
         return query
 
-    def cte_query(self, cte: Cte) -> Query:
+    def cte_query(self, cte: ScopedCte) -> BoundQuery:
         """Binds the query of a CTE."""
-        node = cte.entry["value"]["query_node"]
+        node = cte.entry.query
         try:
             return self.query(node, cte.parent, cte.ctes)
         except AlderError as error:
-            if not barriers.is_marked(node):
+            if not isinstance(node, Barrier):
                 raise
             # The message would suggest columns that the view hides.
             raise AlderError(
@@ -140,14 +147,11 @@ class Binder:
                 "a view no longer fits what it reads; its publisher must publish it again",
             ) from error
 
-    def _shared(self, cte: Cte) -> tree.Node:
+    def _shared(self, cte: ScopedCte) -> Cte:
         """Binds a CTE once for all its uses, and returns its entry for the WITH."""
-        value = cte.entry["value"]
-        cte.table = self.outputs.bindings.generated_name("w", cte.entry["key"])
-        if value["query_node"]["type"] == "RECURSIVE_CTE_NODE":
-            bound = set_operations.recursive(self.expressions, cte)
-        else:
-            query = self.cte_query(cte)
-            cte.log_order = query.read_log_order
-            cte.read, bound = query.read, {"aliases": [], "query_node": query.node}
-        return {"key": cte.table, "value": {**value, **bound}}
+        cte.table = self.outputs.bindings.generated_name("w", cte.entry.name)
+        if isinstance(cte.entry.query, RecursiveUnion):
+            return set_operations.recursive(self.expressions, cte, cte.entry.query)
+        query = self.cte_query(cte)
+        cte.read, cte.log_order = query.read, query.read_log_order
+        return Cte(cte.table, query.node, materialized=cte.entry.materialized)

@@ -7,7 +7,6 @@ from typing import Final
 
 from aggregator.binding.lists import StoredLists
 from aggregator.binding.scope import Column, Found, Table
-from aggregator.statement import tree
 from aggregator.statement.member_schema import MemberSchema
 from aggregator.statement.names import SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
@@ -20,6 +19,8 @@ from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
 from alder_common.sql.inner_strings import JSON_SCALARS, inner_key
 from alder_common.sql.integer_widths import numbers_key, strings_key
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
 
 _FROM_JSON: Final = frozenset(
     {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
@@ -28,7 +29,7 @@ _FROM_JSON: Final = frozenset(
 _INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)"})
 
 
-def _log_order(reference: Reference, bindings: Bindings) -> list[tree.Node]:
+def _log_order(reference: Reference, bindings: Bindings) -> list[Expression]:
     """The sort keys for the order in which rows were appended.
 
     Log time orders the partitions of Alder's log among each other. In other sources it may decrease
@@ -111,7 +112,7 @@ class CollectionTable(Table):
             found = replace(found, elements=partial(lists.of_field, entry.path, tags, known.schema))
         return time_zones.from_utc(found) if self._zoned else found
 
-    def _with_exact_decimals(self, entry: Field, node: tree.Node) -> tree.Node:
+    def _with_exact_decimals(self, entry: Field, node: Expression) -> Expression:
         """Prefers the columns of long decimals to the document, whose fractions DuckDB rounds."""
         tags = self._names.members(entry)[1]
         exact = [
@@ -140,7 +141,7 @@ class CollectionTable(Table):
             )
         return self._value(member)
 
-    def _parts(self, entry: Field) -> dict[str, tree.Node]:
+    def _parts(self, entry: Field) -> dict[str, Expression]:
         """A column for each type of number, string, time and interval; one JSON for the rest."""
         tags: dict[str, list[str]] = {}
         for tag in entry.types:
@@ -161,7 +162,7 @@ class CollectionTable(Table):
             for sql_type, own in tags.items()
         }
 
-    def _column(self, entry: Field) -> tree.Node:
+    def _column(self, entry: Field) -> Expression:
         return tree.column(self._reference.alias, self._bindings.column(self._reference, entry))
 
     def _type(self, entry: Field) -> Type:

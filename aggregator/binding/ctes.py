@@ -8,48 +8,59 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
-from aggregator.binding.scope import Cte, Scope
-from aggregator.statement import tree
+from aggregator.binding.scope import Scope, ScopedCte
+from aggregator.statement import barriers
 from aggregator.statement.security import is_scan, is_volatile
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    Cte,
+    DerivedTable,
+    NoTable,
+    Query,
+    RecursiveUnion,
+    Select,
+    Subquery,
+)
 
 NESTING_MAX: Final = 16
 """The longest chain of CTEs that is written out. Binding and printing recurse along the chain."""
 
 
-def table_names(node: tree.Node) -> Counter[str]:
+def table_names(query: Query) -> Counter[str]:
     """How often a query names each table, in lower case."""
-    tables = (part for part in tree.walk(node) if part.get("type") == "BASE_TABLE")
-    return Counter(part["table_name"].lower() for part in tables if not part["schema_name"])
+    tables = tree.find_all(BaseTable, query)
+    return Counter(table.name.lower() for table in tables if not table.qualifier)
 
 
 def defined(
-    entry: tree.Node, parent: Scope | None, ctes: Mapping[str, Cte], uses: int, inline: bool
-) -> Cte:
+    entry: Cte, parent: Scope | None, ctes: Mapping[str, ScopedCte], uses: int, inline: bool
+) -> ScopedCte:
     """A CTE that is used ``uses`` times. Unless ``inline`` is true, it is shared."""
-    query = entry["value"]["query_node"]
+    query = entry.query
     if (
         not (inline and uses)
-        or entry["value"]["materialized"] == "CTE_MATERIALIZE_ALWAYS"
-        or query["type"] == "RECURSIVE_CTE_NODE"
+        or entry.materialized
+        or isinstance(query, RecursiveUnion)
         or is_volatile(query)
     ):
-        return Cte(entry, parent, ctes)
+        return ScopedCte(entry, parent, ctes)
     read = [ctes[name] for name in table_names(query) if name in ctes]
     is_simple = only_filters(query) and all(one.is_simple for one in read)
     depth = 1 + max((one.depth for one in read), default=0)
     if depth > NESTING_MAX or not (is_simple or uses == 1):
-        return Cte(entry, parent, ctes)
-    return Cte(entry, parent, ctes, depth, is_simple)
+        return ScopedCte(entry, parent, ctes)
+    return ScopedCte(entry, parent, ctes, depth, is_simple)
 
 
-def only_filters(query: tree.Node) -> bool:
+def only_filters(query: Query) -> bool:
     """True if a query, which is not bound yet, only selects and filters the rows of one table."""
-    if query["type"] != "SELECT_NODE" or query["modifiers"] or query["sample"]:
+    query = barriers.look_inside(query)
+    if not isinstance(query, Select) or query.has_modifiers or query.sample:
         return False
-    table = query["from_table"]
-    rest = {**query, "from_table": None}
-    if table["sample"] or any(part.get("type") == "SUBQUERY" for part in tree.walk(rest)):
+    table = query.source
+    if table.sample or tree.contains(query.replace(source=NoTable()), Subquery, DerivedTable):
         return False
-    if table["type"] == "SUBQUERY":
-        return is_scan(query) and only_filters(table["subquery"]["node"])
-    return table["type"] == "BASE_TABLE" and is_scan(query)
+    if isinstance(table, DerivedTable):
+        return is_scan(query) and only_filters(table.query)
+    return isinstance(table, BaseTable) and is_scan(query)

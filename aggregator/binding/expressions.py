@@ -6,11 +6,13 @@ from typing import Final, Protocol
 
 from aggregator.binding import ambiguous_names, functions, postgres
 from aggregator.binding.collections import CollectionTable
-from aggregator.binding.query import Outputs, Query
-from aggregator.binding.scope import BOUND, Column, Cte, Found, Scope, unknown_column
-from aggregator.statement import instants, reader_values, tree
-from aggregator.statement.access import key_of, steps
-from aggregator.statement.postgres_text import RULE
+from aggregator.binding.query import BoundQuery, Outputs
+from aggregator.binding.scope import BoundColumn, Column, Found, Scope, ScopedCte, unknown_column
+from aggregator.functions.allowed import CURRENT_USER
+from aggregator.statement import instants, reader_values
+from aggregator.statement.access import leading_keys, steps
+from aggregator.statement.instants import Instant
+from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.security import CLOCK, is_scan, is_volatile
 from aggregator.statement.table_name import is_default_schema
@@ -21,13 +23,36 @@ from alder.catalog import paths
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder_common.sql import text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Between,
+    Call,
+    Case,
+    Cast,
+    Collate,
+    ColumnRef,
+    Comparison,
+    Conjunction,
+    Constant,
+    DerivedTable,
+    Expression,
+    Lambda,
+    NoTable,
+    Operator,
+    Position,
+    Query,
+    Star,
+    Subquery,
+    When,
+)
 
 _EMPTY_JSON: Final = {"[]": types.list_of(types.NULL), "{}": types.struct_of({})}
 _LITERALS: Final = {
     "INTEGER": types.NUMBER,
     "NUMERIC": types.NUMBER,
     "BOOLEAN": types.BOOLEAN,
-    "NULL_LITERAL": types.NULL,
+    "NULL": types.NULL,
+    "TIMESTAMP": types.TIMESTAMP,
 }
 _KEYWORDS: Final = {name: CLOCK[name] for name in CLOCK_COLUMNS} | dict.fromkeys(
     ("current_catalog", "current_role", "current_schema", "session_user", "user"),
@@ -40,8 +65,8 @@ class BindQuery(Protocol):
     """Binds a query; see :meth:`aggregator.binding.binder.Binder.query`."""
 
     def __call__(
-        self, node: tree.Node, parent: Scope | None, ctes: Mapping[str, Cte], closed: bool = False
-    ) -> Query: ...
+        self, node: Query, parent: Scope | None, ctes: Mapping[str, ScopedCte], closed: bool = False
+    ) -> BoundQuery: ...
 
 
 class Expressions:
@@ -52,136 +77,139 @@ class Expressions:
         self.context = outputs.context
         self.query = query
 
-    def value(self, node: tree.Node, scope: Scope) -> Value:
+    def value(self, node: Expression, scope: Scope) -> Value:
         """The bound expression, without its alias."""
         return self.column(node, scope).value
 
-    def column(self, node: tree.Node, scope: Scope) -> Column:
+    def column(self, node: Expression, scope: Scope) -> Column:
         """The bound expression, with the name of the column if it is one; else the name is ""."""
         self.context.spend(4)
-        if node["type"] in {"COLUMN_REF", "STRUCT_EXTRACT", "ARRAY_EXTRACT"}:
+        if isinstance(node, ColumnRef) or tree.operands(node, "MEMBER", "INDEX"):
             found = self._access(node, scope)
-        elif node["type"] == BOUND:
-            found = node["column"]
-        elif node["type"] == "POSITIONAL_REFERENCE":
-            found = _by_position(node["index"], scope)
+        elif isinstance(node, BoundColumn):
+            found = node.column
+        elif isinstance(node, Position):
+            found = _by_position(node.index, scope)
         else:
-            found = Column("", self._value(tree.named(node, "") if node["alias"] else node, scope))
+            found = Column("", self._value(tree.named(node, ""), scope))
         key = _key(found.value, scope)
         return found if key is None else replace(found, value=key)
 
-    def condition(self, node: tree.Node, scope: Scope) -> tree.Node:
+    def condition(self, node: Expression, scope: Scope) -> Expression:
         """The bound expression as a boolean."""
         return coercions.boolean(self.value(node, scope))
 
-    def _value(self, node: tree.Node, scope: Scope) -> Value:
-        context, kind = self.context, node["type"]
-        if RULE in node:
+    def _value(self, node: Expression, scope: Scope) -> Value:
+        if node.rule:
             return postgres.bound(self, node, scope)
-        if node["class"] == "COMPARISON":
-            left, right = self.value(node["left"], scope), self.value(node["right"], scope)
-            return Value(comparisons.compared(context, kind, left, right), types.BOOLEAN)
-        if node["class"] in {"FUNCTION", "WINDOW"}:
-            return functions.called(self, node, scope)
-        match kind:
-            case "VALUE_CONSTANT":
+        context = self.context
+        match node:
+            case Constant():
                 return self._literal(node)
-            case "CONJUNCTION_AND" | "CONJUNCTION_OR" | "OPERATOR_NOT":
-                children = [self.condition(one, scope) for one in node["children"]]
-                return Value({**node, "children": children}, types.BOOLEAN)
-            case "COMPARE_BETWEEN":
+            case Placeholder():
+                return Value(node, types.TEXT if node.is_string else _LITERALS[node.kind])
+            case Comparison(operator, left, right):
+                sides = self.value(left, scope), self.value(right, scope)
+                return Value(comparisons.compared(context, operator, *sides), types.BOOLEAN)
+            case Call():
+                return functions.called(self, node, scope)
+            case Conjunction(operands) | Operator("NOT", operands):
+                conditions = tuple([self.condition(operand, scope) for operand in operands])
+                return Value(node.replace(operands=conditions), types.BOOLEAN)
+            case Operator(_, operands):
+                return self._operator(node, [self.value(operand, scope) for operand in operands])
+            case Between():
                 value, *bounds = (
-                    self.value(node[one], scope) for one in ("input", "lower", "upper")
+                    self.value(part, scope) for part in (node.value, node.low, node.high)
                 )
-                return Value(comparisons.between(context, node, value, bounds), types.BOOLEAN)
-            case "OPERATOR_CAST":
+                return Value(comparisons.between(context, value, bounds), types.BOOLEAN)
+            case Cast():
                 return self._cast(node, scope)
-            case "CASE_EXPR":
+            case Case():
                 return self._case(node, scope)
-            case "SUBQUERY":
+            case Subquery():
                 return self._subquery(node, scope)
-            case "COLLATE":
-                value = self.value(node["child"], scope)
+            case Collate():
+                value = self.value(node.child, scope)
                 child = coercions.text(value) if value.type.is_dynamic else value.node
-                return Value({**node, "child": child}, types.TEXT)
-            case "LAMBDA":
+                return Value(node.replace(child=child), types.TEXT)
+            case Lambda():
                 return self._arrow(node, scope)
-            case "STAR":
+            case Star():
                 raise unsupported("* and COLUMNS(…) are not supported here; name the columns")
-        if "children" in node:
-            return self._operator(node, [self.value(one, scope) for one in node["children"]])
         return Value(node, types.OTHER)
 
-    def _operator(self, node: tree.Node, operands: list[Value]) -> Value:
+    def _operator(self, node: Operator, operands: list[Value]) -> Value:
         context = self.context
-        plain = {**node, "children": [one.node for one in operands]}
-        match node["type"]:
-            case "COMPARE_IN":
+        plain = node.replace(operands=tuple([operand.node for operand in operands]))
+        match node.kind:
+            case "IN":
                 return Value(comparisons.among(context, operands[0], operands[1:]), types.BOOLEAN)
-            case "COMPARE_NOT_IN":
+            case "NOT IN":
                 among = comparisons.among(context, operands[0], operands[1:])
-                return Value(tree.operation("OPERATOR_NOT", among), types.BOOLEAN)
-            case "OPERATOR_IS_NULL" | "OPERATOR_IS_NOT_NULL":
-                return Value({**node, "children": [coercions.presence(operands[0])]}, types.BOOLEAN)
-            case "OPERATOR_COALESCE":
-                return nested.one_of(context, operands, lambda nodes: {**node, "children": nodes})
-            case "ARRAY_CONSTRUCTOR":
+                return Value(tree.operation("NOT", among), types.BOOLEAN)
+            case "IS NULL" | "IS NOT NULL":
+                return Value(
+                    tree.operation(node.kind, coercions.presence(operands[0])), types.BOOLEAN
+                )
+            case "COALESCE":
+                return nested.one_of(
+                    context, operands, lambda nodes: tree.operation("COALESCE", *nodes)
+                )
+            case "ARRAY":
                 nodes, common = nested.unified(context, operands)
-                return Value({**node, "children": nodes}, types.list_of(common))
-            case "ARRAY_SLICE":
+                return Value(tree.operation("ARRAY", *nodes), types.list_of(common))
+            case "SLICE":
                 return nested.sliced(context, operands[0], operands[1:])
-            case "OPERATOR_TRY":
+            case "TRY":
                 return Value(plain, operands[0].type)
-            case "GROUPING_FUNCTION":
+            case "GROUPING":
                 operands = [one.source if one.source and one.ratio else one for one in operands]
                 keys = [one.typed or instants.unconverted(one.node) for one in operands]
-                return Value({**node, "children": keys}, types.NUMBER)
+                return Value(tree.operation("GROUPING", *keys), types.NUMBER)
         if any(one.type.has_dynamic for one in operands):
             raise unsupported(
-                f"{node['type']} is not supported over JSON or mixed values; cast them, as in "
+                f"{node.kind} is not supported over JSON or mixed values; cast them, as in "
                 "TRY_CAST(value AS DOUBLE) or CAST(value AS VARCHAR)"
             )
         return Value(plain, context.engine_type(plain))
 
-    def _literal(self, node: tree.Node) -> Value:
-        kind, text = tree.literal(node) or ("", "")
+    def _literal(self, node: Constant) -> Value:
+        kind, text = node.kind, node.text
         if kind != "STRING":
             return Value(node, _LITERALS.get(kind) or self.context.engine_type(node))
         origins = frozenset({text_times.spellings_of_text(text)})
         return Value(node, types.TEXT.with_origins(origins), literal=text)
 
-    def _cast(self, node: tree.Node, scope: Scope) -> Value:
-        value, target = self.value(node["child"], scope), casts.type_of(self.context, node)
-        if instants.is_conversion(value.node) and target.sql == value.type.sql:
+    def _cast(self, node: Cast, scope: Scope) -> Value:
+        value, target = self.value(node.child, scope), casts.type_of(self.context, node.type)
+        if isinstance(value.node, Instant) and target.sql == value.type.sql:
             return value
         if target.sql == "JSON" and value.literal in _EMPTY_JSON:
             target = replace(target, alternatives=(_EMPTY_JSON[value.literal],))
         value = time_zones.castable(self.context, value, target)
         is_plain = value.type.is_plain and not value.parts
         if is_plain or value.literal is not None or not target.sql:
-            return Value({**node, "child": value.node}, target)
-        return Value(casts.cast(self.context, value, target, node["try_cast"]), target)
+            return Value(node.replace(child=value.node), target)
+        return Value(casts.cast(self.context, value, target, node.is_try), target)
 
-    def _case(self, node: tree.Node, scope: Scope) -> Value:
-        checks = node["case_checks"]
-        conditions = [self.condition(one["when_expr"], scope) for one in checks]
-        results = [*(one["then_expr"] for one in checks), node["else_expr"]]
+    def _case(self, node: Case, scope: Scope) -> Value:
+        conditions = [self.condition(branch.condition, scope) for branch in node.branches]
+        results = [*(branch.result for branch in node.branches), node.otherwise]
 
-        def build(nodes: list[tree.Node]) -> tree.Node:
-            pairs = zip(conditions, nodes, strict=False)
-            made = [{"when_expr": condition, "then_expr": result} for condition, result in pairs]
-            return {**node, "case_checks": made, "else_expr": nodes[-1]}
+        def build(nodes: list[Expression]) -> Expression:
+            return Case(tuple(map(When, conditions, nodes)), nodes[-1])
 
         return nested.one_of(self.context, [self.value(one, scope) for one in results], build)
 
-    def _arrow(self, node: tree.Node, scope: Scope) -> Value:
+    def _arrow(self, node: Lambda, scope: Scope) -> Value:
         """``json -> path``, which the parser takes for a lambda."""
-        if node["syntax_type"] != "SINGLE_ARROW":
+        if not node.is_arrow:
             raise AlderError(
                 Reason.WRONG_TYPE,
                 "a lambda is not allowed here; pass it to a function such as list_transform",
             )
-        document, path = self.value(node["lhs"], scope), self.value(node["expr"], scope)
+        document, path = self.value(node.head, scope), self.value(node.body, scope)
         inner = document.node
         if document.type.is_dynamic:
             inner = coercions.json(document)
@@ -189,25 +217,25 @@ class Expressions:
         made, result = tree.function("json_extract", inner, key), types.EXPLICIT_JSON
         return Value(made, types.list_of(result) if path.kind is Kind.LIST else result)
 
-    def _subquery(self, node: tree.Node, scope: Scope) -> Value:
-        exists = node["subquery_type"] in {"EXISTS", "NOT_EXISTS"}
-        inner, outer = node["subquery"]["node"], self.outputs.bindings.ambiguities.outer
+    def _subquery(self, node: Subquery, scope: Scope) -> Value:
+        exists, outer = node.kind == "EXISTS", self.outputs.bindings.ambiguities.outer
         earlier = len(outer)
-        query = self.query(inner, scope, scope.ctes, closed=not exists)
-        for advice in () if exists else ambiguous_names.of_select_list(inner, outer[earlier:]):
+        query = self.query(node.query, scope, scope.ctes, closed=not exists)
+        for advice in () if exists else ambiguous_names.of_select_list(node.query, outer[earlier:]):
             self.context.warn(advice)
-        made = {**node, "subquery": {**node["subquery"], "node": query.node}}
-        example = Value(tree.constant("BOOLEAN", "true"), types.BOOLEAN)
-        if node["subquery_type"] == "SCALAR":
-            example = query.columns[0].value
-        elif not exists:
-            made["child"], made["subquery"]["node"] = self._any(node, query, scope)
-        made["typed_as"] = self.outputs.add("", time_zones.unconverted(example))
+        example = (
+            query.columns[0].value if node.kind == "SCALAR" else Value(tree.TRUE, types.BOOLEAN)
+        )
+        operand, inner = None, query.node
+        if node.operand:
+            operand, inner = self._any(self.value(node.operand, scope), node.operator, query)
+        typed_as = self.outputs.add("", time_zones.unconverted(example))
+        made = Subquery(node.kind, inner, operand, node.operator, typed_as)
         return Value(instants.converted_like(example.node, made), example.type)
 
-    def _any(self, node: tree.Node, query: Query, scope: Scope) -> tuple[tree.Node, tree.Node]:
+    def _any(self, child: Value, operator: str, query: BoundQuery) -> tuple[Expression, Query]:
         """The two sides of ``value IN (query)`` or ``value > ANY (query)``, in a common type."""
-        context, child = self.context, self.value(node["child"], scope)
+        context = self.context
         alias = self.outputs.bindings.generated_name("t", "subquery")
         names = [
             self.outputs.add(one.name, time_zones.unconverted(one.value)) for one in query.columns
@@ -221,15 +249,15 @@ class Expressions:
         is_member = len(inner) == 1 and query.columns[0].value.typed is not None
         in_place = (
             is_member
-            and not query.node["modifiers"]
-            and is_scan({**query.node, "from_table": None})
+            and not query.select.has_modifiers
+            and is_scan(query.select.replace(source=NoTable()))
         )
         if in_place:
             inner = [query.columns[0].value]
         outer = list(nested.members(context, child).values()) if len(inner) > 1 else [child]
         if len(outer) != len(inner):
             return child.node, query.node
-        equality = comparisons.is_equality(node["comparison_type"])
+        equality = comparisons.is_equality(operator)
         left, right = [], []
         for pair in zip(outer, inner, strict=True):
             pair = wide_numbers.operands(context, *pair)
@@ -240,30 +268,28 @@ class Expressions:
             right.append(other)
         made = left[0] if len(left) == 1 else tree.function("row", *left)
         if in_place:
-            return made, {**query.node, "select_list": right}
+            return made, query.select.replace(items=right)
         if right == columns:
             return made, query.node
-        table = {**tree.subquery_table(query.node, alias), "column_name_alias": names}
+        table = DerivedTable(query.node, alias=alias, column_aliases=tuple(names))
         return made, tree.select(right, table)
 
-    def _access(self, node: tree.Node, scope: Scope) -> Column:
+    def _access(self, node: Expression, scope: Scope) -> Column:
         """A name or another expression, followed by any number of ``.key`` and ``[index]``."""
-        base, chain = steps(node)
-        user = reader_values.fallback(base)
-        if user is not None and self._resolved(base["column_names"], scope) is None:
-            found = Column("", self.value(user, scope))
-        elif base["type"] == "COLUMN_REF":
-            keys = [*map(key_of, chain), None]
-            count = keys.index(None)
-            found = self._name([*base["column_names"], *map(str, keys[:count])], scope)
-            chain = chain[count:]
+        base, indexes = steps(node)
+        is_user = [name.lower() for name in tree.names_of(base)] == [CURRENT_USER]
+        if is_user and self._resolved(tree.names_of(base), scope) is None:
+            found = Column("", self.value(reader_values.literal_of(self.outputs.user), scope))
+        elif isinstance(base, ColumnRef):
+            keys = leading_keys(indexes) if indexes else ()
+            found, indexes = self._name([*base.names, *keys], scope), indexes[len(keys) :]
         else:
             found = Column("", self.value(base, scope))
         value = found.value
-        for step in chain:
-            value, key = _key(value, scope) or value, key_of(step)
+        for index in indexes:
+            value, key = _key(value, scope) or value, tree.string_value(index)
             if key is None:
-                value = nested.element(self.context, value, self.value(step["children"][1], scope))
+                value = nested.element(self.context, value, self.value(index, scope))
             else:
                 value = nested.member(self.context, value, key)
         return found if node is base else Column("", value)

@@ -9,11 +9,17 @@ from aggregator.binding import pivot
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.ctes import only_filters
 from aggregator.binding.expressions import Expressions
-from aggregator.binding.query import Query, renamed
-from aggregator.binding.scope import Column, Cte, Joined, Scope, Table, find_in, unknown_column
-from aggregator.postgres.syntax import COLUMN
-from aggregator.statement import published, tree
-from aggregator.statement.postgres_text import RULE
+from aggregator.binding.query import BoundQuery, renamed
+from aggregator.binding.scope import (
+    Column,
+    Joined,
+    Scope,
+    ScopedCte,
+    Table,
+    find_in,
+    unknown_column,
+)
+from aggregator.statement import published
 from aggregator.statement.scope import Reference
 from aggregator.statement.table_name import TableName
 from aggregator.values import coercions, comparisons, nested, types
@@ -23,6 +29,23 @@ from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import quote
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    Comparison,
+    Cte,
+    DerivedTable,
+    Expression,
+    Join,
+    Pivot,
+    Row,
+    Show,
+    Star,
+    TableFunction,
+    TableRef,
+    Values,
+)
+from alder_common.syntax.parsing import parse_statement
 
 _UNNAMED: Final = "unnamed_subquery"
 _JSON_UNLISTED: Final = {"json": types.EXPLICIT_JSON, "root": types.TEXT, "rowid": types.BIGINT}
@@ -33,77 +56,72 @@ class FromClause:
     """Binds the FROM clauses of one statement."""
 
     expressions: Expressions
-    cte_query: Callable[[Cte], Query]
+    cte_query: Callable[[ScopedCte], BoundQuery]
 
-    def bound(self, node: tree.Node, scope: Scope) -> tree.Node:
+    def bound(self, node: TableRef, scope: Scope) -> TableRef:
         """The bound table; its columns are added to the scope. Raises AlderError."""
-        if published.MARK in node:
+        if node.binding:
             assumptions = self.expressions.outputs.bindings.assumptions
-            assumptions.published.update(published.member_paths(published.binding_of(node)))
-        match node["type"]:
-            case "BASE_TABLE":
+            assumptions.published.update(published.member_paths(node.binding))
+        match node:
+            case BaseTable():
                 return self._named_table(node, scope)
-            case "SUBQUERY":
-                query = self.expressions.query(node["subquery"]["node"], scope, scope.ctes)
-                table = self._subquery(node, query, node["alias"] or _unnamed(scope), scope)
-                scope.tables[-1].is_scan = only_filters(node["subquery"]["node"])
+            case DerivedTable():
+                query = self.expressions.query(node.query, scope, scope.ctes)
+                table = self._subquery(node, query, node.alias or _unnamed(scope), scope)
+                scope.tables[-1].is_scan = only_filters(node.query)
                 return table
-            case "JOIN":
+            case Join():
                 return self._join(node, scope)
-            case "TABLE_FUNCTION":
+            case TableFunction():
                 return self._table_function(node, scope)
-            case "EXPRESSION_LIST":
+            case Values():
                 return self._values(node, scope)
-            case "PIVOT":
+            case Pivot():
                 inner = Scope(scope.parent, scope.ctes)
-                query = pivot.bound(
-                    self.expressions, node, self.bound(node["source"], inner), inner
-                )
-                alias = node["alias"] or (inner.tables[0].alias if len(inner.tables) == 1 else "")
+                query = pivot.bound(self.expressions, node, self.bound(node.source, inner), inner)
+                alias = node.alias or (inner.tables[0].alias if len(inner.tables) == 1 else "")
                 return self._subquery(node, query, alias, scope)
-            case "SHOW_REF":
+            case Show():
                 return self._show(node, scope)
-            case "EMPTY":
-                return node
-            case other:
-                raise unsupported(f"{other} is not supported after FROM")
+        return node
 
     def _alias(self, label: str) -> str:
         return self.expressions.outputs.bindings.generated_name("t", label)
 
-    def _named_table(self, node: tree.Node, scope: Scope) -> tree.Node:
-        name = node["table_name"]
-        alias = node["alias"] or TableName.decode(name).name
-        cte = None if node["schema_name"] else scope.ctes.get(name.lower())
+    def _named_table(self, node: BaseTable, scope: Scope) -> TableRef:
+        name = node.name
+        alias = node.alias or TableName.decode(name).name
+        cte = None if node.qualifier else scope.ctes.get(name.lower())
         if cte is not None:
-            own = cte.entry["value"]["aliases"]
+            own = cte.entry.column_aliases
             if cte.read is None:
                 table = self._subquery(node, self.cte_query(cte), alias, scope, own)
                 scope.tables[-1].is_scan = cte.is_simple
                 return table
             cte.is_used = True
-            table = {**tree.table(cte.table, self._alias(alias)), "sample": node["sample"]}
-            _add(node, alias, renamed(cte.read(table["alias"]), own), scope)
-            scope.tables[-1].log_order = partial(cte.log_order, table["alias"])
+            table = BaseTable(cte.table, alias=self._alias(alias), sample=node.sample)
+            _add(node, alias, renamed(cte.read(table.alias), own), scope)
+            scope.tables[-1].log_order = partial(cte.log_order, table.alias)
             return table
         bindings = self.expressions.outputs.bindings
         reference, names = bindings.add(name), bindings.collections[name]
-        if published.MARK in node:
-            names = names.restricted(published.binding_of(node))
-        if node["column_name_alias"]:
-            names = names.renamed(alias, node["column_name_alias"])
+        if node.binding:
+            names = names.restricted(node.binding)
+        if node.column_aliases:
+            names = names.renamed(alias, node.column_aliases)
         zoned = bool(self.expressions.context.zone)
         scope.tables.append(CollectionTable(alias, names, reference, bindings, zoned))
-        return {**tree.table(reference.table, reference.alias), "sample": node["sample"]}
+        return BaseTable(reference.table, alias=reference.alias, sample=node.sample)
 
     def _subquery(
-        self, node: tree.Node, query: Query, alias: str, scope: Scope, own: Sequence[str] = ()
-    ) -> tree.Node:
+        self, node: TableRef, query: BoundQuery, alias: str, scope: Scope, own: Sequence[str] = ()
+    ) -> TableRef:
         """``own``: the column aliases that a CTE has itself."""
-        table = {**tree.subquery_table(query.node, self._alias(alias)), "sample": node["sample"]}
-        columns = query.read(table["alias"])
+        table = DerivedTable(query.node, alias=self._alias(alias), sample=node.sample)
+        columns = query.read(table.alias)
         _add(node, alias, renamed(columns, own) if own else columns, scope)
-        scope.tables[-1].log_order = partial(query.read_log_order, table["alias"])
+        scope.tables[-1].log_order = partial(query.read_log_order, table.alias)
         return table
 
     def _fixed_columns(self, alias: str, known: dict[str, Type]) -> list[Column]:
@@ -117,12 +135,12 @@ class FromClause:
 
     def _columns_of(self, table: str) -> dict[str, Type]:
         """The columns of a table that is the same in every statement."""
-        found = self.expressions.context.parser.type_of(f"SELECT t FROM {table} t")
+        found = self.expressions.context.evaluator.type_of(f"SELECT t FROM {table} t")
         return dict(types.engine_type(found).fields()) if found else {}
 
-    def _values(self, node: tree.Node, scope: Scope) -> tree.Node:
-        context, alias = self.expressions.context, self._alias(node["alias"])
-        rows = [[self.expressions.value(one, scope) for one in row] for row in node["values"]]
+    def _values(self, node: Values, scope: Scope) -> TableRef:
+        context, alias = self.expressions.context, self._alias(node.alias)
+        rows = [[self.expressions.value(one, scope) for one in row.values] for row in node.rows]
         unified = [nested.unified(context, column) for column in zip(*rows, strict=True)]
         columns = []
         for number, (nodes, common) in enumerate(unified):
@@ -130,20 +148,20 @@ class FromClause:
             context.define(f"{alias}.{name}", Value(tree.first_of(nodes), common))
             label = f"column{number + 1}" if context.is_postgres else name
             columns.append(Column(label, Value(tree.column(alias, name), common)))
-        scope.tables.append(Table(node["alias"], columns))
-        values = [list(row) for row in zip(*(nodes for nodes, _ in unified), strict=True)]
-        return {**node, "alias": alias, "values": values}
+        scope.tables.append(Table(node.alias, columns))
+        values = tuple(map(Row, zip(*(nodes for nodes, _ in unified), strict=True)))
+        return node.replace(alias=alias, rows=values)
 
-    def _table_function(self, node: tree.Node, scope: Scope) -> tree.Node:
+    def _table_function(self, node: TableFunction, scope: Scope) -> TableRef:
         outputs = self.expressions.outputs
-        name = str(node["function"]["function_name"]).lower()
-        label, aliases = node["alias"] or name, node["column_name_alias"]
+        name = tree.function_name(node.call)
+        label, aliases = node.alias or name, node.column_aliases
         alias, elements = self._alias(label), None
         if name in {"json_each", "json_tree"}:
-            if not node["function"]["arguments"]:
+            if not tree.arguments(node.call):
                 raise AlderError(Reason.WRONG_TYPE, f"{name} needs a JSON value as its argument")
             document, *path = (
-                self.expressions.value(one, scope) for one in tree.arguments(node["function"])
+                self.expressions.value(one, scope) for one in tree.arguments(node.call)
             )
             first = coercions.json(document) if document.type.is_dynamic else document.node
             call = tree.function(name, first, *(coercions.text(one) for one in path))
@@ -151,17 +169,17 @@ class FromClause:
                 key: Value(call, types.EXPLICIT_JSON if one.is_dynamic else one)
                 for key, one in self._columns_of(f"{name}('1')").items()
             }
-        elif name == "unnest" and len(arguments := tree.arguments(node["function"])) == 1:
+        elif name == "unnest" and len(arguments := tree.arguments(node.call)) == 1:
             elements = Elements.of(coercions.as_list(self.expressions.value(arguments[0], scope)))
             call = tree.function(name, elements.source.node)
-            if RULE in arguments[0] and tree.function_name(arguments[0]) == "generate_series":
+            if arguments[0].rule and tree.function_name(arguments[0]) == "generate_series":
                 call = elements.source.node  # A list has a size limit, but a table has none.
             examples = {label: element_example(elements.source)}
         else:
-            value = self.expressions.value(node["function"], scope)
+            value = self.expressions.value(node.call, scope)
             call = value.node
             examples = {label: value if name == "unnest" else element_example(value)}
-        if node["with_ordinality"] == "WITH_ORDINALITY":
+        if node.with_ordinality:
             examples["ordinality"] = Value(call, types.BIGINT)
         names = [outputs.add(key, example) for key, example in examples.items()]
         columns = [
@@ -171,88 +189,90 @@ class FromClause:
         if elements is not None:
             columns[0] = Column(label, elements.read(columns[0].value.node))
         unlisted = [] if aliases else [replace(columns[0], name=name)]
-        if COLUMN in node and not aliases:
-            unlisted, aliases = columns[:1], [node[COLUMN]]
+        if node.column and not aliases:
+            unlisted, aliases = columns[:1], (node.column,)
         if name.startswith("json"):
             unlisted = self._fixed_columns(alias, _JSON_UNLISTED)
         scope.tables.append(Table(label, renamed(columns, aliases), unlisted))
-        return {**node, "function": call, "alias": alias, "column_name_alias": names}
+        return node.replace(call=call, alias=alias, column_aliases=tuple(names))
 
-    def _show(self, node: tree.Node, scope: Scope) -> tree.Node:
+    def _show(self, node: Show, scope: Scope) -> TableRef:
         """SUMMARIZE or DESCRIBE of a query. DESCRIBE reads no rows."""
-        if node.get("query") is None:
+        if node.query is None:
             raise unsupported(
                 "SHOW can't be used inside a query; send it as a statement of its own"
             )
         references = self.expressions.outputs.bindings.references
         begin = len(references)
-        query = self.expressions.query(node["query"], scope, scope.ctes, closed=True)
-        describes = node["show_type"] == "DESCRIBE"
+        query = self.expressions.query(node.query, scope, scope.ctes, closed=True)
+        describes = not node.is_summary
         inner = query.converted(typed=not describes)
         if describes:
             empty = [self._empty(reference) for reference in references[begin:]]
-            inner = {**inner, "cte_map": {"map": [*empty, *inner["cte_map"]["map"]]}}
+            inner = inner.replace(ctes=(*empty, *inner.ctes))
             del references[begin:]
-        alias = self._alias(node["alias"] or "described")
+        alias = self._alias(node.alias or "described")
         known = self._columns_of(f"({'DESCRIBE' if describes else 'SUMMARIZE'} SELECT 1)")
-        scope.tables.append(Table(node["alias"], self._fixed_columns(alias, known)))
-        return tree.subquery_table(tree.select([tree.star()], {**node, "query": inner}), alias)
+        scope.tables.append(Table(node.alias, self._fixed_columns(alias, known)))
+        return tree.subquery_table(tree.select([Star()], node.replace(query=inner)), alias)
 
-    def _empty(self, reference: Reference) -> tree.Node:
+    def _empty(self, reference: Reference) -> Cte:
         """A CTE without rows that takes the place of a collection."""
         self.expressions.outputs.bindings.complete_lists(reference)
         columns = [
             f"NULL::{one.sql_type} AS {quote(name)}" for one, name in reference.columns.items()
         ]
         sql = f"SELECT {', '.join(columns) or 'NULL'} WHERE false"
-        return tree.cte(reference.table, self.expressions.context.parser.parse(sql).node)
+        return Cte(reference.table, parse_statement(sql).node)
 
-    def _join(self, node: tree.Node, scope: Scope) -> tree.Node:
+    def _join(self, node: Join, scope: Scope) -> TableRef:
         """Binds a join. USING and NATURAL become an ON, so that their values are coerced too."""
-        begin = len(scope.tables)
-        made = {**node, "left": self.bound(node["left"], scope), "using_columns": []}
-        middle = len(scope.tables)
-        made["right"] = self.bound(node["right"], scope)
+        begin, left = len(scope.tables), self.bound(node.left, scope)
+        middle, right = len(scope.tables), self.bound(node.right, scope)
         sides = scope.tables[begin:middle], scope.tables[middle:]
-        using = node["using_columns"]
-        if node["ref_type"] == "NATURAL":
-            made["ref_type"], using = "REGULAR", _in_common(*sides)
-            if published.MARK in node:
-                using = published.known_columns(node, using) or using
+        form, using, nearest = node.form, list(node.using), node.nearest
+        if form == "NATURAL":
+            form, using = "REGULAR", _in_common(*sides)
+            if node.binding:
+                using = published.known_columns(node.binding, using) or using
         conditions = [self._using(node, name, name is using[-1], sides, scope) for name in using]
-        for condition in tree.conjuncts(node["condition"]):
-            conditions.append(self._on(condition, scope, node["ref_type"] == "ASOF"))
-        made["condition"] = tree.conjunction(conditions)
-        if node.get("ranking_expression"):
-            ranking = self.expressions.value(node["ranking_expression"], scope)
-            made["ranking_expression"] = coercions.number(ranking)
-        if node["join_type"] in {"SEMI", "ANTI"}:
+        for condition in tree.conjuncts(node.condition):
+            conditions.append(self._on(condition, scope, form == "ASOF"))
+        if nearest:
+            ranking = self.expressions.value(nearest.ranking, scope)
+            nearest = nearest.replace(ranking=coercions.number(ranking))
+        if node.kind in {"SEMI", "ANTI"}:
             del scope.tables[middle:]
-        return made
+        on = tree.conjunction(conditions)
+        return node.replace(
+            left=left, right=right, form=form, condition=on, using=(), nearest=nearest
+        )
 
-    def _on(self, condition: tree.Node, scope: Scope, is_asof: bool) -> tree.Node:
-        if is_asof and condition["class"] == "COMPARISON":
+    def _on(self, condition: Expression, scope: Scope, is_asof: bool) -> Expression:
+        if is_asof and isinstance(condition, Comparison):
             left, right = (
-                self.expressions.value(condition[one], scope) for one in ("left", "right")
+                self.expressions.value(side, scope) for side in (condition.left, condition.right)
             )
             if left.literal is None and right.literal is None:
-                return comparisons.by_keys(self.expressions.context, condition["type"], left, right)
+                return comparisons.by_keys(
+                    self.expressions.context, condition.operator, left, right
+                )
         return self.expressions.condition(condition, scope)
 
     def _using(
         self,
-        join: tree.Node,
+        join: Join,
         name: str,
         is_last: bool,
         sides: tuple[list[Table], list[Table]],
         scope: Scope,
-    ) -> tree.Node:
+    ) -> Expression:
         """The condition for one column of USING, which then stands for the column of both sides."""
         context = self.expressions.context
         left, right = (_column_of(side, name, scope) for side in sides)
-        if join["join_type"] not in {"SEMI", "ANTI"}:
-            value = right.value if join["join_type"] == "RIGHT" else left.value
-            if join["join_type"] in {"FULL", "OUTER"}:
+        if join.kind not in {"SEMI", "ANTI"}:
+            value = right.value if join.kind == "RIGHT" else left.value
+            if join.kind in {"FULL", "OUTER"}:
                 nodes, common = nested.unified(context, [left.value, right.value])
                 value = Value(tree.first_of(nodes), common)
             tables = [one for side in sides for one in side if one.is_open or one.find([name])]
@@ -265,7 +285,7 @@ class FromClause:
                 ),
                 Joined(replace(left, value=value), frozenset(tables)),
             ]
-        if join["ref_type"] == "ASOF" and is_last:
+        if join.form == "ASOF" and is_last:
             return comparisons.by_keys(context, comparisons.AT_LEAST, left.value, right.value)
         return comparisons.compared(context, comparisons.EQUAL, left.value, right.value)
 
@@ -278,12 +298,12 @@ def _column_of(side: list[Table], name: str, scope: Scope) -> Column:
     return found[0]
 
 
-def _add(node: tree.Node, alias: str, columns: list[Column], scope: Scope) -> None:
+def _add(node: TableRef, alias: str, columns: list[Column], scope: Scope) -> None:
     """Adds a subquery, CTE or view to the scope."""
-    columns = renamed(columns, node["column_name_alias"], alias)
-    if published.MARK in node:
+    columns = renamed(columns, node.column_aliases, alias)
+    if node.binding:
         by_name = {column.name: column for column in columns}
-        kept = (by_name[name] for name in published.visible_columns(node, list(by_name)))
+        kept = (by_name[name] for name in published.visible_columns(node.binding, list(by_name)))
         columns = [replace(column, value=_with_stable_members(column.value)) for column in kept]
     scope.tables.append(Table(alias, columns))
 

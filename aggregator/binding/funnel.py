@@ -14,7 +14,6 @@ from collections.abc import Callable
 from typing import Final
 
 from aggregator.binding.scope import Scope
-from aggregator.statement import tree
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, ordering, time_zones, types
 from aggregator.values.context import Context
@@ -22,6 +21,8 @@ from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Call, Expression, Function, Window
 
 STEPS_MAX: Final = 32
 _EXAMPLE: Final = "window_funnel(INTERVAL 1 HOUR, _time, type = 'view', type = 'buy')"
@@ -45,7 +46,7 @@ _LEVEL: Final = (
 
 
 def expanded(
-    context: Context, call: tree.Node, scope: Scope, bind: Callable[[tree.Node], Value]
+    context: Context, call: Call, scope: Scope, bind: Callable[[Expression], Value]
 ) -> Value:
     """The number of steps that a group completes. Raises AlderError."""
     _check(call)
@@ -55,30 +56,30 @@ def expanded(
     members = {"moment": moment, **{f"tie{at}": one for at, one in enumerate(ties)}}
     event = coercions.packed({name: Value(one, types.OTHER) for name, one in members.items()})
     wanted = [tree.function("isfinite", moment)]
-    if call["filter"]:
-        wanted.append(coercions.boolean(bind(call["filter"])))
+    if call.filter:
+        wanted.append(coercions.boolean(bind(call.filter)))
     lists = []
     for number, step in enumerate(steps, 1):
         if step.kind not in {Kind.BOOLEAN, Kind.MIXED, Kind.NULL, Kind.OTHER}:
             raise _wrong(f"step {number} of window_funnel is not a condition")
         only = tree.conjunction([coercions.boolean(step), *wanted])
-        events = {**tree.function("list", event.node), "filter": only}
+        events = Function("list", (event.node,), filter=only)
         lists.append(filled(_EVENTS.format(step=number), events))
     level = filled(_LEVEL, tree.function("list_value", *lists), length)
     return Value(level, types.named_type("INTEGER"))
 
 
-def _check(call: tree.Node) -> None:
-    if call["class"] == "WINDOW" or call["distinct"]:
+def _check(call: Call) -> None:
+    if isinstance(call, Window) or call.distinct:
         raise unsupported("window_funnel does not support OVER or DISTINCT; use it with GROUP BY")
-    steps = len(call["arguments"]) - 2
-    if steps < 1 or any(one["name"] for one in call["arguments"]):
+    steps = len(call.arguments) - 2
+    if steps < 1 or call.labels:
         raise _wrong("window_funnel takes a window, a time and conditions, without names")
     if steps > STEPS_MAX:
         raise over_limit(f"window_funnel has {steps} steps; use at most {STEPS_MAX}")
 
 
-def _as_numbers(context: Context, window: Value, time: Value) -> tuple[tree.Node, tree.Node]:
+def _as_numbers(context: Context, window: Value, time: Value) -> tuple[Expression, Expression]:
     """The window and the time in one unit."""
     if tree.column_names(window.node) or not coercions.can_repeat(window.node):
         raise _wrong("the window of window_funnel must be a constant")
@@ -96,18 +97,18 @@ def _as_numbers(context: Context, window: Value, time: Value) -> tuple[tree.Node
 
 
 def _given_order(
-    context: Context, call: tree.Node, bind: Callable[[tree.Node], Value]
-) -> list[tree.Node]:
-    orders = call["order_bys"]["orders"]
-    if any(one["type"] == "DESCENDING" or one["null_order"] == "NULLS FIRST" for one in orders):
+    context: Context, call: Call, bind: Callable[[Expression], Value]
+) -> list[Expression]:
+    orders = call.orders
+    if any(one.direction == "DESC" or one.nulls == "FIRST" for one in orders):
         raise unsupported(
             "ORDER BY in window_funnel does not support DESC or NULLS FIRST; "
             "order by an expression that increases"
         )
-    return [ordering.sort_key(context, bind(one["expression"])).node for one in orders]
+    return [ordering.sort_key(context, bind(one.expression)).node for one in orders]
 
 
-def _log_order(time: Value, scope: Scope) -> list[tree.Node]:
+def _log_order(time: Value, scope: Scope) -> list[Expression]:
     """The log position of the row that the time comes from."""
     aliases = {names[0] for names in tree.column_names(time.node)}
     for table in scope.tables:

@@ -1,8 +1,8 @@
 """Rewrites ``GROUP BY time_bucket_gapfill(...)``, which adds a group for each bucket without rows.
 
-The call is bound as ``time_bucket`` with a mark. Once the statement is bound, the SELECT is split:
-a CTE computes the groups, so leaves aggregate as usual, and the rest of the SELECT reads these
-groups joined with all buckets of all series. A *series* is a combination of the other group keys.
+The call is bound as ``time_bucket`` inside a GapFill. Once the statement is bound, the SELECT is
+split: a CTE computes the groups, so leaves aggregate as usual, and the rest of the SELECT reads
+these groups joined with all buckets of all series. A *series* is a combination of the other keys.
 """
 
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from typing import Final
 from aggregator.binding.query import Outputs
 from aggregator.binding.scope import Column, bound_node
 from aggregator.functions.allowed import AGGREGATE_MACROS
-from aggregator.statement import templates, tree
+from aggregator.statement import templates
 from aggregator.statement.security import Catalog
 from aggregator.values import coercions, types
 from aggregator.values.types import Kind
@@ -19,8 +19,21 @@ from aggregator.values.value import Value
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder_common.sql.size_bounds import TOO_MANY_BUCKETS, VALUES_MAX
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Call,
+    ColumnRef,
+    Constant,
+    Cte,
+    DerivedTable,
+    Expression,
+    Function,
+    Node,
+    Query,
+    Select,
+)
+from alder_common.syntax.parsing import parse_statement
 
-_MARK: Final = "fills_gaps"
 _POINT: Final = "__lpoint"
 _COUNTS: Final = frozenset({"count", "count_star", "approx_count_distinct", "regr_count"})
 """Aggregates that are 0 in an empty bucket. All others are NULL."""
@@ -43,14 +56,21 @@ itself decides where each begins.
 """
 
 
-def bucket(outputs: Outputs, call: tree.Node, bind: Callable[[tree.Node], Value]) -> Value:
+class GapFill(Expression, frozen=True):
+    """A bound ``time_bucket``. ``number`` is its position in ``Outputs.gap_fills``."""
+
+    bucket: Expression
+    number: int
+
+    def lower(self) -> Node:
+        return self.bucket
+
+
+def bucket(outputs: Outputs, call: Call, bind: Callable[[Expression], Value]) -> Value:
     """Binds ``time_bucket_gapfill(width, time [, zone or origin] [, start, end])``."""
     context = outputs.context
-    is_plain = call["class"] == "FUNCTION" and not (
-        call["distinct"] or call["filter"] or call["order_bys"]["orders"]
-    )
-    named = any(one["name"] for one in call["arguments"])
-    if not is_plain or named or not 2 <= len(call["arguments"]) <= 5:
+    is_plain = isinstance(call, Function) and not (call.distinct or call.filter or call.orders)
+    if not is_plain or call.labels or not 2 <= len(call.arguments) <= 5:
         raise _wrong("takes a width, a time, and optionally a start and an end")
     width, time, *rest = map(bind, tree.arguments(call))
     if not all(_is_constant(one.node) for one in (width, *rest)):
@@ -77,14 +97,14 @@ def bucket(outputs: Outputs, call: tree.Node, bind: Callable[[tree.Node], Value]
     context.define(_POINT, point)
     nodes = {"a_bucket": bucket_of(point).node, "a_width": width.node}
     nodes |= zip(("a_start", "a_end"), (one.node for one in bounds), strict=False)
-    # The mark is text, so that its expressions are not taken for parts of the group key.
-    mark = f"{sql_type}:{tree.identity(nodes)}"
-    outputs.gap_fills[mark] = sql_type, nodes
+    # They are kept outside the tree, so that they are not taken for parts of the group key.
+    if (sql_type, nodes) not in outputs.gap_fills:
+        outputs.gap_fills.append((sql_type, nodes))
     found = bucket_of(time)
-    return Value({**found.node, _MARK: mark}, found.type)
+    return Value(GapFill(found.node, outputs.gap_fills.index((sql_type, nodes))), found.type)
 
 
-def _is_constant(node: tree.Node) -> bool:
+def _is_constant(node: Expression) -> bool:
     reads_rows = any(len(names) > 1 for names in tree.column_names(node))
     return not reads_rows and coercions.can_repeat(node)
 
@@ -97,15 +117,19 @@ def _wrong(problem: str) -> AlderError:
     )
 
 
-def with_gaps_filled(node: tree.Node, outputs: Outputs) -> tree.Node:
+def with_gaps_filled(query: Query, outputs: Outputs) -> Query:
     """Rewrites each SELECT of a bound statement that fills gaps. Raises AlderError(UNSUPPORTED)."""
-    if _MARK in node:
-        raise _misplaced()
-    if node.get("type") == "SELECT_NODE":
-        keys = [_key(term, node["select_list"]) for term in node["group_expressions"]]
-        if any(_MARK in key for key in keys):
-            node = _Split(keys, outputs).rewritten(node)
-    return tree.mapped(node, lambda child: with_gaps_filled(child, outputs))
+
+    def visit(node: Node) -> Node:
+        if isinstance(node, GapFill):
+            raise _misplaced()
+        if isinstance(node, Select):
+            keys = [_key(term, node.items) for term in node.groups]
+            if any(isinstance(key, GapFill) for key in keys):
+                node = _Split(keys, outputs).rewritten(node)
+        return tree.map_children(node, visit)
+
+    return tree.replace_outermost(query, Node, visit)
 
 
 def _misplaced() -> AlderError:
@@ -115,67 +139,68 @@ def _misplaced() -> AlderError:
     )
 
 
-def _key(term: tree.Node, items: list[tree.Node]) -> tree.Node:
+def _key(term: Expression, items: list[Expression]) -> Expression:
     """The expression of a GROUP BY term, which may be the number or the alias of an item."""
     if number := tree.row_count(term, len(items) + 1):
         return items[number - 1]
-    return next((one for one in items if term.get("column_names") == [one["alias"]]), term)
+    return next((one for one in items if tree.names_of(term) == (one.alias,)), term)
 
 
 class _Split:
     """Moves the keys and aggregates of one SELECT into a CTE."""
 
-    def __init__(self, keys: list[tree.Node], outputs: Outputs) -> None:
+    def __init__(self, keys: list[Expression], outputs: Outputs) -> None:
         self._outputs = outputs
         self._name = outputs.bindings.generated_name
         self._filled = self._name("t", "groups")
         self._keys = {tree.identity(one): tree.named(one, self._name("v", "key")) for one in keys}
-        self._aggregates: dict[str, tree.Node] = {}
+        self._aggregates: dict[Expression, Expression] = {}
 
-    def rewritten(self, node: tree.Node) -> tree.Node:
-        marked = [one for one in self._keys.values() if _MARK in one]
-        if len(marked) > 1 or len(node["group_sets"]) > 1:
+    def rewritten(self, node: Select) -> Select:
+        marked = [key for key in self._keys.values() if isinstance(key, GapFill)]
+        if len(marked) > 1 or len(node.group_sets) > 1:
             raise _misplaced()
-        rest = {name: node[name] for name in ("select_list", "modifiers", "qualify")}
-        rest = self._over_groups({**rest, "where_clause": node["having"]})
-        keys = [
-            {name: part for name, part in one.items() if name != _MARK}
-            for one in self._keys.values()
-        ]
-        groups = tree.select(
-            [*keys, *self._aggregates.values()],
-            node["from_table"],
-            node["where_clause"],
-            [tree.constant("INTEGER", str(at + 1)) for at in range(len(keys))],
+        rest = Select(
+            node.items,
+            where=node.having,
+            qualify=node.qualify,
+            distinct=node.distinct,
+            orders=node.orders,
+            limit=node.limit,
         )
-        cte = tree.cte(self._name("w", "groups"), {**groups, "sample": node["sample"]})
-        cte["value"]["materialized"] = "CTE_MATERIALIZE_ALWAYS"
-        filled = {**self._all_groups(cte["key"], marked[0]), "cte_map": {"map": [cte]}}
-        outer = tree.select([], tree.subquery_table(filled, self._filled))
-        return {**node, **outer, **rest, "cte_map": node["cte_map"]}
+        rest = tree.map_children(rest, self._over_groups)
+        keys = [
+            tree.named(key.bucket, key.alias) if isinstance(key, GapFill) else key
+            for key in self._keys.values()
+        ]
+        items = [*keys, *self._aggregates.values()]
+        groups = tree.select(items, node.source, node.where, tree.positions(len(keys)))
+        cte = Cte(self._name("w", "groups"), groups.replace(sample=node.sample), materialized=True)
+        filled = self._all_groups(cte.name, marked[0]).replace(ctes=(cte,))
+        return rest.replace(source=DerivedTable(filled, alias=self._filled), ctes=node.ctes)
 
-    def _over_groups(self, node: tree.Node, in_subquery: bool = False) -> tree.Node:
+    def _over_groups(self, node: Node, in_subquery: bool = False) -> Node:
         """Rewrites an expression to read the filled groups."""
-        if "class" in node:
+        if isinstance(node, Expression):
             identity, function = tree.identity(node), tree.function_name(node)
-            found = self._keys.get(identity) if tree.literal(node) is None else None
+            found = None if isinstance(node, Constant) else self._keys.get(identity)
             aggregates = function in Catalog.of_engine().aggregates or function in AGGREGATE_MACROS
             if aggregates and not in_subquery:
                 named = tree.named(node, self._name("v", function))
                 found = self._aggregates.setdefault(identity, named)
             if found is not None:
-                column = tree.column(self._filled, found["alias"])
+                column = tree.column(self._filled, found.alias)
                 if function in _COUNTS:
                     column = templates.filled("coalesce(a0, 0)", column)
-                return tree.named(column, node["alias"])
-        in_subquery = in_subquery or node.get("type") == "SELECT_NODE"
-        return tree.mapped(node, lambda child: self._over_groups(child, in_subquery))
+                return tree.named(column, node.alias)
+        in_subquery = in_subquery or isinstance(node, Select)
+        return tree.map_children(node, lambda child: self._over_groups(child, in_subquery))
 
-    def _all_groups(self, cte: str, marked: tree.Node) -> tree.Node:
+    def _all_groups(self, cte: str, marked: GapFill) -> Query:
         """The query for the groups of the CTE and the empty ones."""
-        sql_type, nodes = self._outputs.gap_fills[marked[_MARK]]
-        key, keys = marked["alias"], [one["alias"] for one in self._keys.values()]
-        aggregates = [one["alias"] for one in self._aggregates.values()]
+        sql_type, nodes = self._outputs.gap_fills[marked.number]
+        key, keys = marked.alias, [one.alias for one in self._keys.values()]
+        aggregates = [one.alias for one in self._aggregates.values()]
         columns = [*aggregates, *keys]
         points, buckets, series = (self._name("t", "buckets") for _ in range(3))
         points_sql = self._points(cte, key, sql_type, "a_start" in nodes)
@@ -190,15 +215,15 @@ class _Split:
         nulls = "".join(f"NULL AS {one}, " for one in aggregates)
         both = f"(SELECT {self._read(columns, cte)} UNION ALL SELECT {nulls}{gaps})"
 
-        def argument(column: tree.Node) -> tree.Node:
-            name = column["column_names"][0]
+        def argument(column: ColumnRef) -> Expression:
+            name = column.names[0]
             if name in nodes:
-                filled = tree.replaced(nodes[name], "COLUMN_REF", argument)
-                return tree.named(filled, column["alias"])
+                filled = tree.replace_outermost(nodes[name], ColumnRef, argument)
+                return tree.named(filled, column.alias)
             return tree.column(points, name) if name == _POINT else column
 
-        parsed = self._outputs.context.parser.parse(f"SELECT {self._read(columns, both)}")
-        return tree.replaced(parsed.node, "COLUMN_REF", argument)
+        parsed = parse_statement(f"SELECT {self._read(columns, both)}")
+        return tree.replace_outermost(parsed.node, ColumnRef, argument)
 
     def _read(self, columns: list[str], table: str) -> str:
         """A select list and its FROM. The planner expects qualified names and unique aliases."""

@@ -7,35 +7,36 @@ any other path, so a stored object is read from its columns, and their indexes a
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from aggregator.statement import tree
 from alder.catalog import paths
 from alder.catalog.field_types import NULL_TYPE
 from alder.errors import AlderError, Reason
 from alder_common.sql.geo_points import LATITUDE_PLACE, LONGITUDE_PLACE
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import And, Expression, OperatorKind
 
 _MEMBERS: Final = (("lat", "lon"), ("lat", "lng"), ("latitude", "longitude"))
 _GEOJSON: Final = "coordinates"
 """Only in a GeoJSON Point is this member a list of numbers, so the type needs no check."""
 _ANY_VALUE: Final = frozenset({"JSON", "VARIANT", ""})
-Bound = tuple[tree.Node, str]
+Bound = tuple[Expression, str]
 """A bound expression and its SQL type, "" if that is not known."""
-Typed = Callable[[tree.Node], Bound]
+Typed = Callable[[Expression], Bound]
 """Binds an expression. Raises AlderError(UNKNOWN_COLUMN) for a member that an object never had."""
 
 
 class Coordinates(NamedTuple):
     """The expressions for the coordinates of a point, each a DOUBLE."""
 
-    lat: tree.Node
-    lon: tree.Node
+    lat: Expression
+    lon: Expression
 
     @property
-    def as_list(self) -> tree.Node:
+    def as_list(self) -> Expression:
         """The expression ``[lon, lat]``."""
         return tree.function("list_value", self.lon, self.lat)
 
 
-def forms(function: str, arguments: Sequence[tree.Node], typed: Typed) -> list[Coordinates]:
+def forms(function: str, arguments: Sequence[Expression], typed: Typed) -> list[Coordinates]:
     """Returns one or more forms that the point may have. A row's first complete form counts.
 
     Raises AlderError(WRONG_TYPE) if the argument can't be a point.
@@ -48,7 +49,7 @@ def forms(function: str, arguments: Sequence[tree.Node], typed: Typed) -> list[C
         return [of_list(whole)]
     if sql_type in {"JSON", "VARIANT"}:
         objects = list(_of_object(lambda key: _member(written, key, typed)))
-        first = _step("ARRAY_EXTRACT", written, tree.constant("INTEGER", "1"))
+        first = _step("INDEX", written, tree.integer(1))
         only_objects = objects and _if_stored(first, typed) is None
         return objects if only_objects else [of_list(whole), *objects]
     if sql_type in {"", NULL_TYPE} or sql_type.startswith(("STRUCT", "MAP")):
@@ -62,14 +63,14 @@ def forms(function: str, arguments: Sequence[tree.Node], typed: Typed) -> list[C
     )
 
 
-def _number(bound: Bound) -> tree.Node:
+def _number(bound: Bound) -> Expression:
     """A coordinate as a DOUBLE. A string that parses as a number counts; other values are NULL."""
     node, sql_type = bound
     if sql_type == "DOUBLE":
         return node
     # A direct cast would read true as 1.
     if sql_type == "JSON":
-        node = tree.function("json_extract_string", node, tree.constant("STRING", "$"))
+        node = tree.function("json_extract_string", node, tree.string("$"))
     elif sql_type in {"VARIANT", "BOOLEAN"}:
         node = tree.cast(node, "VARCHAR")
     return tree.cast(node, "DOUBLE", attempt=True)
@@ -80,16 +81,16 @@ def of_list(bound: Bound) -> Coordinates:
     node, sql_type = bound
     if sql_type != "DOUBLE[]":
         node = tree.cast(node, "DOUBLE[]", attempt=True)
-    indexes = (tree.constant("INTEGER", str(one)) for one in (LATITUDE_PLACE, LONGITUDE_PLACE))
-    return Coordinates(*(_step("ARRAY_EXTRACT", node, index) for index in indexes))
+    indexes = (tree.integer(one) for one in (LATITUDE_PLACE, LONGITUDE_PLACE))
+    return Coordinates(*(_step("INDEX", node, index) for index in indexes))
 
 
-def first_complete(candidates: Sequence[Coordinates]) -> tree.Node:
+def first_complete(candidates: Sequence[Coordinates]) -> Expression:
     """A list ``[lon, lat]`` from the first form that has both coordinates; NULL if none has."""
     lists = []
     for form in candidates:
-        present = (tree.operation("OPERATOR_IS_NOT_NULL", one) for one in form)
-        both = tree.operation("CONJUNCTION_AND", *present)
+        present = (tree.operation("IS NOT NULL", one) for one in form)
+        both = And(tuple(present))
         lists.append(tree.when(both, form.as_list))
     return tree.first_of(lists)
 
@@ -103,16 +104,16 @@ def _of_object(member: Callable[[str], Bound | None]) -> Iterator[Coordinates]:
         yield of_list(listed)
 
 
-def _member(written: tree.Node, key: str, typed: Typed) -> Bound | None:
-    return _if_stored(_step("STRUCT_EXTRACT", written, tree.constant("STRING", key)), typed)
+def _member(written: Expression, key: str, typed: Typed) -> Bound | None:
+    return _if_stored(_step("MEMBER", written, tree.string(key)), typed)
 
 
-def _json_member(json: tree.Node, key: str) -> Bound:
-    pointer = tree.constant("STRING", paths.json_pointer([key]))
+def _json_member(json: Expression, key: str) -> Bound:
+    pointer = tree.string(paths.json_pointer([key]))
     return tree.function("json_extract", json, pointer), "JSON"
 
 
-def _if_stored(access: tree.Node, typed: Typed) -> Bound | None:
+def _if_stored(access: Expression, typed: Typed) -> Bound | None:
     """Binds a member or an element; None if the binder knows that no document has it."""
     try:
         found = typed(access)
@@ -123,5 +124,5 @@ def _if_stored(access: tree.Node, typed: Typed) -> Bound | None:
     return None if found[1] == NULL_TYPE else found
 
 
-def _step(kind: str, value: tree.Node, index: tree.Node) -> tree.Node:
+def _step(kind: OperatorKind, value: Expression, index: Expression) -> Expression:
     return tree.operation(kind, tree.named(value, ""), index)

@@ -2,7 +2,8 @@
 
 DuckDB evaluates that SQL, so a call has the same result in every plan class, with and without an
 index. Each condition begins with the bounding box of its shape. For two columns, the box gives
-ordinary range terms; for a column of lists, :func:`terms` finds it.
+ordinary range terms; for a column of lists,
+:mod:`aggregator.predicates.geo` finds it.
 """
 
 import math
@@ -10,15 +11,13 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from aggregator.binding.geo_coordinates import Coordinates, Typed, first_complete, forms, of_list
-from aggregator.binding.geo_terms import terms
 from aggregator.functions import geo_shapes, wkt
 from aggregator.functions.allowed import DISTANCE, WITHIN_BOX, WITHIN_POLYGON, WITHIN_RADIUS
-from aggregator.statement import tree
-from aggregator.statement.syntax import Parser
+from aggregator.statement import templates
 from alder.common_errors import invalid
 from alder_common.sql.geo_points import Box
-
-__all__ = ["Typed", "expanded", "terms"]
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Call, Cast, Expression
 
 _AFTER_THE_POINT: Final[Mapping[str, tuple[str, ...]]] = {
     DISTANCE: ("lat", "lon"),
@@ -29,12 +28,12 @@ _AFTER_THE_POINT: Final[Mapping[str, tuple[str, ...]]] = {
 _POINTS: Final = "__points"
 
 
-def expanded(call: tree.Node, typed: Typed, parser: Parser) -> tree.Node:
+def expanded(call: Call, typed: Typed) -> Expression:
     """The plain SQL for a call of one of the functions, as a tree.
 
     Raises AlderError: INVALID_ARGUMENT, LIMIT, SYNTAX, WRONG_TYPE.
     """
-    name = str(call["function_name"]).lower()
+    name = call.name
     arguments = tree.arguments(call)
     point_arguments = len(arguments) - len(_AFTER_THE_POINT[name])
     if point_arguments not in {1, 2}:
@@ -55,34 +54,32 @@ def expanded(call: tree.Node, typed: Typed, parser: Parser) -> tree.Node:
         sql = geo_shapes.in_box(Box(*(_constant(name, one) for one in after)))
     else:
         sql = geo_shapes.in_radius(*(_constant(name, one) for one in after))
-    return _over(point, other, sql, parser)
+    return _over(point, other, sql)
 
 
-def _over(
-    point: Sequence[Coordinates], other: Coordinates | None, sql: str, parser: Parser
-) -> tree.Node:
+def _over(point: Sequence[Coordinates], other: Coordinates | None, sql: str) -> Expression:
     """Parses SQL, and fills in ``lat`` and ``lon``, and ``lat2`` and ``lon2`` from ``other``."""
     if len(point) == 1:
         named = point[0]._asdict()
         if other is not None:
             named |= {"lat2": other.lat, "lon2": other.lon}
-        return parser.expression(sql, named.__getitem__)
+        return templates.substitute(sql, named.__getitem__)
     # The SQL uses each coordinate many times, so a lambda gives the long expressions a short name.
     lists = [first_complete(point), *([other.as_list] if other else [])]
     first, second = (
-        of_list((parser.expression(f"{_POINTS}[{index}]", tree.column), "DOUBLE[]"))
+        of_list((templates.substitute(f"{_POINTS}[{index}]", tree.column), "DOUBLE[]"))
         for index in (1, 2)
     )
     named = {
         "points": tree.function("list_value", *lists),
-        "body": tree.lambda_of(_POINTS, _over([first], second, sql, parser)),
+        "body": tree.lambda_of(_POINTS, _over([first], second, sql)),
     }
-    return parser.expression("list_transform([points], body)[1]", named.__getitem__)
+    return templates.substitute("list_transform([points], body)[1]", named.__getitem__)
 
 
-def _constant(name: str, argument: tree.Node) -> float:
+def _constant(name: str, argument: Expression) -> float:
     """The value of a literal; parameters are literals by now."""
-    inner = argument["child"] if argument.get("type") == "OPERATOR_CAST" else argument
+    inner = argument.child if isinstance(argument, Cast) else argument
     found = tree.literal(inner)
     try:
         value = float(found[1]) if found is not None else math.nan
@@ -95,7 +92,7 @@ def _constant(name: str, argument: tree.Node) -> float:
     return value
 
 
-def _text(argument: tree.Node) -> str:
+def _text(argument: Expression) -> str:
     found = tree.literal(argument)
     if found is None or found[0] != "STRING":
         raise invalid(

@@ -10,35 +10,36 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from aggregator.binding.scope import Column, Scope
-from aggregator.statement import tree
 from aggregator.statement.aliases import explicit
 from aggregator.values.value import Value
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression, Select, Star
 
 
 @dataclass(slots=True)
 class _Copies:
     """Gives each owner of an expression its own form of it. The first keeps the original."""
 
-    _owners: dict[str, list[Hashable]] = field(default_factory=dict)
+    _owners: dict[Expression, list[Hashable]] = field(default_factory=dict)
 
-    def of(self, owner: Hashable, node: tree.Node) -> tree.Node:
+    def of(self, owner: Hashable, node: Expression) -> Expression:
         owners = self._owners.setdefault(tree.identity(node), [])
         if owner not in owners:
             owners.append(owner)
         for _ in range(owners.index(owner)):
-            node = tree.when(tree.constant("BOOLEAN", "true"), node)
+            node = tree.when(tree.TRUE, node)
         return node
 
 
-def separate_columns(select: tree.Node, scope: Scope) -> None:
+def separate_columns(select: Select, scope: Scope) -> None:
     """Gives different expressions to the columns in the scope that the grouping sets read."""
-    if len(select["group_sets"]) < 2:
+    if len(select.group_sets) < 2:
         return
-    terms, items = select["group_expressions"], select["select_list"]
+    terms, items = select.groups, select.items
     read = [*terms, *(explicit(term, items) or term for term in terms)]
     names = {part.lower() for one in read for parts in tree.column_names(one) for part in parts}
     # A `*` is not expanded yet, so a column number could mean any column.
-    reads_any = any(one.get("type") == "STAR" for item in items for one in tree.walk(item))
+    reads_any = bool(tree.find_all(Star, *items))
     copies = _Copies()
 
     def separated(column: Column) -> Column:

@@ -7,13 +7,15 @@ that a value could need, and those that the statement does not use are removed a
 from dataclasses import dataclass
 from functools import partial
 
-from aggregator.statement import tree
+from aggregator.statement.access import MemberRead
 from aggregator.statement.member_schema import MemberSchema
 from aggregator.statement.names import Field
 from aggregator.statement.scope import EMPTY_STRUCT, Bindings, Reference
 from aggregator.values import coercions, types
 from aggregator.values.value import Elements, Value
 from alder_common.catalog import members
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
 
 _STRUCTS = types.named_type(f"{EMPTY_STRUCT}[]")
 
@@ -31,22 +33,21 @@ class StoredLists:
         name = self.bindings.column(self.reference, entry)
         return self._elements(schema, tree.column(self.reference.alias, name))
 
-    def _elements(self, schema: MemberSchema, node: tree.Node) -> Elements | None:
+    def _elements(self, schema: MemberSchema, node: Expression) -> Elements | None:
         inner = schema.elements()
         if inner.tags() is None:
             return None
         return Elements(Value(node, _STRUCTS), partial(self._value, inner))
 
-    def _value(self, schema: MemberSchema, struct: tree.Node, warning: str = "") -> Value:
+    def _value(self, schema: MemberSchema, struct: Expression, warning: str = "") -> Value:
         """An element, or one of its members, given the struct that stands for the element."""
         [(_, path)] = schema.sources
 
-        def column(tag: str, sql_type: str) -> tree.Node:
+        def column(tag: str, sql_type: str) -> Expression:
             name = self.bindings.member(self.reference, Field(path, sql_type, (tag,)))
             if warning:
                 self.bindings.warn(warning, name)
-            node = tree.function("struct_extract", struct, tree.constant("STRING", name))
-            return {**node, "typed_as": name}
+            return MemberRead(struct, name)
 
         def member(key: str) -> Value | None:
             _, inner = schema.member(key)
@@ -62,7 +63,7 @@ class StoredLists:
         if not tags <= members.SCALARS.keys():
             # DuckDB drops the spaces of the JSON that it extracts.
             text = column(members.TEXT, "JSON")
-            node = tree.function("json_extract", text, tree.constant("STRING", "$"))
+            node = tree.function("json_extract", text, tree.string("$"))
             present = column(members.OBJECT, "BOOLEAN") if tags == {members.OBJECT} else None
             return Value(node, known, member=member, elements=elements, present=present)
         columns = {sql: column(tag, sql) for tag, sql in members.SCALARS.items() if tag in tags}

@@ -10,39 +10,53 @@ from typing import Final
 
 from aggregator.binding.columns import Columns
 from aggregator.binding.expressions import Expressions
-from aggregator.binding.query import Query, renamed
-from aggregator.binding.scope import BOUND, Column, Scope, Table, bound_node
-from aggregator.binding.select import Select
+from aggregator.binding.query import BoundQuery, renamed
+from aggregator.binding.scope import BoundColumn, Column, Scope, Table, bound_node
+from aggregator.binding.select import SelectBinder
 from aggregator.binding.select_list import default_name, expand
 from aggregator.functions.allowed import AGGREGATE_MACROS
-from aggregator.statement import tree
+from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.security import Catalog
-from aggregator.statement.syntax import Parser
 from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Cast,
+    ColumnRef,
+    Constant,
+    Expression,
+    Function,
+    Node,
+    Pivot,
+    PivotColumn,
+    PivotEntry,
+    Star,
+    TableRef,
+    TypeName,
+)
 
 COLUMNS_MAX: Final = 10_000
 _ZERO_IF_EMPTY: Final = frozenset(
     {"count", "count_star", "approx_count_distinct", "regr_count", "entropy"}
 )
-Values = list[str | None]
+_Values = list[str | None]
 
 
-def bound(expressions: Expressions, node: tree.Node, source: tree.Node, scope: Scope) -> Query:
+def bound(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope) -> BoundQuery:
     """Binds a PIVOT or UNPIVOT over a bound source, whose tables are in ``scope``."""
-    rewrite = _unpivot if node["unpivot_names"] else _pivot
+    rewrite = _unpivot if node.value_names else _pivot
     return rewrite(expressions, node, source, scope)
 
 
-def _pivot(expressions: Expressions, node: tree.Node, source: tree.Node, scope: Scope) -> Query:
-    parser = expressions.context.parser
-    results = node["aggregates"] or [tree.function("count_star")]
-    pivots = [one for pivot in node["pivots"] for one in pivot["pivot_expressions"]]
-    groups = [tree.column(name) for name in node["groups"]] or _others([*results, *pivots], scope)
+def _pivot(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope) -> BoundQuery:
+    evaluator = expressions.context.evaluator
+    results = node.aggregates or [tree.function("count_star")]
+    pivots = [one for pivot in node.columns for one in pivot.expressions]
+    groups = [tree.column(name) for name in node.groups] or _others([*results, *pivots], scope)
     calls = list({id(call): call for one in results for call in _aggregates(one)}.values())
     items = [*groups, *(tree.named(tree.cast(one, "VARCHAR"), "pivot") for one in pivots)]
-    first = tree.select([*items, *calls], source, groups=_positions(len(items)))
-    table, columns = Select(expressions, first, scope, source, False).bound().as_table()
+    first = tree.select([*items, *calls], source, groups=tree.positions(len(items)))
+    table, columns = SelectBinder(expressions, first, scope, source, False).bound().as_table()
     nodes = [bound_node(column) for column in columns]
     seen = tree.function("list", tree.function("list_value", *nodes[len(groups) : len(items)]))
     lists = {
@@ -50,17 +64,17 @@ def _pivot(expressions: Expressions, node: tree.Node, source: tree.Node, scope: 
         for call, one in zip(calls, nodes[len(items) :], strict=True)
     }
 
-    def cell(part: tree.Node, values: Values) -> tree.Node:
+    def cell(part: Expression, values: _Values) -> Expression:
         if id(part) not in lists:
-            return tree.mapped(part, lambda child: cell(child, values))
+            return tree.map_operands(part, lambda child: cell(child, values))
         position = tree.function(
             "list_position", seen, tree.function("list_value", *map(_text, values))
         )
-        found = tree.operation("ARRAY_EXTRACT", lists[id(part)], position)
-        zero = [tree.constant("INTEGER", "0")] * (tree.function_name(part) in _ZERO_IF_EMPTY)
+        found = tree.operation("INDEX", lists[id(part)], position)
+        zero = [tree.integer(0)] * (tree.function_name(part) in _ZERO_IF_EMPTY)
         return tree.first_of([found, *zero])
 
-    entries = [[_entry(one, pivot, parser) for one in pivot["entries"]] for pivot in node["pivots"]]
+    entries = [[_entry(one, pivot, evaluator) for one in pivot.entries] for pivot in node.columns]
     spread = [
         tree.named(one, column.name)
         for one, column in zip(nodes, columns[: len(groups)], strict=False)
@@ -68,25 +82,25 @@ def _pivot(expressions: Expressions, node: tree.Node, source: tree.Node, scope: 
     for combination in product(*entries):
         values = [value for _, own in combination for value in own]
         for result in results:
-            suffix = result["alias"] or (default_name(result, parser) if len(results) > 1 else "")
+            suffix = result.alias or (default_name(result) if len(results) > 1 else "")
             name = "_".join([*(label for label, _ in combination), *filter(None, [suffix])])
             spread.append(tree.named(cell(result, values), name or "_"))
         if len(spread) > COLUMNS_MAX:
             raise over_limit(
                 f"PIVOT would create more than {COLUMNS_MAX} columns; list fewer values"
             )
-    second = tree.select(spread, table, groups=_positions(len(groups)))
-    return Select(expressions, second, _over(columns, scope), table, False).bound()
+    second = tree.select(spread, table, groups=tree.positions(len(groups)))
+    return SelectBinder(expressions, second, _over(columns, scope), table, False).bound()
 
 
-def _unpivot(expressions: Expressions, node: tree.Node, source: tree.Node, scope: Scope) -> Query:
-    [pivot] = node["pivots"]
+def _unpivot(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope) -> BoundQuery:
+    [pivot] = node.columns
     labels, rows = [], []
-    for entry in pivot["entries"]:
+    for entry in pivot.entries:
         for name, row in _unpivoted(entry, scope, expressions):
-            labels.append(entry["alias"] or name)
+            labels.append(entry.alias or name)
             rows.append(row)
-    value_names = node["unpivot_names"]
+    value_names = node.value_names
     if any(len(row) != len(value_names) for row in rows):
         raise AlderError(
             Reason.WRONG_TYPE,
@@ -97,54 +111,54 @@ def _unpivot(expressions: Expressions, node: tree.Node, source: tree.Node, scope
     lists = [[*map(_text, labels)], *zip(*rows, strict=True)]
     items = [
         tree.named(tree.function("unnest", tree.function("list_value", *one)), name)
-        for one, name in zip(lists, [pivot["unpivot_names"][0], *value_names], strict=True)
+        for one, name in zip(lists, [pivot.names[0], *value_names], strict=True)
     ]
     select = tree.select([*_others(used, scope), *items], source)
-    query = Select(expressions, select, scope, source, False).bound()
-    if node["include_nulls"]:
+    query = SelectBinder(expressions, select, scope, source, False).bound()
+    if node.include_nulls:
         return query
     table, columns = query.as_table()
     values = [bound_node(column) for column in columns[-len(value_names) :]]
-    present = tree.conjunction([tree.operation("OPERATOR_IS_NOT_NULL", one) for one in values])
-    select = tree.select([tree.star()], table, present)
-    return Select(expressions, select, _over(columns, scope), table, False).bound()
+    present = tree.conjunction([tree.operation("IS NOT NULL", one) for one in values])
+    select = tree.select([Star()], table, present)
+    return SelectBinder(expressions, select, _over(columns, scope), table, False).bound()
 
 
 def _unpivoted(
-    entry: tree.Node, scope: Scope, expressions: Expressions
-) -> list[tuple[str, list[tree.Node]]]:
+    entry: PivotEntry, scope: Scope, expressions: Expressions
+) -> list[tuple[str, list[Expression]]]:
     """The name and the expressions of each row that an entry of UNPIVOT makes of a source row."""
-    written = entry["star_expr"]
+    written = entry.expression
     if written is None:
-        names = [str(one["value"]) for one in entry["values"]]
+        names = [*map(str, entry.values)]
         row = [tree.column(name) for name in names]
         return [(_label(row, scope), row)]
-    if written["type"] == "STAR" and not written["columns"]:
+    if isinstance(written, Star) and not written.is_columns:
         return [(one.name, [one.node]) for one in expand(written, scope, expressions)]
     found = []
     for name, one in Columns(scope, expressions).repeated(tree.named(written, "")):
-        row = tree.arguments(one) if tree.function_name(one) == "row" else [one]
-        row = [tree.column(text[1]) if (text := tree.literal(part)) else part for part in row]
+        parts = tree.arguments(one) if tree.function_name(one) == "row" else [one]
+        row = [tree.column(text[1]) if (text := tree.literal(part)) else part for part in parts]
         found.append((name or _label(row, scope), row))
     return found
 
 
-def _label(row: Sequence[tree.Node], scope: Scope) -> str:
+def _label(row: Sequence[Expression], scope: Scope) -> str:
     """The names of the columns that an entry of UNPIVOT reads, as their table spells them."""
     written = [parts for node in row for parts in tree.column_names(node)[:1]]
     found = ((scope.find(parts), parts[-1]) for parts in written)
     return "_".join(one[0].name if one and not one[1] else last for one, last in found)
 
 
-def _others(used: Sequence[tree.Node], scope: Scope) -> list[tree.Node]:
+def _others(used: Sequence[Expression], scope: Scope) -> list[Expression]:
     """The columns of the source that these expressions don't read, in whole or in part."""
     read = set()
-    for part in (part for node in used for part in tree.walk(node)):
-        if names := part.get("column_names"):
+    for part in tree.walk(*used):
+        if names := tree.names_of(part):
             found = scope.find(names[: 2 if len(names) > 1 and scope.named(names[0]) else 1])
             read |= {found[0].name} if found else set()
-        elif part.get("type") == BOUND:
-            read.add(part["column"].name)
+        elif isinstance(part, BoundColumn):
+            read.add(part.column.name)
     return [bound_node(column) for _, column in scope.star() if column.name not in read]
 
 
@@ -152,50 +166,50 @@ def _over(columns: list[Column], scope: Scope) -> Scope:
     return Scope(scope.parent, scope.ctes, [Table("", renamed(columns, ()))])
 
 
-def _positions(count: int) -> list[tree.Node]:
-    return [tree.constant("INTEGER", str(position + 1)) for position in range(count)]
-
-
-def _aggregates(node: tree.Node) -> list[tree.Node]:
-    if tree.function_name(node) in Catalog.of_engine().aggregates | AGGREGATE_MACROS:
+def _aggregates(node: Node) -> list[Expression]:
+    if (
+        isinstance(node, Function)
+        and node.name in Catalog.of_engine().aggregates | AGGREGATE_MACROS
+    ):
         return [node]
     return [call for child in tree.children(node) for call in _aggregates(child)]
 
 
-def _text(value: str | None) -> tree.Node:
+def _text(value: str | None) -> Expression:
     """A string that is never taken for a time."""
-    kind = "NULL_LITERAL" if value is None else "STRING"
+    kind = "NULL" if value is None else "STRING"
     return tree.cast(tree.constant(kind, value or ""), "VARCHAR")
 
 
-def _entry(entry: tree.Node, pivot: tree.Node, parser: Parser) -> tuple[str, Values]:
+def _entry(entry: PivotEntry, pivot: PivotColumn, evaluator: Evaluator) -> tuple[str, _Values]:
     """The name and the values of an entry in the IN list of a PIVOT."""
-    written = entry["star_expr"]
+    written = entry.expression
     if written is None:
-        values = [None if one["is_null"] else str(one["value"]) for one in entry["values"]]
-    elif len(pivot["pivot_expressions"]) > 1 and tree.function_name(written) == "row":
-        values = [_constant(one, parser) for one in tree.arguments(written)]
+        values = [*entry.values]
+    elif len(pivot.expressions) > 1 and tree.function_name(written) == "row":
+        values = [_constant(one, evaluator) for one in tree.arguments(written)]
     else:
-        values = [_constant(written, parser)]
-    if len(values) != len(pivot["pivot_expressions"]):
+        values = [_constant(written, evaluator)]
+    if len(values) != len(pivot.expressions):
         raise AlderError(
             Reason.WRONG_TYPE,
-            f"this PIVOT is on {len(pivot['pivot_expressions'])} expressions, so each entry after "
+            f"this PIVOT is on {len(pivot.expressions)} expressions, so each entry after "
             f"IN needs as many values, not {len(values)}",
         )
-    return entry["alias"] or "_".join("NULL" if one is None else one for one in values), values
+    return entry.alias or "_".join("NULL" if one is None else one for one in values), values
 
 
-def _constant(node: tree.Node, parser: Parser) -> str | None:
+def _constant(node: Expression, evaluator: Evaluator) -> str | None:
     found = tree.literal(node)
     if found is not None and found[0] == "STRING":
         return found[1]
-    if node["type"] == "COLUMN_REF":
-        return str(node["column_names"][-1])
+    if isinstance(node, ColumnRef):
+        return node.names[-1]
     # A function could take long, and planning can't be interrupted.
-    parts = [part for part in tree.walk(node) if "class" in part]
     if not all(
-        one["class"] in {"CONSTANT", "CAST", "TYPE"} or one.get("is_operator") for one in parts
+        isinstance(part, Constant | Cast | TypeName)
+        or (isinstance(part, Function) and part.is_operator)
+        for part in tree.find_all(Expression, node)
     ):
         raise unsupported("the values after IN of a PIVOT must be literals; write them out")
-    return parser.constant_text(node)
+    return evaluator.constant_text(node)

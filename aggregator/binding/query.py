@@ -10,13 +10,27 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from aggregator.binding.scope import Column
-from aggregator.statement import instants, tree
+from aggregator.statement import instants, reader_values
+from aggregator.statement.access import MemberRead
+from aggregator.statement.barriers import Barrier
+from aggregator.statement.instants import Instant
 from aggregator.statement.scope import Bindings
 from aggregator.values import coercions, types
 from aggregator.values.context import Context
 from aggregator.values.value import Value
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    ColumnRef,
+    DerivedTable,
+    Expression,
+    Node,
+    Query,
+    Select,
+    TableRef,
+)
 
 
 @dataclass(eq=False)
@@ -25,12 +39,14 @@ class Outputs:
 
     ``optional``: those that can be removed without changing the rows of their subquery.
     ``gap_fills``: the type of the time and the constants of each ``time_bucket_gapfill``.
+    ``user``: the name of the reader, if that is a user.
     """
 
     bindings: Bindings
     context: Context
+    user: reader_values.Value = None
     optional: set[str] = field(default_factory=set)
-    gap_fills: dict[str, tuple[str, dict[str, tree.Node]]] = field(default_factory=dict)
+    gap_fills: list[tuple[str, dict[str, Expression]]] = field(default_factory=list)
 
     def add(self, label: str, example: Value) -> str:
         """Generates the name of a column. ``label`` is the name that messages show instead."""
@@ -38,62 +54,69 @@ class Outputs:
         self.context.define(name, example)
         return name
 
-    def remove_unused(self, statement: tree.Node) -> None:
+    def remove_unused(self, statement: Query) -> None:
         """Removes the select items, stored columns and references that a statement never reads.
 
         Raises AlderError: LIMIT if the statement is too large, UNSUPPORTED for an unbound table.
         """
         used: set[str] = set()
-        waiting, deferred, lists = [statement], dict[str, list[tree.Node]](), []
+        waiting, deferred, lists = list[Node]([statement]), dict[str, list[Node]](), []
         while waiting:
             node = waiting.pop()
             self.context.spend(1)
-            name = (
-                node["column_names"][-1] if "column_names" in node else node.get("table_name", "")
-            )
-            if "table_name" in node and not node.get("query") and not self.bindings.is_table(name):
-                # In a place that is not bound, it would be looked up among DuckDB's own tables.
-                raise unsupported(
-                    "a subquery can't read a table in this place; move it into a WITH"
-                )
+            name = ""
+            match node:
+                case ColumnRef([*_, name]):
+                    pass
+                case BaseTable(name) if not self.bindings.is_table(name):
+                    # In a place that is not bound, it would be looked up among DuckDB's own tables.
+                    raise unsupported(
+                        "a subquery can't read a table in this place; move it into a WITH"
+                    )
+                case BaseTable(name) | MemberRead(_, name):
+                    pass
+                case Select(items):
+                    lists.append(items)
+                    for item in items:
+                        is_unused = item.alias in self.optional and item.alias not in used
+                        (deferred.setdefault(item.alias, []) if is_unused else waiting).append(item)
+                    node = node.replace(items=[])
             if name and name not in used:
                 used.add(name)
                 waiting += deferred.pop(name, ())
-            if "typed_as" in node:
-                used.add(node["typed_as"])
-            if "select_list" in node:
-                lists.append(node["select_list"])
-                for item in node["select_list"]:
-                    is_unused = item["alias"] in self.optional and item["alias"] not in used
-                    (deferred.setdefault(item["alias"], []) if is_unused else waiting).append(item)
-                node = {**node, "select_list": None}
             waiting += tree.children(node)
         for items in lists:
-            kept = [item for item in items if item["alias"] not in deferred]
-            items[:] = kept or [tree.named(tree.constant("BOOLEAN", "true"), "__row")]
+            kept = [item for item in items if item.alias not in deferred]
+            items[:] = kept or [tree.named(tree.TRUE, "__row")]
         self.bindings.keep_only(used)
 
 
 @dataclass(eq=False)
-class Query:
+class BoundQuery:
     """A bound SELECT. The values of ``columns`` are expressions over its FROM clause."""
 
-    node: tree.Node
+    select: Select
     outputs: Outputs
     columns: Sequence[Column] = ()
-    log_order: Callable[[], list[tree.Node]] = list
-    _exported: dict[Hashable, tuple[str, tree.Node]] = field(default_factory=dict)
+    log_order: Callable[[], list[Expression]] = list
+    is_barrier: bool = False
+    _exported: dict[Hashable, tuple[str, Expression]] = field(default_factory=dict)
 
-    def export(self, node: tree.Node, label: str, optional: bool = True) -> str:
+    @property
+    def node(self) -> Query:
+        """The query, for use in a tree."""
+        return Barrier(self.select) if self.is_barrier else self.select
+
+    def export(self, node: Expression, label: str, optional: bool = True) -> str:
         """Adds an expression to the select list unless it is there already; returns its name.
 
         A stored timestamp is added without its conversion (:mod:`aggregator.statement.instants`).
         """
         node = instants.unconverted(node)
-        key = tuple(node["column_names"]) if node["type"] == "COLUMN_REF" else id(node)
+        key = node.names if isinstance(node, ColumnRef) else id(node)
         if key not in self._exported:
             name = self.outputs.add(label, Value(node, types.OTHER))
-            self.node["select_list"].append(tree.named(node, name))
+            self.select.items.append(tree.named(node, name))
             self._exported[key] = name, node
             self.outputs.optional.add(name)
         name = self._exported[key][0]
@@ -106,11 +129,11 @@ class Query:
 
         def outside(column: Column) -> Column:
             value = column.value
-            if value.node["type"] != "COLUMN_REF" and value.elements is None:
+            if not isinstance(value.node, ColumnRef) and value.elements is None:
                 # Evaluating one member again could give another value, as with random().
                 value = replace(value, member=None)
 
-            def move(node: tree.Node) -> tree.Node:
+            def move(node: Expression) -> Expression:
                 exported = tree.column(alias, self.export(node, column.name))
                 return instants.converted_like(node, exported)
 
@@ -119,25 +142,24 @@ class Query:
 
         return [outside(column) for column in self.columns]
 
-    def read_log_order(self, alias: str) -> list[tree.Node]:
+    def read_log_order(self, alias: str) -> list[Expression]:
         """The sort keys of a row's log position, as an outer query sees them."""
         return [tree.column(alias, self.export(one, "position")) for one in self.log_order()]
 
-    def converted(self, typed: bool = False) -> tree.Node:
+    def converted(self, typed: bool = False) -> Query:
         """A closed query as a SELECT in which stored timestamps are converted, too.
 
         ``typed``: values from stored lists have their own types instead of JSON.
         """
 
-        def outside(value: Value, column: tree.Node) -> tree.Node:
+        def outside(value: Value, column: Expression) -> Expression:
             node = instants.converted_like(value.node, column)
             own = coercions.typed(Value(node, value.type))
             return node if not typed else coercions.number(own) if own.type.numeric else own.node
 
         values = (one.value for one in self.columns)
         if not any(
-            instants.is_conversion(one.node) or one.type.scalar or one.type.numeric
-            for one in values
+            isinstance(one.node, Instant) or one.type.scalar or one.type.numeric for one in values
         ):
             return self.node
         alias = self.outputs.bindings.generated_name("t", "subquery")
@@ -146,10 +168,10 @@ class Query:
             tree.named(outside(one.value, tree.column(alias, name)), one.name)
             for one, name in zip(self.columns, names, strict=True)
         ]
-        table = {**tree.subquery_table(self.node, alias), "column_name_alias": names}
+        table = DerivedTable(self.node, alias=alias, column_aliases=tuple(names))
         return tree.select(items, table)
 
-    def as_table(self) -> tuple[tree.Node, list[Column]]:
+    def as_table(self) -> tuple[TableRef, list[Column]]:
         """The query as a subquery in a FROM clause, and its columns."""
         alias = self.outputs.bindings.generated_name("t", "subquery")
         return tree.subquery_table(self.node, alias), self.read(alias)

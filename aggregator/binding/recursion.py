@@ -5,15 +5,17 @@ the replies to a reply, so it is bound again with wider types until it adds noth
 """
 
 from collections.abc import Callable, Hashable, Sequence
-from typing import Final
+from typing import Final, TypeVar
 
 from aggregator.binding.query import Outputs
-from aggregator.statement import budget, tree
 from aggregator.values import coercions, nested, types
 from aggregator.values.context import element_example
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
+from alder_common.syntax import budget
+from alder_common.syntax.nodes import Expression, Node
 
+N = TypeVar("N", bound=Node)
 ROUNDS_MAX: Final = 10
 """After this many rounds the values count as JSON whose types are not known."""
 _OUTLINE_STEPS: Final = 1000
@@ -23,8 +25,8 @@ _OUTLINE_STEPS: Final = 1000
 def settled(
     outputs: Outputs,
     known: Sequence[Type],
-    step: Callable[[Sequence[Type]], tuple[tree.Node, list[Value]]],
-) -> tuple[Sequence[Type], tree.Node, list[Value]]:
+    step: Callable[[Sequence[Type]], tuple[N, list[Value]]],
+) -> tuple[Sequence[Type], N, list[Value]]:
     """Returns types that cover ``known`` and all later values, and the step bound with these types.
 
     ``step`` takes the types of its inputs, and returns a syntax tree and its outputs.
@@ -48,8 +50,8 @@ def reduction(
     outputs: Outputs,
     listed: Value,
     initial: list[Value],
-    applied: Callable[[list[Value]], tuple[Value, tree.Node]],
-) -> tuple[list[Value], tree.Node, Value]:
+    applied: Callable[[list[Value]], tuple[Value, Expression]],
+) -> tuple[list[Value], Expression, Value]:
     """Binds ``list_reduce``. Returns its other arguments, and its lambda's parameters and body.
 
     ``applied`` binds the lambda for examples of its parameters. The body gets the result's type.
@@ -69,7 +71,7 @@ def reduction(
     start = types.common_json(nested.sized(context, one).type for one in (own, *initial))
     each = as_json(own, types.common_json([own.type]) if own.type.has_schema else start)
 
-    def step(known: Sequence[Type]) -> tuple[tree.Node, list[Value]]:
+    def step(known: Sequence[Type]) -> tuple[Expression, list[Value]]:
         body, parameters = applied([as_json(own, known[0]), each])
         return parameters, [body]
 

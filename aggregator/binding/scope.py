@@ -8,21 +8,12 @@ column is not a group key.
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import compress
-from typing import Final
 
-from aggregator.statement import tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.values.value import Value
 from alder.catalog.paths import matching
 from alder.errors import AlderError, Reason
-
-BOUND: Final = "BOUND_VALUE"
-"""The type of a node that stands for an expression that is already bound."""
-
-
-def bound_node(column: "Column") -> tree.Node:
-    """A node for a bound column, for use inside an expression that is not bound yet."""
-    return {"class": BOUND, "type": BOUND, "alias": "", "column": column}
+from alder_common.syntax.nodes import Cte, Expression
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +23,17 @@ class Column:
     name: str
     value: Value
     is_field: bool = False
+
+
+class BoundColumn(Expression, frozen=True):
+    """A column that is bound already, for use inside an expression that is not."""
+
+    column: Column
+
+
+def bound_node(column: Column) -> Expression:
+    """The node for a bound column."""
+    return BoundColumn(column)
 
 
 Found = tuple[Column, Sequence[str]]
@@ -51,7 +53,7 @@ class Table:
     listed: Sequence[Column] = ()
     unlisted: Sequence[Column] = ()
     is_scan: bool = False
-    log_order: Callable[[], list[tree.Node]] = list
+    log_order: Callable[[], list[Expression]] = list
 
     def columns(self) -> Sequence[Column]:
         """The columns of `*`."""
@@ -103,14 +105,14 @@ class Scope:
     """
 
     parent: "Scope | None" = None
-    ctes: Mapping[str, "Cte"] = field(default_factory=dict)
+    ctes: Mapping[str, "ScopedCte"] = field(default_factory=dict)
     tables: list[Table] = field(default_factory=list)
     joined: list[Joined] = field(default_factory=list)
-    aliases: Sequence[tuple[str, tree.Node]] = ()
+    aliases: Sequence[tuple[str, Expression]] = ()
     variables: Mapping[str, Value] = field(default_factory=dict)
-    keys: Mapping[str, Value] = field(default_factory=dict)
-    groups: frozenset[str] | None = None
-    searches: Sequence[tree.Node] = ()
+    keys: Mapping[Expression, Value] = field(default_factory=dict)
+    groups: frozenset[Expression] | None = None
+    searches: Sequence[Expression] = ()
 
     def chain(self) -> "list[Scope]":
         """This scope and those around it, the innermost first."""
@@ -190,7 +192,7 @@ def unknown_column(tables: Sequence[Table], parts: Sequence[str]) -> AlderError:
 
 
 @dataclass(eq=False)
-class Cte:
+class ScopedCte:
     """A CTE and the names that it can see.
 
     ``depth``: the length of the chain of CTEs that are written out here, or 0 if this one is
@@ -198,12 +200,12 @@ class Cte:
     ``log_order`` does the same for :attr:`Table.log_order`.
     """
 
-    entry: tree.Node
+    entry: Cte
     parent: Scope | None
-    ctes: Mapping[str, "Cte"]
+    ctes: Mapping[str, "ScopedCte"]
     depth: int = 0
     is_simple: bool = False
     table: str = ""
     read: Callable[[str], list[Column]] | None = None
-    log_order: Callable[[str], list[tree.Node]] = lambda _: []
+    log_order: Callable[[str], list[Expression]] = lambda _: []
     is_used: bool = False

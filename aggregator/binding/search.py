@@ -11,51 +11,56 @@ from aggregator.binding import search_values
 from aggregator.binding.scope import Joined, Scope, Table, find_in, unknown_column
 from aggregator.binding.search_values import FALSE, Target
 from aggregator.functions.search_query import Search, Term, parse, terms
-from aggregator.statement import tree
 from aggregator.values.context import Context
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast, Conjunction, Expression, Operator
 
 TESTS_MAX: Final = 10_000
-_NOT_NULL: Final = "search_result"
-"""Marks the COALESCE that makes a search false where its fields are NULL."""
 
 
-def searched(context: Context, call: tree.Node, scope: Scope) -> tree.Node:
+class _SearchResult(Operator, frozen=True):
+    """The COALESCE that makes a search false where its fields are NULL."""
+
+
+def searched(context: Context, call: Expression, scope: Scope) -> Expression:
     """The condition for a call of `search`.
 
     Raises AlderError: INVALID_ARGUMENT, SYNTAX, LIMIT, UNKNOWN_COLUMN.
     """
     match [tree.literal(_uncast(one)) for one in tree.arguments(call)]:
-        case [("NULL_LITERAL", _)]:
-            return tree.cast(tree.constant("NULL_LITERAL", ""), "BOOLEAN")
+        case [("NULL", _)]:
+            return tree.cast(tree.NULL, "BOOLEAN")
         case [("STRING", text)] if scope.tables:
-            return {**_or_false(_expanded(context, parse(text), scope)), _NOT_NULL: True}
+            return _SearchResult("COALESCE", (_expanded(context, parse(text), scope), FALSE))
     raise invalid(
         "search takes one literal or parameter, and searches the tables after FROM: "
         "FROM logs WHERE search('timeout level:error')"
     )
 
 
-def as_filter(condition: tree.Node) -> tree.Node:
+def as_filter(condition: Expression) -> Expression:
     """A condition for a clause that treats NULL as false, in the form that indexes can serve."""
-    if _NOT_NULL in condition:
-        inner: tree.Node = condition["children"][0]
-        return inner
-    return tree.mapped(condition, as_filter) if condition["class"] == "CONJUNCTION" else condition
+    if isinstance(condition, _SearchResult):
+        return condition.operands[0]
+    return (
+        tree.map_operands(condition, as_filter) if isinstance(condition, Conjunction) else condition
+    )
 
 
-def _uncast(node: tree.Node) -> tree.Node:
+def _uncast(node: Expression) -> Expression:
     """Some PostgreSQL drivers cast every parameter."""
-    name = node["type_expr"].get("type_name", "") if node["type"] == "OPERATOR_CAST" else ""
-    return _uncast(node["child"]) if name.upper() in {"VARCHAR", "TEXT"} else node
+    if isinstance(node, Cast) and node.type.name.upper() in {"VARCHAR", "TEXT"}:
+        return _uncast(node.child)
+    return node
 
 
-def _or_false(condition: tree.Node) -> tree.Node:
+def _or_false(condition: Expression) -> Expression:
     return tree.first_of([condition, FALSE])
 
 
-def _expanded(context: Context, search: Search, scope: Scope) -> tree.Node:
+def _expanded(context: Context, search: Search, scope: Scope) -> Expression:
     fields = [term.field for term in terms(search)]
     targets = {keys: _targets(context, keys, scope) for keys in dict.fromkeys(fields)}
     if (count := sum(len(targets[keys]) for keys in fields)) > TESTS_MAX:
@@ -64,7 +69,7 @@ def _expanded(context: Context, search: Search, scope: Scope) -> tree.Node:
             "use fewer terms, or name their fields as in message:timeout"
         )
 
-    def condition(part: Search) -> tree.Node:
+    def condition(part: Search) -> Expression:
         if isinstance(part, Term):
             found = search_values.condition(context, part, targets[part.field])
             if found is FALSE and part.field:
@@ -72,10 +77,10 @@ def _expanded(context: Context, search: Search, scope: Scope) -> tree.Node:
             return found
         inner = list(map(condition, part.parts))
         if part.operator == "NOT":
-            return tree.operation("OPERATOR_NOT", _or_false(inner[0]))
+            return tree.operation("NOT", _or_false(inner[0]))
         if part.operator == "OR":
             return search_values.either(inner)
-        return tree.conjunction(inner) or tree.constant("BOOLEAN", "true")
+        return tree.conjunction(inner) or tree.TRUE
 
     return condition(search)
 

@@ -11,8 +11,9 @@ from typing import Final
 
 from aggregator.binding import text_functions
 from aggregator.functions.search_query import Bounds, Substring, Term, Text
-from aggregator.statement import tree
+from aggregator.functions.text_query import Words
 from aggregator.statement.templates import filled
+from aggregator.statement.words import Alternatives
 from aggregator.values import coercions, comparisons, nested, ordering, types
 from aggregator.values.context import Context, element_example
 from aggregator.values.types import Kind
@@ -20,19 +21,13 @@ from aggregator.values.value import Elements, Value
 from alder.catalog import paths
 from alder_common.catalog import members
 from alder_common.sql import text_search, text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Comparison, Constant, Expression
 
 Target = tuple[Value, Sequence[str]]
 """A value, and the keys that lead from it to the values that are searched."""
-FALSE: Final = tree.constant("BOOLEAN", "false")
-ALTERNATIVES: Final = "search_alternatives"
-"""Marks an OR whose branches are worth looking up in indexes."""
-_OPERATORS: Final = {
-    "=": "COMPARE_EQUAL",
-    "<": "COMPARE_LESSTHAN",
-    "<=": "COMPARE_LESSTHANOREQUALTO",
-    ">": "COMPARE_GREATERTHAN",
-    ">=": "COMPARE_GREATERTHANOREQUALTO",
-}
+FALSE: Final = Constant("BOOLEAN", "false")
+"""The condition of a term that no value of a type can match. It is recognized by identity."""
 _RELATIVE_TIME: Final = re.compile(r"now(?:([+-]\d{1,5})([smhdw]))?", re.ASCII)
 _SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 _JSON_VALUES: Final = "json_extract(json_array(a0), '$..*')"
@@ -65,10 +60,10 @@ def splits(keys: Sequence[str]) -> list[tuple[str, Sequence[str]]]:
     return [(".".join(keys[:end]), keys[end:]) for end in range(1, len(keys) + 1)]
 
 
-def either(conditions: Iterable[tree.Node]) -> tree.Node:
+def either(conditions: Iterable[Expression]) -> Expression:
     """The OR of conditions."""
     found = [one for one in conditions if one is not FALSE] or [FALSE]
-    return {**tree.disjunction(found), ALTERNATIVES: True} if len(found) > 1 else found[0]
+    return Alternatives(tuple(found)) if len(found) > 1 else found[0]
 
 
 def inside(context: Context, targets: Iterable[Target]) -> Iterator[Target]:
@@ -105,7 +100,7 @@ def _members(value: Value, keys: Sequence[str]) -> list[tuple[str, Sequence[str]
     return found if found and not may_be_list else None
 
 
-def condition(context: Context, term: Term, targets: Iterable[Target]) -> tree.Node:
+def condition(context: Context, term: Term, targets: Iterable[Target]) -> Expression:
     """True if the term matches any of the targets, which come from :func:`inside`."""
     test = term.test
     words = text_search.query_words(test.text) if isinstance(test, Text) else []
@@ -131,36 +126,37 @@ def condition(context: Context, term: Term, targets: Iterable[Target]) -> tree.N
     if isinstance(test, Text) and words and texts:
         # In 2026-03-01T08:00, the day is only the start of a word.
         prefix = test.prefix or _next_day(test.text) is not None
-        found.append(text_functions.held_by_any(texts, words, prefix, context.parser))
+        found.append(text_functions.held_by_any(context, texts, Words(tuple(words), prefix)))
     return either(found)
 
 
-def _of_list(context: Context, term: Term, listed: Value, keys: Sequence[str]) -> tree.Node:
+def _of_list(context: Context, term: Term, listed: Value, keys: Sequence[str]) -> Expression:
     elements = Elements.of(listed)
     with context.variables([element_example(elements.source)]) as (variable,):
         test = condition(context, term, inside(context, [(elements.read(variable.node), keys)]))
-    is_equality = test["type"] == comparisons.EQUAL and test["left"] == variable.node
-    if is_equality and tree.literal(test["right"]) and listed.type.innermost.kind is not Kind.TIME:
-        return tree.function("list_contains", elements.source.node, test["right"])
+    match test:
+        case Comparison("=", left, Constant() as wanted) if left == variable.node:
+            if listed.type.innermost.kind is not Kind.TIME:
+                return tree.function("list_contains", elements.source.node, wanted)
     return _any_element(elements.source.node, variable, test)
 
 
-def _any_element(listed: tree.Node, variable: Value, test: tree.Node) -> tree.Node:
-    function = tree.lambda_of(variable.node["column_names"][0], test)
+def _any_element(listed: Expression, variable: Value, test: Expression) -> Expression:
+    function = tree.lambda_of(tree.last_name(variable.node), test)
     count = tree.function("len", tree.function("list_filter", listed, function))
-    found = tree.comparison(_OPERATORS[">"], count, tree.constant("INTEGER", "0"))
+    found = tree.comparison(">", count, tree.integer(0))
     return FALSE if test is FALSE else found
 
 
-def _json_at(document: tree.Node, keys: Sequence[str]) -> tree.Node:
+def _json_at(document: Expression, keys: Sequence[str]) -> Expression:
     """JSON that has the values at a dotted name, also through lists of objects."""
     found = filled(_JSON_START, document)
     for key in keys:
-        found = filled(_JSON_STEP, found, _string(paths.json_pointer([key])[1:]))
+        found = filled(_JSON_STEP, found, tree.string(paths.json_pointer([key])[1:]))
     return filled(_JSON_END, found) if keys else document
 
 
-def _of_json(context: Context, term: Term, document: Value, with_strings: bool) -> tree.Node:
+def _of_json(context: Context, term: Term, document: Value, with_strings: bool) -> Expression:
     with context.variables([document]) as (variable,):
         numbers = _LONG_NUMBERS if _has_long_number(term) else _NUMBERS
         scalars = [
@@ -179,29 +175,29 @@ def _has_long_number(term: Term) -> bool:
     return any(re.fullmatch(r"[+-]?\d{19,}", one) for one in texts)
 
 
-def _of_scalar(context: Context, term: Term, value: Value) -> tree.Node:
+def _of_scalar(context: Context, term: Term, value: Value) -> Expression:
     """The condition for anything but words in a string."""
     match term.test:
         case Bounds(bounds):
             return _within(context, value, bounds)
         case Substring(text) if value.kind is Kind.TEXT:
-            pattern = _string("%" + re.sub("[%_!]", r"!\g<0>", text) + "%")
-            return tree.function("ilike_escape", value.node, pattern, _string("!"))
+            pattern = tree.string("%" + re.sub("[%_!]", r"!\g<0>", text) + "%")
+            return tree.function("ilike_escape", value.node, pattern, tree.string("!"))
         case Text(text, False):
             return _within(context, value, [("=", text)])
         case Text(text) if value.kind is Kind.TEXT or (value.kind is Kind.NUMBER and _number(text)):
-            return tree.function("starts_with", coercions.text(value), _string(text))
+            return tree.function("starts_with", coercions.text(value), tree.string(text))
     return FALSE
 
 
-def _within(context: Context, value: Value, bounds: Sequence[tuple[str, str]]) -> tree.Node:
+def _within(context: Context, value: Value, bounds: Sequence[tuple[str, str]]) -> Expression:
     found = [_compared(context, value, operator, text) for operator, text in bounds]
     if any(one is FALSE for one in found):
         return FALSE
-    return tree.conjunction(found) or tree.operation("OPERATOR_IS_NOT_NULL", value.node)
+    return tree.conjunction(found) or tree.operation("IS NOT NULL", value.node)
 
 
-def _compared(context: Context, value: Value, operator: str, text: str) -> tree.Node:
+def _compared(context: Context, value: Value, operator: str, text: str) -> Expression:
     kind, is_order = value.kind, operator != "="
     if kind is Kind.TIME and not is_order and (next_day := _next_day(text)):
         return _within(context, value, [(">=", text), ("<", next_day)])
@@ -213,16 +209,16 @@ def _compared(context: Context, value: Value, operator: str, text: str) -> tree.
     if number and (kind is Kind.NUMBER or (kind is Kind.TEXT and is_order)):
         other = number
     elif is_order and kind in {Kind.TIME, Kind.TEXT} and (ago := _RELATIVE_TIME.fullmatch(text)):
-        seconds = tree.constant("INTEGER", str(int(ago[1]) * _SECONDS[ago[2]] if ago[1] else 0))
+        seconds = tree.integer(int(ago[1]) * _SECONDS[ago[2]] if ago[1] else 0)
         moment = tree.operator("+", tree.function("now"), tree.function("to_seconds", seconds))
         other = Value(moment, types.TIMESTAMPTZ if context.zone else types.TIMESTAMP)
     elif kind is Kind.TEXT or (kind is Kind.TIME and text_times.key_of(text)):
-        other = Value(_string(text), types.TEXT, literal=text)
+        other = Value(tree.string(text), types.TEXT, literal=text)
     elif kind is Kind.BOOLEAN and not is_order and text.lower() in {"true", "false"}:
         other = Value(tree.constant("BOOLEAN", text.lower()), types.BOOLEAN)
     else:
         return FALSE
-    return comparisons.compared(context, _OPERATORS[operator], value, other)
+    return comparisons.compared(context, operator, value, other)
 
 
 def _number(text: str, scale: int = 0) -> Value | None:
@@ -240,7 +236,3 @@ def _next_day(text: str) -> str | None:
     """The day after a date such as 2026-03-01; None for any other text."""
     is_date = (moment := text_times.key_of(text)) and text == moment[:10] and "0001" < text < "9999"
     return str(date.fromisoformat(text) + timedelta(days=1)) if is_date else None
-
-
-def _string(text: str) -> tree.Node:
-    return tree.constant("STRING", text)

@@ -8,26 +8,41 @@ from aggregator.binding import grouping_sets, search, text_functions
 from aggregator.binding.columns import Columns
 from aggregator.binding.constant_conditions import bound_where
 from aggregator.binding.expressions import Expressions
-from aggregator.binding.query import Query
-from aggregator.binding.scope import BOUND, Column, Scope, Table, bound_node
+from aggregator.binding.query import BoundQuery
+from aggregator.binding.scope import BoundColumn, Column, Scope, Table, bound_node
 from aggregator.binding.select_list import Item, default_name, expand, unnested
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
-from aggregator.statement import instants, tree
+from aggregator.statement import instants
 from aggregator.statement.security import Catalog, is_scan, is_volatile
 from aggregator.values import coercions, ordering, time_zones
 from aggregator.values.value import Value
 from alder.errors import AlderError, Reason
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    ColumnRef,
+    Expression,
+    Function,
+    Join,
+    Node,
+    NoTable,
+    Order,
+    Position,
+    Select,
+    Star,
+    Subquery,
+    TableRef,
+)
 
 
-class Select:
+class SelectBinder:
     """One SELECT that is being bound. ``scope`` has the tables of ``table``, its FROM clause."""
 
     def __init__(
         self,
         expressions: Expressions,
-        node: tree.Node,
+        node: Select,
         scope: Scope,
-        table: tree.Node,
+        table: TableRef,
         closed: bool,
     ) -> None:
         self._expressions = expressions
@@ -35,46 +50,60 @@ class Select:
         self._node = node
         self._scope = scope
         self._closed = closed
-        self._query = Query({**node, "from_table": table, "select_list": []}, expressions.outputs)
-        self._query.node["cte_map"] = {"map": []}
+        self._query = BoundQuery(Select([], table, sample=node.sample), expressions.outputs)
+        self._groups: list[Expression] = []
+        self._group_sets = node.group_sets
         self._columns = Columns(scope, expressions)
         self._items: list[Item] = []
         self._bound: dict[int, Column] = {}
-        self._keys: dict[str, Value] = {}
+        self._keys: dict[Expression, Value] = {}
         self._outer = scope.keys
 
-    def bound(self) -> Query:
+    def bound(self) -> BoundQuery:
         """The bound query. Raises AlderError."""
-        node, scope, made = self._node, self._scope, self._query.node
-        scope.searches = text_functions.searched(node["where_clause"])
+        node, scope, query = self._node, self._scope, self._query
+        scope.searches = text_functions.searched(node.where)
         grouping_sets.separate_columns(node, scope)
         self._expand()
         groups = self._group()
         for position in range(len(self._items)):
             self._item(position)
         bind = partial(self._condition, scope=replace(scope, keys=self._outer))
-        made["where_clause"] = bound_where(node["where_clause"], bind, self._context.parser)
+        where, having = bound_where(node.where, bind, self._context.evaluator), None
         groups = self._with_implicit_keys(groups)
-        if node["having"]:
-            identities = frozenset(tree.identity(one.node) for one in groups)
-            made["having"] = self._condition(node["having"], replace(scope, groups=identities))
-        made["qualify"] = self._condition(node["qualify"], scope)
-        made["modifiers"] = [self._modifier(one) for one in node["modifiers"]]
+        if node.having:
+            identities = frozenset(tree.identity(group.node) for group in groups)
+            having = self._condition(node.having, replace(scope, groups=identities))
+        query.select = query.select.replace(
+            where=where,
+            groups=tuple(self._groups),
+            group_sets=self._group_sets,
+            having=having,
+            qualify=self._condition(node.qualify, scope),
+            distinct=node.distinct
+            and tuple(map(self._distinct_target, self._repeat(node.distinct))),
+            orders=self._orders(),
+            limit=node.limit and tree.map_operands(node.limit, self._row_count),
+        )
         self._write_select_list()
         if len(scope.tables) == 1:
-            self._query.log_order = partial(_log_order, node, scope.tables[0])
-        return self._query
+            query.log_order = partial(_log_order, node, scope.tables[0])
+        return query
+
+    def _repeat(self, terms: Sequence[Expression]) -> list[Expression]:
+        """The terms, each once for every column that its COLUMNS(…) selects."""
+        return [each for term in terms for _, each in self._columns.repeated(term)]
 
     def _expand(self) -> None:
         """Lists the items of the select list, with each `*` and COLUMNS written out."""
-        aliases: list[tuple[str, tree.Node]] = []
+        aliases: list[tuple[str, Expression]] = []
         self._scope.aliases = aliases
-        for item in self._node["select_list"]:
-            if item["type"] == "STAR" and not item["columns"]:
+        for item in self._node.items:
+            if isinstance(item, Star) and not item.is_columns:
                 found = expand(item, self._scope, self._expressions)
             else:
                 found = unnested(item, self._scope, self._expressions) or [
-                    Item(name or item["alias"], one, is_alias=bool(item["alias"]))
+                    Item(name or item.alias, one, is_alias=bool(item.alias))
                     for name, one in self._columns.repeated(item)
                 ]
             self._items += found
@@ -86,21 +115,21 @@ class Select:
         """Binds an item of the select list. It can use the aliases of the items before it."""
         if position not in self._bound:
             item, scope = self._items[position], self._scope
-            if item.node["type"] != BOUND:
+            if not isinstance(item.node, BoundColumn):
                 scope = replace(scope, aliases=scope.aliases[:position])
             column = self._expressions.column(item.node, scope)
             is_merged = len(scope.tables) == 1 and scope.tables[0].is_scan
-            own = "" if is_merged and item.node["type"] == "COLUMN_REF" else column.name
-            name = item.name or own or default_name(item.node, self._context.parser)
+            own = "" if is_merged and isinstance(item.node, ColumnRef) else column.name
+            name = item.name or own or default_name(item.node)
             is_field = item.is_field or (column.is_field and not item.name)
             self._bound[position] = Column(name, column.value, is_field)
         return self._bound[position]
 
-    def _position(self, term: tree.Node, columns_first: bool = False) -> int | None:
+    def _position(self, term: Expression, columns_first: bool = False) -> int | None:
         """The position of the item that a term refers to by number or alias, if it does."""
         found = tree.literal(term)
-        if term["type"] == "POSITIONAL_REFERENCE" and not columns_first:
-            found = "INTEGER", str(term["index"])
+        if isinstance(term, Position) and not columns_first:
+            found = "INTEGER", str(term.index)
         if found is not None and found[0] == "INTEGER":
             if not 1 <= int(found[1]) <= len(self._items):
                 raise AlderError(
@@ -109,7 +138,7 @@ class Select:
                     f"{len(self._items)} columns",
                 )
             return int(found[1]) - 1
-        names = term.get("column_names", ())
+        names = tree.names_of(term)
         if len(names) != 1 or (columns_first and self._scope.find(names) is not None):
             return None
         position = self._scope.alias_position(names[0])
@@ -119,37 +148,33 @@ class Select:
             return named[0] if len(named) == 1 else None
         return position
 
-    def _reference(self, position: int) -> tree.Node:
+    def _reference(self, position: int) -> Expression:
         """A term that refers to an item, so that DuckDB evaluates the item only once."""
         if self._closed:
-            return tree.constant("INTEGER", str(position + 1))
+            return tree.integer(position + 1)
         column = self._bound[position]
         return tree.column(self._query.export(column.value.node, column.name, optional=False))
 
     def _group(self) -> list[Value]:
         """Binds the GROUP BY. From then on, a dynamic value that is grouped by means its key."""
-        terms = [
-            one
-            for term in self._node["group_expressions"]
-            for _, one in self._columns.repeated(term)
-        ]
+        terms = self._repeat(self._node.groups)
         positions = [self._position(term, columns_first=True) for term in terms]
         groups = self._bind_groups(terms, positions)
         if self._keys and len(terms) > 1:
             # One key may contain another, and must then contain it as the select list does.
             self._bound.clear()
             groups = self._bind_groups(terms, positions)
-        if len(self._node["group_sets"]) > 1:
+        if len(self._node.group_sets) > 1:
             groups = self._separated(groups, positions)
-        self._query.node["group_expressions"] = [
+        self._groups = [
             self._group_term(value, position)
             for value, position in zip(groups, positions, strict=True)
         ]
-        if len(terms) != len(self._node["group_expressions"]):
-            self._query.node["group_sets"] = [list(range(len(terms)))]
+        if len(terms) != len(self._node.groups):
+            self._group_sets = (tuple(range(len(terms))),)
         return groups
 
-    def _group_term(self, key: Value, position: int | None) -> tree.Node:
+    def _group_term(self, key: Value, position: int | None) -> Expression:
         if key.typed:
             return key.typed
         if key.source and key.ratio and not is_volatile(key.node):
@@ -166,7 +191,7 @@ class Select:
         self._scope.aliases = aliases
         return keys
 
-    def _bind_groups(self, terms: Sequence[tree.Node], positions: list[int | None]) -> list[Value]:
+    def _bind_groups(self, terms: Sequence[Expression], positions: list[int | None]) -> list[Value]:
         values = [
             self._expressions.value(term, self._scope) if at is None else self._item(at).value
             for term, at in zip(terms, positions, strict=True)
@@ -189,83 +214,70 @@ class Select:
 
     def _with_implicit_keys(self, groups: list[Value]) -> list[Value]:
         """Makes keys of the items that GROUP BY ALL or DISTINCT groups by. Returns all groups."""
-        made, positions = self._query.node, range(len(self._items))
-        keys = []
-        if made["aggregate_handling"] == "FORCE_AGGREGATES":
-            tables = _aliases_in(made["from_table"])
+        positions, keys = range(len(self._items)), []
+        if self._node.groups_by_all:
+            tables = _aliases_in(self._query.select.source)
             keys = [at for at in positions if _is_key(self._bound[at].value.node, tables)]
-        distinct = tree.modifier(self._node, "DISTINCT_MODIFIER")
-        for at in positions if distinct and not distinct["distinct_on_targets"] else keys:
+        for at in positions if self._node.distinct == () else keys:
             self._bound[at] = replace(self._bound[at], value=self._key(self._bound[at].value))
         self._query.columns = [self._bound[at] for at in positions]
         # With GROUP BY ALL, DuckDB would not let a sort key be computed from a group key.
-        made["aggregate_handling"] = "STANDARD_HANDLING"
         if keys:
-            made["group_expressions"] = [self._group_term(self._bound[at].value, at) for at in keys]
-            made["group_sets"] = [list(range(len(keys)))]
+            self._groups = [self._group_term(self._bound[at].value, at) for at in keys]
+            self._group_sets = (tuple(range(len(keys))),)
         return [*groups, *(self._bound[at].value for at in keys)]
 
-    def _condition(self, node: tree.Node | None, scope: Scope) -> tree.Node | None:
-        each = [one for _, one in self._columns.repeated(node)] if node else []
-        bound = (self._expressions.condition(one, scope) for one in each)
-        return tree.conjunction([search.as_filter(one) for one in bound])
+    def _condition(self, node: Expression | None, scope: Scope) -> Expression | None:
+        bound = [
+            self._expressions.condition(each, scope)
+            for each in self._repeat([node] if node else [])
+        ]
+        return tree.conjunction([*map(search.as_filter, bound)])
 
-    def _modifier(self, modifier: tree.Node) -> tree.Node:
-        if modifier["type"] == "ORDER_MODIFIER":
-            return {**modifier, "orders": self._orders(modifier)}
-        if modifier["type"] == "DISTINCT_MODIFIER":
-            targets = [
-                self._distinct_target(one)
-                for term in modifier["distinct_on_targets"]
-                for _, one in self._columns.repeated(term)
-            ]
-            return {**modifier, "distinct_on_targets": targets}
+    def _row_count(self, node: Expression) -> Expression:
         outside = Scope(self._scope.parent, self._scope.ctes)
-        return tree.mapped(
-            modifier,
-            lambda one: coercions.number(self._expressions.value(one, outside)),
-        )
+        return coercions.number(self._expressions.value(node, outside))
 
-    def _term(self, term: tree.Node) -> tuple[Value, int | None]:
+    def _term(self, term: Expression) -> tuple[Value, int | None]:
         position = self._position(term)
         if position is None:
             return time_zones.unconverted(self._expressions.value(term, self._scope)), None
         return self._bound[position].value, position
 
-    def _distinct_target(self, term: tree.Node) -> tree.Node:
+    def _distinct_target(self, term: Expression) -> Expression:
         value, position = self._term(term)
         key = ordering.group_key(self._context, value).node
         return key if position is None or key is not value.node else self._reference(position)
 
-    def _orders(self, modifier: tree.Node) -> list[tree.Node]:
-        found = []
-        for order in modifier["orders"]:
-            if tree.orders_by_all(modifier):
-                terms = [tree.constant("INTEGER", str(at + 1)) for at in range(len(self._items))]
-            elif order["expression"]["type"] == "STAR" and not order["expression"]["columns"]:
+    def _orders(self) -> tuple[Order, ...]:
+        found: list[Order] = []
+        for order in self._node.orders:
+            if tree.orders_by_all(self._node):
+                terms = tree.positions(len(self._items))
+            elif isinstance(order.expression, Star) and not order.expression.is_columns:
                 terms = [
-                    one.node for one in expand(order["expression"], self._scope, self._expressions)
+                    item.node for item in expand(order.expression, self._scope, self._expressions)
                 ]
             else:
-                terms = [one for _, one in self._columns.repeated(order["expression"])]
+                terms = self._repeat([order.expression])
             for value, position in map(self._term, terms):
                 made = ordering.orders(self._context, order, value)
-                if position is not None and made[0]["expression"] is value.node:
-                    made = [{**order, "expression": self._reference(position)}]
+                if position is not None and made[0].expression is value.node:
+                    made = [order.replace(expression=self._reference(position))]
                 found += made
-        return found
+        return tuple(found)
 
     def _write_select_list(self) -> None:
-        node, query = self._query.node, self._query
+        node, query = self._query.select, self._query
         if self._closed:
-            query.node["select_list"] = [
+            node.items[:] = [
                 tree.named(instants.unconverted(one.value.node), one.name) for one in query.columns
             ]
             return
         is_grouped = (
-            node["group_sets"]
-            or node["having"]
-            or tree.modifier(node, "DISTINCT_MODIFIER") is not None
+            node.group_sets
+            or node.having
+            or node.distinct is not None
             or any(_aggregates(one.value.node) for one in query.columns)
         )
         for column in query.columns:
@@ -274,21 +286,23 @@ class Select:
                     query.export(part, column.name, optional=False)
 
 
-def _log_order(node: tree.Node, table: Table) -> list[tree.Node]:
+def _log_order(node: Select, table: Table) -> list[Expression]:
     """A SELECT passes on the log positions of its table if it neither combines nor repeats rows."""
-    own = {**node, "from_table": None, "cte_map": None, "where_clause": None}
+    own = node.replace(source=NoTable(), ctes=(), where=None)
     return table.log_order() if is_scan(own) else []
 
 
-def _row_sources(value: Value) -> list[tree.Node]:
+def _row_sources(value: Value) -> list[Expression]:
     """What an item must compute even if it is unused. For a stored element, that is no member."""
-    calls = [one for one in tree.walk(value.node) if tree.function_name(one) in CHANGING_ROWS]
+    calls = list[Expression](
+        call for call in tree.find_all(Function, value.node) if call.name in CHANGING_ROWS
+    )
     return calls if value.elements and calls else [value.node]
 
 
-def _aggregates(node: tree.Node) -> bool:
+def _aggregates(node: Node) -> bool:
     """True if an expression has an aggregate of its own SELECT."""
-    if node.get("type") in {"COLUMN_REF", "SUBQUERY"}:
+    if isinstance(node, ColumnRef | Subquery):
         return False
     name = tree.function_name(node)
     if name in Catalog.of_engine().aggregates or name in AGGREGATE_MACROS:
@@ -296,21 +310,21 @@ def _aggregates(node: tree.Node) -> bool:
     return any(map(_aggregates, tree.children(node)))
 
 
-def _aliases_in(table: tree.Node) -> set[str]:
-    if table["type"] == "JOIN":
-        return _aliases_in(table["left"]) | _aliases_in(table["right"])
-    return {table["alias"]}
+def _aliases_in(table: TableRef) -> set[str]:
+    if isinstance(table, Join):
+        return _aliases_in(table.left) | _aliases_in(table.right)
+    return {table.alias}
 
 
-def _is_key(node: tree.Node, tables: set[str]) -> bool:
+def _is_key(node: Expression, tables: set[str]) -> bool:
     """True if GROUP BY ALL groups by an item: it has no aggregate, and differs between rows."""
     reads_row = any(names[0] in tables for names in tree.column_names(node))
     return not _aggregates(node) and (reads_row or is_volatile(node))
 
 
-def _decides_rows(node: tree.Node) -> bool:
+def _decides_rows(node: Expression) -> bool:
     """True if an item can change the number of rows. A subquery may hold an outer aggregate."""
-    return node["type"] != "COLUMN_REF" and any(
-        part.get("type") == "SUBQUERY" or tree.function_name(part) in CHANGING_ROWS
+    return not isinstance(node, ColumnRef) and any(
+        isinstance(part, Subquery) or tree.function_name(part) in CHANGING_ROWS
         for part in tree.walk(node)
     )

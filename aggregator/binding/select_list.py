@@ -4,21 +4,23 @@
 first seen. `object.*` gives the members of an object.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import compress
 from typing import Final
 
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.scope import Joined, Scope, bound_node, first_occurrences
-from aggregator.statement import published, tree
 from aggregator.statement.names import did_you_mean, nearest_of
-from aggregator.statement.syntax import EXPRESSION_DEPTH_MAX, Parser
 from aggregator.values.types import Kind, Type, member_type, position_of
 from alder.catalog import paths
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder_common.catalog.members import LIST, OBJECT
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast, ColumnRef, Expression, Function, Star
+from alder_common.syntax.parsing import EXPRESSION_DEPTH_MAX
+from alder_common.syntax.printing import to_sql
 
 _TRUE: Final = frozenset({"true", "t", "1"})
 
@@ -33,23 +35,23 @@ class Item:
     """
 
     name: str
-    node: tree.Node
+    node: Expression
     table: str = ""
     is_alias: bool = False
     is_field: bool = False
     joined: Joined | None = None
 
 
-def default_name(item: tree.Node, parser: Parser) -> str:
+def default_name(item: Expression) -> str:
     """The name that DuckDB gives to an expression without an alias."""
-    if item["type"] == "COLUMN_REF":
-        return str(item["column_names"][-1])
-    return parser.expression_text(item)
+    if isinstance(item, ColumnRef):
+        return item.names[-1]
+    return to_sql(item)
 
 
-def expand(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Item]:
+def expand(star: Star, scope: Scope, expressions: Expressions) -> list[Item]:
     """The columns of a `*`, with its EXCLUDE, REPLACE and RENAME."""
-    relation = star["relation_name"]
+    relation = star.relation
     if not scope.tables:
         raise AlderError(Reason.WRONG_TYPE, "* needs a FROM clause; name a table or the columns")
     tables = scope.named(relation) if relation else scope.tables
@@ -63,9 +65,9 @@ def expand(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Item
     return _edited(items, star, any(table.is_open for table in tables))
 
 
-def _inside(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Item]:
+def _inside(star: Star, scope: Scope, expressions: Expressions) -> list[Item]:
     """The columns of ``object.*``."""
-    name = star["relation_name"]
+    name = star.relation
     found = scope.find([name])
     if found is None:
         if empty := next((table for table in scope.tables if table.is_open), None):
@@ -81,28 +83,26 @@ def _inside(star: tree.Node, scope: Scope, expressions: Expressions) -> list[Ite
     return _members(star, tree.column(name), known, 1, "", False)
 
 
-def _fields(known: Type, item: tree.Node) -> Mapping[str, Type]:
+def _fields(known: Type, item: Star | Function) -> Mapping[str, Type]:
     """The members of a struct or object that a `*` or an UNNEST expands."""
     schema = known.schema
     if schema and schema.sources and schema.is_member:
-        if LIST in known.tags and item["type"] != "STAR":
+        if LIST in known.tags and not isinstance(item, Star):
             return {}  # UNNEST takes the lists among mixed values.
-        keys = schema.expanded(item.get(published.MEMBERS))
+        keys = schema.expanded(item.members)
         return {key: member_type(schema.member(key)[1]) for key in keys}
     return known.fields() if known.kind is Kind.STRUCT or known.is_dynamic else {}
 
 
 def _members(
-    item: tree.Node, node: tree.Node, known: Type, depth: int, prefix: str, qualify: bool
+    item: Star | Function, node: Expression, known: Type, depth: int, prefix: str, qualify: bool
 ) -> list[Item]:
     """The members of a struct or object, and those of nested ones down to ``depth``."""
     found = []
     for key, inner in _fields(known, item).items():
         position = position_of(key)
-        index = (
-            tree.constant("INTEGER", str(position)) if position else tree.constant("STRING", key)
-        )
-        member = tree.operation("ARRAY_EXTRACT", node, index)
+        index = tree.integer(position) if position else tree.string(key)
+        member = tree.operation("INDEX", node, index)
         name = prefix + (f"element{position}" if position else key or paths.escape(key))
         if depth > 1 and _fields(inner, item) and inner.element is None:
             found += _members(
@@ -113,14 +113,15 @@ def _members(
     return found
 
 
-def unnested(item: tree.Node, scope: Scope, expressions: Expressions) -> list[Item]:
+def unnested(item: Expression, scope: Scope, expressions: Expressions) -> list[Item]:
     """The columns of an UNNEST that reaches a struct or object; none for any other expression."""
-    if tree.function_name(item) != "unnest" or not item["arguments"]:
+    if not isinstance(item, Function) or item.name != "unnest" or not item.arguments:
         return []
-    first, *others = item["arguments"]
-    options = {one["name"].lower(): _option(one["expression"]) for one in others}
-    node = first["expression"]
-    if any(part.get("type") == "STAR" for part in tree.walk(node)):
+    node = item.arguments[0]
+    options = dict(
+        zip(map(str.lower, item.labels[1:]), map(_option, item.arguments[1:]), strict=False)
+    )
+    if tree.contains(node, Star):
         return []
     depth = EXPRESSION_DEPTH_MAX if options.get("recursive") in _TRUE else 1
     if options.get("max_depth", "").isdecimal():
@@ -142,30 +143,31 @@ def unnested(item: tree.Node, scope: Scope, expressions: Expressions) -> list[It
             node = tree.function("flatten", node)
         node = tree.function("unnest", node)
         if is_last:
-            name = item["alias"] or default_name(item, expressions.context.parser)
-            return [Item(name, node, is_alias=bool(item["alias"]))]
+            name = item.alias or default_name(item)
+            return [Item(name, node, is_alias=bool(item.alias))]
     elif is_last:
         return []
     elif lists:
-        levels = {"name": "max_depth", "expression": tree.constant("INTEGER", str(lists))}
-        node = {**item, "alias": "", "arguments": [first, levels] if lists > 1 else [first]}
+        levels = (tree.integer(lists),) if lists > 1 else ()
+        node = Function("unnest", (node, *levels), ("", "max_depth") if levels else ())
     return _members(item, node, known, depth - lists, "", options.get("keep_parent_names") in _TRUE)
 
 
-def _option(node: tree.Node) -> str:
-    found = tree.literal(node.get("child") or node)
+def _option(node: Expression) -> str:
+    found = tree.literal(node.child if isinstance(node, Cast) else node)
     return found[1].lower() if found else ""
 
 
-def _edited(items: list[Item], star: tree.Node, are_open: bool) -> list[Item]:
+def _edited(items: list[Item], star: Star, are_open: bool) -> list[Item]:
     """The columns after EXCLUDE, REPLACE and RENAME.
 
     As in DuckDB, a column of USING is kept in the first of its tables for which it is not excluded.
     ``are_open``: these may name columns that are not known yet.
     """
 
-    def meant(name: str, table: str = "") -> list[int]:
+    def meant(names: Sequence[str]) -> list[int]:
         """The positions of the columns with this name; one with exactly this spelling wins."""
+        table, name = ("", *names)[-2:]
         alike = [
             position
             for position, item in enumerate(items)
@@ -176,21 +178,17 @@ def _edited(items: list[Item], star: tree.Node, are_open: bool) -> list[Item]:
         return [position for position in alike if items[position].name == name] or alike
 
     edited: list[Item | None] = list(items)
-    for name in star["exclude_list"]:
-        for position in meant(name):
+    for names in star.excluded:
+        for position in meant(names):
             edited[position] = None
-    for entry in star["qualified_exclude_list"]:
-        for position in meant(entry["column"], entry["table"]):
-            edited[position] = None
-    for entry in star["rename_list"]:
-        for position in meant(entry["key"]["column"], entry["key"]["table"]):
-            renamed = replace(items[position], name=entry["value"], is_alias=True, is_field=False)
-            edited[position] = renamed
-    for entry in star["replace_list"]:
+    for names, name in star.renames:
+        for position in meant(names):
+            edited[position] = replace(items[position], name=name, is_alias=True, is_field=False)
+    for entry in star.replacements:
         # As in DuckDB, one replacement takes the place of all columns with that name.
-        for number, position in enumerate(meant(entry["key"])):
-            edited[position] = None if number else Item(entry["key"], entry["value"], is_alias=True)
-    if published.MARK in star:
+        for number, position in enumerate(meant([entry.name])):
+            edited[position] = None if number else Item(entry.name, entry.value, is_alias=True)
+    if star.is_published:
         # A view may be meant to hide the column, and did so in earlier releases.
         firsts = compress(
             zip(items, edited, strict=True), first_occurrences(one.joined for one in items)

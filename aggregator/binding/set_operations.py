@@ -10,55 +10,58 @@ from functools import cache, partial
 from aggregator.binding import recursion
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import Outputs, renamed
-from aggregator.binding.scope import Column, Cte, Scope, Table
-from aggregator.statement import barriers, instants, tree
+from aggregator.binding.scope import Column, Scope, ScopedCte, Table
+from aggregator.statement.instants import Instant
 from aggregator.values import casts, coercions, nested, number_columns, ordering, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog.paths import matching
 from alder.errors import AlderError, Reason
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Constant,
+    Cte,
+    DerivedTable,
+    Expression,
+    Query,
+    RecursiveUnion,
+    Select,
+    SetOperation,
+    Star,
+    TableRef,
+)
 
-_NULL = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
+_NULL = Value(Constant("NULL", ""), types.NULL)
 
 
-def combined(
-    expressions: Expressions, node: tree.Node, scope: Scope
-) -> tuple[tree.Node, tree.Node]:
+def combined(expressions: Expressions, node: SetOperation, scope: Scope) -> tuple[Select, TableRef]:
     """Adds a set operation to the scope as a table.
 
     Returns the SELECT that orders and limits that table, which is not bound yet, and the table.
     """
-    written = node["children"] or [node["left"], node["right"]]
-    inputs = [expressions.query(one, scope.parent, scope.ctes).as_table() for one in written]
-    by_name = node["setop_type"] == "UNION_BY_NAME"
+    inputs = [expressions.query(one, scope.parent, scope.ctes).as_table() for one in node.inputs]
     rows = [columns for _, columns in inputs]
-    rows = _aligned_by_name(rows) if by_name else rows
+    rows = _aligned_by_name(rows) if node.by_name else rows
     _check_widths(rows)
-    keeps_all = node["setop_all"] and (by_name or node["setop_type"] == "UNION")
+    keeps_all = node.keeps_duplicates and node.kind == "UNION"
     union = _Union(expressions.outputs, [table for table, _ in inputs], keeps_all)
     columns = [
         replace(row[0], value=union.value(row[0].name, [one.value for one in row]))
         for row in zip(*rows, strict=True)
     ]
     scope.tables.append(Table("", columns))
-    operation = {
-        **{key: value for key, value in node.items() if not barriers.is_marked({key: value})},
-        "setop_type": "UNION" if by_name else node["setop_type"],
-        "modifiers": [],
-        "cte_map": {"map": []},
-        "left": None,
-        "right": None,
-        "children": union.selects,
-    }
-    modifiers = [_by_position(one, [] if by_name else written, rows) for one in node["modifiers"]]
-    select = tree.select([tree.star()], tree.empty_table(), modifiers=modifiers)
-    return select, tree.subquery_table(operation, union.alias)
+    operation = SetOperation(node.kind, tuple(union.selects), node.keeps_duplicates)
+    position = partial(_by_position, () if node.by_name else node.inputs, rows)
+    orders = tuple(tree.map_operands(order, position) for order in node.orders)
+    return Select([Star()], orders=orders, limit=node.limit), DerivedTable(
+        operation, alias=union.alias
+    )
 
 
 class _Union:
     """The inputs of a set operation, whose select lists grow together."""
 
-    def __init__(self, outputs: Outputs, tables: list[tree.Node], keeps_all: bool) -> None:
+    def __init__(self, outputs: Outputs, tables: list[TableRef], keeps_all: bool) -> None:
         """``keeps_all``: it is a UNION ALL, whose rows don't depend on its columns."""
         self._outputs = outputs
         self._keeps_all = keeps_all
@@ -70,7 +73,7 @@ class _Union:
         context = self._outputs.context
         known = [one for one in values if one.kind is not Kind.NULL]
         has_one_type = len({one.type.sql for one in known}) == 1
-        if has_one_type and all(instants.is_conversion(one.node) for one in values):
+        if has_one_type and all(isinstance(one.node, Instant) for one in values):
             return time_zones.from_utc(self.value(label, [*map(time_zones.unconverted, values)]))
         has_parts = has_one_type and all(one.parts for one in known)
         if self._keeps_all and has_parts:
@@ -118,7 +121,7 @@ class _Union:
             self._add(label, nodes, widens), common, member=member if has_members else None
         )
 
-    def _add(self, label: str, nodes: Sequence[tree.Node], widens: bool = False) -> tree.Node:
+    def _add(self, label: str, nodes: Sequence[Expression], widens: bool = False) -> Expression:
         """``widens``: the column has the widest type of all inputs, not that of the first."""
         known = [one for one in nodes if one is not _NULL.node] or [_NULL.node]
         example = tree.first_of(known) if widens else known[0]
@@ -126,7 +129,7 @@ class _Union:
         if self._keeps_all:
             self._outputs.optional.add(name)
         for select, node in zip(self.selects, nodes, strict=True):
-            select["select_list"].append(tree.named(node, name))
+            select.items.append(tree.named(node, name))
         return tree.column(self.alias, name)
 
 
@@ -167,40 +170,28 @@ def _check_widths(inputs: Sequence[Sequence[Column]]) -> None:
 
 
 def _by_position(
-    modifier: tree.Node, written: Sequence[tree.Node], inputs: list[list[Column]]
-) -> tree.Node:
-    """Replaces each term of an ORDER BY that is a column of any input by the column's position."""
-    if modifier["type"] != "ORDER_MODIFIER":
-        return modifier
-
-    def position(term: tree.Node) -> tree.Node:
-        names = term.get("column_names", ())
-        for columns in inputs if len(names) == 1 else ():
-            own = [column.name for column in columns]
-            if (name := matching(names[0], own)) is not None:
-                return tree.constant("INTEGER", str(own.index(name) + 1))
-        for query, columns in zip(written, inputs, strict=False):
-            items = [tree.identity(item) for item in query.get("select_list", ())]
-            if (
-                not tree.literal(term)
-                and len(items) == len(columns)
-                and tree.identity(term) in items
-            ):
-                return tree.constant("INTEGER", str(items.index(tree.identity(term)) + 1))
-        return term
-
-    orders = [{**one, "expression": position(one["expression"])} for one in modifier["orders"]]
-    return {**modifier, "orders": orders}
+    written: Sequence[Query], inputs: list[list[Column]], term: Expression
+) -> Expression:
+    """Replaces a term of an ORDER BY that is a column of any input by the column's position."""
+    names = tree.names_of(term)
+    for columns in inputs if len(names) == 1 else ():
+        own = [column.name for column in columns]
+        if (name := matching(names[0], own)) is not None:
+            return tree.integer(own.index(name) + 1)
+    for query, columns in zip(written, inputs, strict=False):
+        items = [*map(tree.identity, query.items)] if isinstance(query, Select) else []
+        if not tree.literal(term) and len(items) == len(columns) and tree.identity(term) in items:
+            return tree.integer(items.index(tree.identity(term)) + 1)
+    return term
 
 
-def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
+def recursive(expressions: Expressions, cte: ScopedCte, node: RecursiveUnion) -> Cte:
     """Binds a recursive CTE, whose columns have the types of its first input."""
     outputs, context = expressions.outputs, expressions.context
-    node = cte.entry["value"]["query_node"]
-    first, columns = expressions.query(_input(node, "left"), cte.parent, cte.ctes).as_table()
-    columns = renamed(columns, cte.entry["value"]["aliases"])
+    first, columns = expressions.query(_input(node, node.start), cte.parent, cte.ctes).as_table()
+    columns = renamed(columns, cte.entry.column_aliases)
     kept = [_widened(expressions, column.value) for column in columns]
-    inner = {**cte.ctes, node["cte_name"].lower(): cte}
+    inner = {**cte.ctes, node.name.lower(): cte}
     names = [outputs.add(column.name, one) for column, one in zip(columns, kept, strict=True)]
 
     def read(known: Sequence[types.Type], *alias: str) -> list[Column]:
@@ -209,9 +200,9 @@ def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
             for column, name, one in zip(columns, names, known, strict=True)
         ]
 
-    def step(known: Sequence[types.Type]) -> tuple[tree.Node, list[Value]]:
+    def step(known: Sequence[types.Type]) -> tuple[TableRef, list[Value]]:
         cte.read = partial(read, known)
-        second, added = expressions.query(_input(node, "right"), cte.parent, inner).as_table()
+        second, added = expressions.query(_input(node, node.step), cte.parent, inner).as_table()
         _check_widths([columns, added])
         return second, [column.value for column in added]
 
@@ -226,23 +217,15 @@ def recursive(expressions: Expressions, cte: Cte) -> tree.Node:
         else:
             later.append(value.node)
     own = Scope(tables=[Table("", read(known))])
-    keys = [expressions.value(one, own).node for one in node["key_targets"]]
-    bound = {
-        **node,
-        "cte_map": {"map": []},
-        "cte_name": cte.table,
-        "aliases": names,
-        "key_targets": keys,
-        "left": tree.select([one.node for one in kept], first),
-        "right": tree.select(later, second),
-    }
-    return {"aliases": names, "key_targets": keys, "query_node": bound}
+    keys = tuple(expressions.value(key, own).node for key in cte.entry.keys)
+    start, rest = tree.select([one.node for one in kept], first), tree.select(later, second)
+    bound = node.replace(name=cte.table, start=start, step=rest, ctes=())
+    return Cte(cte.table, bound, tuple(names), cte.entry.materialized, keys)
 
 
-def _input(node: tree.Node, side: str) -> tree.Node:
+def _input(node: RecursiveUnion, query: Query) -> Query:
     """An input of a recursive CTE, with the WITH that both inputs share."""
-    entries = [*node["cte_map"]["map"], *node[side]["cte_map"]["map"]]
-    return {**node[side], "cte_map": {"map": entries}}
+    return query.replace(ctes=(*node.ctes, *query.ctes))
 
 
 def _widened(expressions: Expressions, value: Value) -> Value:

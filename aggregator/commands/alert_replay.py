@@ -81,7 +81,7 @@ async def _rows_at(at_us: int, definition: AlertDefinition, run: Run, server: Se
     queries, request = server.queries, ExecuteRequest(time_zone=definition.time_zone)
     as_of = AsOf(TIMESTAMP, str(datetime(1970, 1, 1) + timedelta(microseconds=at_us)))
     query = (await queries.statement(definition.sql)).statement.node
-    node = await queries.with_parser(lambda _: read_at(query, as_of))
+    node = await queries.in_planner(lambda: read_at(query, as_of))
     past = replace(run, request=request, sql=definition.sql, node=node, now_us=at_us)
     answered = await queries.answer(past)
     check_size(answered.result.num_rows)

@@ -42,7 +42,7 @@ class CreateAlert:
         run.sql, queries = self.sql, server.queries
         server.webhooks.checked(self.webhook)
         tables = (await queries.statement(self.sql)).tables
-        run.sql = await queries.with_parser(partial(with_explicit_user, self.sql))
+        run.sql = await queries.in_planner(partial(with_explicit_user, self.sql))
         definition = await defined(queries, run, self.key)
         definition.webhook = self.webhook
         definition.reads[:] = views.reads(tables, server.follower.snapshot)

@@ -62,6 +62,8 @@ class AmbiguousViews:
 
     async def _advice_for(self, version: Version, is_view: bool) -> str:
         server = self._server
-        request = await server.queries.with_parser(lambda parser: example_request(parser, version))
+        request = await server.queries.with_evaluator(
+            lambda evaluator: example_request(evaluator, version)
+        )
         run = Run("status", request, version.sql, time.monotonic() + WAIT_S_MAX)
         return (await advice_for(run, server, version, is_view))[0]

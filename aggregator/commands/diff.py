@@ -10,6 +10,7 @@ import dataclasses
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import ClassVar, Final
 
 import pyarrow as pa
@@ -18,8 +19,7 @@ from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, reader_after
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
-from aggregator.planning.diff_plan import Difference, difference, reads_one_table
-from aggregator.statement import published, tree
+from aggregator.planning.diff_plan import Difference, difference, only_table
 from aggregator.statement.names import Names
 from aggregator.statement.privileges import needs_own_privileges
 from alder.catalog.positions import vectors_of_text, vectors_text
@@ -27,6 +27,8 @@ from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 from alder_common.fragments.switches import copy_switches
+from alder_common.syntax.nodes import Query
+from alder_common.syntax.printing import to_sql
 
 _FORM: Final = "DIFF (SELECT ...) BETWEEN POSITION 'log/0:12' AND 'log/0:34' [OFFSETS 20]"
 _CHANGE: Final = "CASE WHEN sum(sign) > 0 THEN 'added' ELSE 'removed' END"
@@ -60,7 +62,7 @@ class Diff:
             raise needs_own_privileges("DIFF", query.lent_by)
         names = await _names(node, run, server)
         aggregates = server.queries.aggregates
-        found = await server.queries.with_parser(lambda _: difference(node, aggregates, names))
+        found = await server.queries.in_planner(lambda: difference(node, aggregates, names))
         return await self._compared(found, _QueryRunner(run, server))
 
     async def _compared(self, found: Difference, runner: "_QueryRunner") -> Answer:
@@ -115,14 +117,13 @@ def _positions(text: str) -> str:
     return vectors_text(vectors_of_text(text))
 
 
-async def _names(node: tree.Node, run: Run, server: Server) -> Names | None:
+async def _names(node: Query, run: Run, server: Server) -> Names | None:
     """Returns the fields of the collection that a query reads.
 
     Returns None unless the query reads exactly one table.
     """
-    if not reads_one_table(node):
+    if not (name := only_table(node)):
         return None
-    name = node["from_table"]["table_name"]
     return Names(await server.queries.schema(name, server.queries.left_s(run)))
 
 
@@ -136,15 +137,15 @@ class _QueryRunner:
     references: list[query_pb2.ReferenceRead] = field(default_factory=list)
     warnings: Sequence[str] = ()
 
-    async def rows(self, node: tree.Node) -> pa.Table:
+    async def rows(self, node: Query) -> pa.Table:
         """Runs the query in this syntax tree and returns its result."""
-        sql = await self.server.queries.with_parser(lambda parser: parser.to_sql(node))
+        sql = await self.server.queries.in_planner(partial(to_sql, node))
         request = query_pb2.ExecuteRequest(time_zone=self.run.zone)
         copy_switches(self.run.request, request)
         inner = dataclasses.replace(
             self.run, request=request, sql=sql, plan_us=0, scatter_us=0, finish_us=0
         )
-        inner.node = node if published.marks(node) else None
+        inner.node = node
         answered = await self.server.queries.answer(inner)
         self.run.plan_us += inner.plan_us
         self.run.scatter_us += inner.scatter_us

@@ -24,9 +24,7 @@ from aggregator.commands.writes.insert import Insert
 from aggregator.commands.writes.update import Update
 from aggregator.execution.model import Run
 from aggregator.execution.queries import Queries
-from aggregator.statement import parameters, tree
-from aggregator.statement.postgres_text import IS_POSTGRES
-from aggregator.statement.syntax import Parser
+from aggregator.statement import parameters
 from aggregator.values.parameter_places import POLYGON, Place, places
 from alder.catalog.field_types import NULL_TYPE
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY, to_bytes
@@ -34,6 +32,9 @@ from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
 from alder.v1.query_pb2 import Parameter
 from alder_common.sql.postgres_dialect import without_prefix
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Select
+from alder_common.syntax.printing import to_sql
 
 PROBES_MAX: Final = 64
 """The maximum number of type lookups per statement. Each lookup has to plan an expression."""
@@ -126,7 +127,7 @@ class _Select:
         self._given = {one.name: one for one in given}
         self._types = dict.fromkeys(parameters.in_order(statement.parameters), "")
         if statement.parameters - self._given.keys():
-            for place in await self._queries.with_parser(lambda _: places(statement.node)):
+            for place in await self._queries.in_planner(lambda: places(statement.node)):
                 if place.name not in self._given and not self._types.get(place.name):
                     self._types[place.name] = await self._type(place)
         return self._types, list(
@@ -143,14 +144,14 @@ class _Select:
         wider = _WIDER.get(element.partition("(")[0], element)
         return wider if element == found else f"{wider or 'VARCHAR'}[]"
 
-    async def _probe(self, query: tree.Node) -> str:
+    async def _probe(self, query: Select) -> str:
         """The type of a query's only column; "" if the query can't be planned on its own."""
         if len(self._probed) >= PROBES_MAX:
             return ""
-        sql = await self._queries.with_parser(partial(Parser.to_sql, query=query))
+        sql = await self._queries.in_planner(partial(to_sql, query))
         if sql not in self._probed:
             is_postgres = without_prefix(self._run.sql) is not None
-            run = replace(self._run, sql=sql, node={**query, IS_POSTGRES: is_postgres})
+            run = replace(self._run, sql=sql, node=query.replace(is_postgres=is_postgres))
             try:
                 # In UTC, so that a driver encodes a parameter in the same way in every zone.
                 columns = await self._columns(run, tree.parameters(query), zone="")

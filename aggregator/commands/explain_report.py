@@ -8,20 +8,16 @@ names are not changed.
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
-import duckdb
-
-from aggregator.binding import text_functions
 from aggregator.commands.explain_rollups import rollups_used
 from aggregator.execution.model import Answered, Prepared, Run
 from aggregator.functions.allowed import MATCH
 from aggregator.gather.answers import Gathered, LeafAnswer
 from aggregator.gather.coverage import Missing, share_of
-from aggregator.reads import member_terms, pushdown
+from aggregator.reads import pushdown
 from aggregator.reads.plan import Plan, Read
-from aggregator.statement import tree
-from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
 from alder.catalog import paths
 from alder.catalog.model import Collection
@@ -33,6 +29,22 @@ from alder_common.catalog import members
 from alder_common.fragments.flat_rows import UNNEST
 from alder_common.fragments.physical_plan import Step
 from alder_common.sql import alternatives, text_search
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    ColumnRef,
+    Constant,
+    Cte,
+    DerivedTable,
+    Expression,
+    Function,
+    Node,
+    Query,
+    Select,
+    TableRef,
+)
+from alder_common.syntax.parsing import parse_statement
+from alder_common.syntax.printing import to_sql
 
 Ends = Mapping[int, Mapping[PartitionKey, int]]
 """The end offset of each log partition, by collection id. Unknown offsets are omitted."""
@@ -92,10 +104,10 @@ class Branch:
         return found
 
 
-def planned(prepared: Prepared, steps: Mapping[str, Sequence[Step]], parser: Parser) -> list[str]:
+def planned(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list[str]:
     """The EXPLAIN report of a plan that has not run. ``steps`` are the operators by table."""
     root = _root(prepared.plan)
-    names = _Names(prepared.plan, parser)
+    names = _Names(prepared.plan)
     _add_joins(root, prepared.plan, names)
     for read in prepared.plan.reads:
         _add_read(root, read, prepared.at.collections[read.collection], names, steps[read.table])
@@ -103,7 +115,7 @@ def planned(prepared: Prepared, steps: Mapping[str, Sequence[Step]], parser: Par
     return root.lines()
 
 
-def analyzed(run: Run, answered: Answered, ends: Ends, parser: Parser) -> list[str]:
+def analyzed(run: Run, answered: Answered, ends: Ends) -> list[str]:
     """The EXPLAIN ANALYZE report of a plan that has run."""
     prepared = answered.prepared
     root = _root(prepared.plan)
@@ -112,7 +124,7 @@ def analyzed(run: Run, answered: Answered, ends: Ends, parser: Parser) -> list[s
         f"time: {_ms(total_us)} (plan {_ms(run.plan_us)}, leaves {_ms(run.scatter_us)}, "
         f"finish {_ms(run.finish_us)}); {_count(answered.result.num_rows, 'row')} in the result"
     )
-    names = _Names(prepared.plan, parser)
+    names = _Names(prepared.plan)
     if answered.notes:
         joins = root.add("joins:")
         for line in answered.notes:
@@ -290,9 +302,8 @@ def _term(term: leaf_pb2.Term) -> str:
 class _Names:
     """Formats the SQL of a plan, replacing generated names with the names that the user wrote."""
 
-    def __init__(self, plan: Plan, parser: Parser) -> None:
+    def __init__(self, plan: Plan) -> None:
         self._plan = plan
-        self._parser = parser
         self._labels = _labels(plan)
         partials = {read.table for read in plan.reads if read.read_class is PlanClass.PARTIALS}
         self._tables = {
@@ -306,44 +317,46 @@ class _Names:
 
     def fragment(self, read: Read, collection: str) -> tuple[str, list[str]]:
         """Returns the SQL of a read's fragment, and the conditions of its WHERE."""
-        return self._printed(read.fragment.sql, {pushdown.ROWS: collection})
+        return self._printed(read.shown_sql or read.fragment.sql, {pushdown.ROWS: collection})
 
     def finish_sql(self) -> str:
         """The SQL that the aggregator runs over the tables that leaves return."""
-        return self._printed(self._plan.sql, {})[0]
+        return self._printed(self._plan.shown_sql or self._plan.sql, {})[0]
 
     def _printed(self, sql: str, more: Mapping[str, str]) -> tuple[str, list[str]]:
         try:
-            node = text_functions.with_match_calls(self._parser.parse(sql).node)
+            node = parse_statement(sql).node
             aliases = _aliases(node, self._tables)
-            renamed = self._node(node, {**_TABLE_NAMES, **self._tables, **aliases, **more})
-            conditions = tree.conjuncts(_innermost(renamed).get("where_clause"))
-            texts = [self._parser.expression_text(entry) for entry in conditions]
-            return self._parser.to_sql(renamed), texts
-        except (AlderError, RecursionError, duckdb.Error):
+            renamed = tree.replace_all(
+                node,
+                Node,
+                partial(self._rename, {**_TABLE_NAMES, **self._tables, **aliases, **more}),
+            )
+            conditions = tree.conjuncts(_innermost_where(renamed))
+            texts = [to_sql(entry) for entry in conditions]
+            return to_sql(renamed), texts
+        except (AlderError, RecursionError):
             # If a statement is too large to parse again, show it with the generated names.
             return sql, []
 
-    def _node(self, node: tree.Node, tables: Mapping[str, str]) -> tree.Node:
-        found = tree.mapped(node, lambda child: self._node(child, tables))
-        for key in ("alias", "key", "cte_name"):
-            if isinstance(found.get(key), str):
-                found[key] = self._name(found[key], tables)
-        for key in ("column_name_alias", "aliases"):
-            if found.get(key):
-                found[key] = [self._name(one, {}) for one in found[key]]
-        match found.get("type"):
-            case "COLUMN_REF":
-                found["column_names"] = self._column(found["column_names"], tables)
-            case "FUNCTION" if read := member_terms.member_read(found):
-                member = tree.constant("STRING", self._name(read[1], {}))
-                found["arguments"] = tree.function("struct_extract", read[0], member)["arguments"]
-            case "BASE_TABLE":
-                name = self._name(found["table_name"], tables)
-                found = tree.renamed_table(found, name)
-                if found["alias"] == name:
-                    found["alias"] = ""
-        return found
+    def _rename(self, tables: Mapping[str, str], node: Node) -> Node:
+        if isinstance(node, Expression | TableRef):
+            node = node.replace(alias=self._name(node.alias, tables))
+        if isinstance(node, TableRef | Cte):
+            node = node.replace(
+                column_aliases=tuple(self._name(name, {}) for name in node.column_aliases)
+            )
+        match node:
+            case ColumnRef(names):
+                return node.replace(names=tuple(self._column(names, tables)))
+            case Function("struct_extract", [element, Constant(_, member)]):
+                return node.replace(arguments=(element, tree.string(self._name(member, {}))))
+            case Cte(name):
+                return node.replace(name=self._name(name, tables))
+            case BaseTable(name):
+                name = self._name(name, tables)
+                return node.replace(name=name, alias="" if node.alias == name else node.alias)
+        return node
 
     def _name(self, name: str, tables: Mapping[str, str]) -> str:
         return tables.get(name) or ".".join(
@@ -371,22 +384,22 @@ def _labels(plan: Plan) -> dict[str, str]:
     return labels
 
 
-def _aliases(node: tree.Node, labels: Mapping[str, str]) -> dict[str, str]:
+def _aliases(node: Query, labels: Mapping[str, str]) -> dict[str, str]:
     """Maps the SQL aliases of gathered tables to the labels that the report shows."""
     found = {
-        part["alias"]: labels[part["table_name"]]
-        for part in tree.walk(node)
-        if part.get("type") == "BASE_TABLE" and part["table_name"] in labels
+        part.alias: labels[part.name]
+        for part in tree.find_all(BaseTable, node)
+        if part.name in labels
     }
     found.pop("", None)
     return found
 
 
-def _innermost(query: tree.Node) -> tree.Node:
+def _innermost_where(query: Query) -> Expression | None:
     """Descends through subqueries in FROM to the SELECT that reads a table."""
-    while query.get("from_table", {}).get("type") == "SUBQUERY":
-        query = query["from_table"]["subquery"]["node"]
-    return query
+    while isinstance(query, Select) and isinstance(query.source, DerivedTable):
+        query = query.source.query
+    return query.where if isinstance(query, Select) else None
 
 
 def _plain(name: str) -> str:

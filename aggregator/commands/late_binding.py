@@ -119,7 +119,9 @@ class LateBinder:
 
     async def _store(self, name: str, version: Version, deadline_s: float) -> None:
         server = self._server
-        request = await server.queries.with_parser(lambda parser: example_request(parser, version))
+        request = await server.queries.with_evaluator(
+            lambda evaluator: example_request(evaluator, version)
+        )
         run = Run("bind", request, version.sql, deadline_s)
         if version.publisher is not None:
             # The publisher can read the stored binding, so the binding must be built with the

@@ -14,10 +14,10 @@ from aggregator.commands.definitions import DEFINED, Creation, select_text
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import reader_after, table
 from aggregator.execution.model import Run
-from aggregator.statement import barriers, privileges, tree
+from aggregator.statement import barriers, privileges
+from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.reader_values import with_explicit_user
-from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import TableName
 from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Parameter, Version, no_version
@@ -27,6 +27,10 @@ from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 from alder_common.rpc.caller import IDENTITY, note_names
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast, Constant, Expression, Function, Select, TypeName
+from alder_common.syntax.parsing import parse_expression, parse_statement
+from alder_common.syntax.printing import to_sql
 
 CATALOG_WAIT_S: Final = 0.3
 """How long to wait for a newer catalog if the name of a saved query is unknown.
@@ -38,7 +42,6 @@ _CREATE_FORM: Final = (
 )
 _EXECUTE_FORM: Final = "EXECUTE NAME(VALUE, ...) or EXECUTE NAME(PARAMETER := VALUE, ...)"
 _DAY_US: Final = 86_400_000_000
-_NO_ARGUMENTS: Final = "SELECT called()"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,21 +60,21 @@ class CreateQuery:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the name and the new version number."""
-        parameters = await server.queries.with_parser(self._parameters)
+        parameters = await server.queries.with_evaluator(self._parameters)
         statement = await server.queries.statement(self.sql)
         self._check_parameters([one.name for one in parameters], statement.statement.parameters)
-        sql = await server.queries.with_parser(partial(with_explicit_user, self.sql))
+        sql = await server.queries.in_planner(partial(with_explicit_user, self.sql))
         version = await self._checked(run, server, Version(0, sql, (), tuple(parameters)))
         return await self.creation.define(run, server, version)
 
-    def _parameters(self, parser: Parser) -> list[Parameter]:
+    def _parameters(self, evaluator: Evaluator) -> list[Parameter]:
         parameters = []
-        for name, expression in _arguments(parser, self.parameters):
+        for name, expression in _arguments(self.parameters):
             if name:
-                _value(parser, expression)  # Raises an error unless the default is a literal.
-                parameters.append(Parameter(name, parser.expression_text(expression)))
+                _value(evaluator, expression)  # Raises an error unless the default is a literal.
+                parameters.append(Parameter(name, to_sql(expression)))
             else:
-                parameters.append(Parameter(_parameter_name(parser, expression)))
+                parameters.append(Parameter(_parameter_name(expression)))
         return parameters
 
     def _check_parameters(self, names: Sequence[str], used: frozenset[str]) -> None:
@@ -85,7 +88,9 @@ class CreateQuery:
             raise invalid("; ".join(wrong))
 
     async def _checked(self, run: Run, server: Server, version: Version) -> Version:
-        request = await server.queries.with_parser(lambda parser: example_request(parser, version))
+        request = await server.queries.with_evaluator(
+            lambda evaluator: example_request(evaluator, version)
+        )
         run = replace(run, request=request)
         try:
             version, _ = await server.queries.bound(run, version)
@@ -134,20 +139,18 @@ class Execute:
         snapshot = server.follower.snapshot
         if not privileges.may_query(run.rights, tables, snapshot):
             run.rights = privileges.lender(query, version, tables, snapshot)
-            await server.queries.with_parser(
-                lambda _: barriers.check_searches(parsed.statement.node)
-            )
+            await server.queries.in_planner(lambda: barriers.check_searches(parsed.statement.node))
             run.borrow_from(query.name)
 
-        def bound(parser: Parser) -> list[query_pb2.Parameter]:
-            literals = _arguments(parser, self.arguments)
-            written = [_value(parser, literal, name) for name, literal in literals]
-            return _bound(parser, query, version, [*self.parameters, *written])
+        def bound(evaluator: Evaluator) -> list[query_pb2.Parameter]:
+            literals = _arguments(self.arguments)
+            written = [_value(evaluator, literal, name) for name, literal in literals]
+            return _bound(evaluator, query, version, [*self.parameters, *written])
 
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
         del request.parameters[:]
-        request.parameters.extend(await server.queries.with_parser(bound))
+        request.parameters.extend(await server.queries.with_evaluator(bound))
         run.sql, run.request, run.version = version.sql, request, version
         run.unbound = [] if version.is_bound else [(query.name, version)]
 
@@ -215,12 +218,14 @@ def execute_request(request: query_pb2.ExecuteRequest) -> Execute:
     return Execute(wanted.name, wanted.version or None, parameters=tuple(request.parameters))
 
 
-def example_request(parser: Parser, version: Version) -> query_pb2.ExecuteRequest:
+def example_request(evaluator: Evaluator, version: Version) -> query_pb2.ExecuteRequest:
     """Builds a request for test-planning a saved query.
 
     Each parameter is set to its default value, or to NULL if it has no default.
     """
-    values = [_default(parser, one.default_sql or "NULL", one.name) for one in version.parameters]
+    values = [
+        _default(evaluator, one.default_sql or "NULL", one.name) for one in version.parameters
+    ]
     return query_pb2.ExecuteRequest(parameters=values)
 
 
@@ -251,15 +256,15 @@ def _parameter_text(parameter: Parameter) -> str:
     return parameter.name if default is None else f"{parameter.name} := {default}"
 
 
-def _parameter_name(parser: Parser, expression: tree.Node) -> str:
-    parts = expression.get("column_names", [])
+def _parameter_name(expression: Expression) -> str:
+    parts = tree.names_of(expression)
     if len(parts) != 1:
-        text = parser.expression_text(expression)[:60]
+        text = to_sql(expression)[:60]
         raise AlderError(Reason.SYNTAX, f"{text!r} is not a parameter name; write {_CREATE_FORM}")
-    return str(parts[0])
+    return parts[0]
 
 
-def _arguments(parser: Parser, text: str) -> list[tuple[str, tree.Node]]:
+def _arguments(text: str) -> list[tuple[str, Expression]]:
     """Parses an argument list into (name, expression) pairs. An unnamed argument has name "".
 
     Raises AlderError(SYNTAX) if the text is anything other than an argument list.
@@ -270,20 +275,23 @@ def _arguments(parser: Parser, text: str) -> list[tuple[str, tree.Node]]:
         "NAME := VALUE",
     )
     try:
-        node = parser.parse(f"SELECT called({text})").node
-        nothing = parser.parse(_NO_ARGUMENTS).node
+        node = parse_statement(f"SELECT called({text})").node
     except AlderError as error:
         if error.reason is Reason.SYNTAX:
             raise wrong from error
         raise
-    call = node["select_list"][0]
-    without = {**node, "select_list": [{**call, "arguments": []}]}
-    if tree.identity(without) != tree.identity(nothing):
-        raise wrong
-    return [(one["name"], tree.named(one["expression"], "")) for one in call["arguments"]]
+    match node:
+        case Select([Function(_, arguments, labels)]):
+            if node == Select([Function("called", arguments, labels)]):
+                names = labels or [""] * len(arguments)
+                return [
+                    (name, tree.named(value, ""))
+                    for name, value in zip(names, arguments, strict=True)
+                ]
+    raise wrong
 
 
-def _value(parser: Parser, literal: tree.Node, name: str = "") -> query_pb2.Parameter:
+def _value(evaluator: Evaluator, literal: Expression, name: str = "") -> query_pb2.Parameter:
     """Converts a literal to a parameter. Raises AlderError(SYNTAX) for any other expression.
 
     Literals are numbers, strings in quotes, TRUE, FALSE, NULL, DATE '...' and TIMESTAMP '...'.
@@ -296,31 +304,31 @@ def _value(parser: Parser, literal: tree.Node, name: str = "") -> query_pb2.Para
             found.string_value = text
         case "BOOLEAN", text:
             found.bool_value = text == "true"
-        case "NULL_LITERAL", _:
+        case "NULL", _:
             found.null_value = True
         case _:
-            moment_us = _moment_us(parser, literal)
+            moment_us = _moment_us(evaluator, literal)
             if moment_us is None:
                 raise AlderError(
                     Reason.SYNTAX,
-                    f"{parser.expression_text(literal)[:60]!r} is not a literal; write a number, "
+                    f"{to_sql(literal)[:60]!r} is not a literal; write a number, "
                     "'text', TRUE, FALSE, NULL, DATE '2026-01-31' or TIMESTAMP '2026-01-31 "
                     "12:00:00'",
                 )
-            if literal["type_expr"]["type_name"] == "DATE":
+            if isinstance(literal, Cast) and literal.type.name == "DATE":
                 found.date_value = moment_us // _DAY_US
             else:
                 found.timestamp_us_value = moment_us
     return found
 
 
-def _default(parser: Parser, sql: str, name: str) -> query_pb2.Parameter:
+def _default(evaluator: Evaluator, sql: str, name: str) -> query_pb2.Parameter:
     """Converts a parameter's default to its value. Raises AlderError(SYNTAX) for a non-literal."""
-    return _value(parser, parser.parse(f"SELECT {sql}").node["select_list"][0], name)
+    return _value(evaluator, parse_expression(sql), name)
 
 
 def _bound(
-    parser: Parser, query: Definition, version: Version, given: Sequence[query_pb2.Parameter]
+    evaluator: Evaluator, query: Definition, version: Version, given: Sequence[query_pb2.Parameter]
 ) -> list[query_pb2.Parameter]:
     """Returns a value for each parameter of a saved query: the given value, or else the default.
 
@@ -347,7 +355,7 @@ def _bound(
         values[name].name = name
     for entry in version.parameters:
         if entry.name not in values and entry.default_sql is not None:
-            values[entry.name] = _default(parser, entry.default_sql, entry.name)
+            values[entry.name] = _default(evaluator, entry.default_sql, entry.name)
     missing = [name for name in names if name not in values]
     if missing:
         raise invalid(
@@ -357,11 +365,9 @@ def _bound(
     return [values[name] for name in names]
 
 
-def _moment_us(parser: Parser, literal: tree.Node) -> int | None:
+def _moment_us(evaluator: Evaluator, literal: Expression) -> int | None:
     """A DATE or TIMESTAMP literal in microseconds since 1970; None for any other expression."""
-    if literal.get("type") != "OPERATOR_CAST" or literal["try_cast"]:
-        return None
-    text = tree.literal(literal["child"])
-    if literal["type_expr"].get("type_name") not in {"DATE", "TIMESTAMP"} or text is None:
-        return None
-    return parser.moment_us(literal)
+    match literal:
+        case Cast(Constant(), TypeName("DATE" | "TIMESTAMP"), False):
+            return evaluator.moment_us(literal)
+    return None

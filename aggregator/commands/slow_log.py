@@ -12,7 +12,6 @@ from aggregator.execution.model import Run
 from aggregator.execution.outcome import fields_of
 from aggregator.execution.queries import Queries
 from aggregator.execution.run_plan import operators
-from aggregator.statement.syntax import Parser
 from alder_common.logs.repeats import ALWAYS
 from alder_common.telemetry.metrics import SLOW_QUERIES
 
@@ -20,12 +19,12 @@ logger = logging.getLogger(__name__)
 SQL_CHARACTERS_MAX: Final = 4_000
 LINES_MAX: Final = 100
 PENDING_MAX: Final = 16
-"""The maximum number of reports that may wait for the parser.
+"""The maximum number of reports that may wait for a planning thread.
 
 Each waiting report keeps its query's rows in memory. Beyond this limit, slow queries are logged
 without a plan.
 """
-Report = Callable[[Parser], list[str]]
+Report = Callable[[], list[str]]
 
 
 class SlowLog:
@@ -62,7 +61,7 @@ class SlowLog:
         await asyncio.gather(*self._pending, return_exceptions=True)
 
     async def _write(self, run: Run, took_s: float, report: Report | None) -> None:
-        plan = await self._queries.with_parser(report) if report else []
+        plan = await self._queries.in_planner(report) if report else []
         if len(plan) > LINES_MAX:
             plan[LINES_MAX:] = [f"… and {len(plan) - LINES_MAX:,} more lines"]
         fields = {**ALWAYS, **fields_of(run, SQL_CHARACTERS_MAX), "plan": plan}

@@ -49,7 +49,7 @@ class CreateView:
         statement = await server.queries.statement(self.sql)
         if statement.statement.parameters:
             raise invalid("a view can't have parameters; use CREATE QUERY instead")
-        sql = await server.queries.with_parser(partial(with_explicit_user, self.sql))
+        sql = await server.queries.in_planner(partial(with_explicit_user, self.sql))
         version, schema = await server.queries.bound(run, Version(0, sql, self.columns))
         self._check_names(schema.names)
         version = await ambiguous_names.checked(run, server, version, is_view=True)

@@ -15,7 +15,6 @@ from aggregator.protection.admission import AdmissionSettings
 from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
 from aggregator.reads.plan import Plan, State
-from aggregator.statement import tree
 from aggregator.statement.privileges import needs_own_privileges
 from aggregator.statement.table_name import AsOf, TableName
 from alder.auth.model import Identity
@@ -26,6 +25,7 @@ from alder.catalog.positions import PositionVector
 from alder.v1 import query_pb2
 from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
+from alder_common.syntax.nodes import Query
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class Run:
     lent_by: str = ""
     version: Version | None = None
     """The view or saved query that ``sql`` comes from. Its stored name bindings apply."""
-    node: tree.Node | None = None
+    node: Query | None = None
     """The syntax tree of ``sql``. Set if the tree has name bindings, which the text lacks."""
     unbound: Sequence[tuple[str, Version]] = ()
     """The views and saved query in this query whose names are not all bound to fields yet."""

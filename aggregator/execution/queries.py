@@ -44,9 +44,9 @@ from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import State
-from aggregator.statement import published, tree, views
+from aggregator.statement import published, views
+from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.names import Keys, Names
-from aggregator.statement.syntax import Parser
 from alder.catalog.definitions import BoundTable, Version
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
@@ -59,6 +59,7 @@ from alder.v1 import catalog_pb2, query_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import LogClient, NodeDirectory
+from alder_common.syntax.nodes import Query
 from alder_common.tasks.lanes import Workers
 
 T = TypeVar("T")
@@ -177,10 +178,8 @@ class Queries:
                 ).all_keys()
             elif name not in fields:
                 fields[name] = await self._view_columns(run, name, earlier.get(name))
-        tables = await self.with_parser(
-            lambda _: published.bound_tables(
-                statement.statement.node, version, columns.names, fields
-            )
+        tables = await self.in_planner(
+            lambda: published.bound_tables(statement.statement.node, version, columns.names, fields)
         )
         return replace(
             version, tables=published.with_members(tables, prepared.plan.members)
@@ -218,16 +217,20 @@ class Queries:
         )
         return prepared, in_zone(result, plan.instants, run.zone).schema
 
-    async def with_parser(self, call: Callable[[Parser], T]) -> T:
-        """Calls a function with a parser on a planning thread. It must have no side effects."""
-        return await self._planning.run(lambda: call(self._planning.parser))
+    async def in_planner(self, call: Callable[[], T]) -> T:
+        """Calls a function on a planning thread, with its limits. It must have no side effects."""
+        return await self._planning.run(call)
+
+    async def with_evaluator(self, call: Callable[[Evaluator], T]) -> T:
+        """Like :meth:`in_planner`, for a function that evaluates constants."""
+        return await self._planning.run(lambda: call(self._planning.evaluator))
 
     @property
     def aggregates(self) -> frozenset[str]:
         """The names of all aggregate functions."""
         return self._planning.functions.aggregates
 
-    async def literal_tree(self, run: Run) -> tree.Node:
+    async def literal_tree(self, run: Run) -> Query:
         """The syntax tree of a SELECT with views expanded and literals for parameters and now().
 
         Raises AlderError if the statement is invalid or the caller may not run it.

@@ -13,47 +13,50 @@ The statement is not split if an aggregate state can't be sent, or if a column w
 type. It then runs as class `gather`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
 from aggregator.binding.binder import Bound
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, NoSplitError, Splitter
+from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_select, top
 from aggregator.reads.distribution import UNKNOWN, Distribution, searched
 from aggregator.reads.leaf_aggregation import described
-from aggregator.statement import tree
 from aggregator.statement.aliases import explicit, unaliased
 from aggregator.statement.scope import Reference
 from aggregator.statement.security import is_volatile
-from aggregator.statement.syntax import Parser
 from alder.v1 import leaf_pb2
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import ColumnRef, Expression, Select
+from alder_common.syntax.printing import to_sql
 
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """An aggregate query, split into SQL for the leaves and SQL for the aggregator.
+    """An aggregate query, split into ``leaf`` for the leaves and ``outer`` for the aggregator.
 
+    ``whole`` is the query in one step, and ``probes`` are its keys and arguments by name.
     Whether the split preserves the result's column types is checked later. ``sets`` and
     ``groupings``: see :class:`aggregator.planning.aggregate_splitter.Splitter`. ``marker``: with
     several DISTINCT arguments, leaves group the rows once per argument, so each row is aggregated
     several times. ``marker`` is then the name of a column that is 0 in the groups of the first
     argument; only the aggregate states of these groups are used. ``column_keys``: each column of
     the collection that is a key, with the key's name. ``having_sql``: a HAVING that can follow
-    ``leaf_sql`` if that reads all rows at once. ``counts``: set only for a subscription; see
+    ``leaf`` if that reads all rows at once. ``counts``: set only for a subscription; see
     :meth:`Splitter.add_counts`.
     """
 
     table: str
-    leaf_sql: str
-    probe_sql: str
-    direct_sql: str
-    outer_sql: str
+    leaf: Select
+    probes: Sequence[Expression]
+    whole: Select
+    outer: Select
     keys: tuple[str, ...]
     distinct_keys: tuple[str, ...]
     aggregates: tuple[Aggregate, ...]
-    conditions: list[tree.Node]
+    where: Where
     distribution: Distribution = UNKNOWN
     aggregation: leaf_pb2.Aggregation | None = None
     direct: DirectFinish | None = None
@@ -74,13 +77,12 @@ def split(
     bound: Bound,
     reference: Reference,
     functions: Iterable[str],
-    parser: Parser,
     distribution: Distribution = UNKNOWN,
 ) -> Split | None:
     """Splits an aggregate query. Returns None if it is not an aggregate or can't be split."""
     for known in dict.fromkeys((distribution, UNKNOWN)):
         try:
-            return _split(bound, reference, frozenset(functions), parser, known)
+            return _split(bound, reference, frozenset(functions), known)
         except NoSplitError:
             continue
     return None
@@ -90,23 +92,21 @@ def _split(
     bound: Bound,
     reference: Reference,
     functions: frozenset[str],
-    parser: Parser,
     distribution: Distribution,
 ) -> Split | None:
     node = bound.node
-    items = [
-        tree.named(item, name)
-        for item, name in zip(node["select_list"], bound.columns, strict=True)
-    ]
+    assert isinstance(node, Select)
+    items = [tree.named(item, name) for item, name in zip(node.items, bound.columns, strict=True)]
     prefix = bound.bindings.prefix
-    splitter = Splitter({reference.alias}, functions, prefix, distribution, items, parser)
+    splitter = Splitter({reference.alias}, functions, prefix, distribution, items)
     for key in _keys(node, items, splitter):
         splitter.add_key(tree.named(key, ""))
     conditions = _conditions(node, splitter)
+    where = analyze_where(conditions, bound.bindings, reference)
     splitter.sets = _sets(node, splitter)
     if splitter.sets and not distribution.incremental:
         distribution = UNKNOWN
-    distribution = splitter.distribution = distribution.over(splitter.keys.values(), conditions)
+    distribution = splitter.distribution = distribution.over(splitter.keys.values(), where.terms)
     outer = _outer(node, items, splitter)
     if not splitter.states and not splitter.keys:
         return None
@@ -119,99 +119,98 @@ def _split(
     keys = [*splitter.keys.values(), *splitter.distinct.values()]
     key_items = [tree.named(expression, name) for name, expression in keys]
     probes = [tree.named(entry, name) for name, entry in splitter.arguments.items()]
-    probe = [*key_items, *probes] or [tree.constant("INTEGER", "1")]
-    whole = {**node, "select_list": items, "from_table": tree.table("rows", reference.alias)}
+    whole = node.replace(items=items, source=tree.table("rows", reference.alias))
     marker = f"{splitter.prefix}s" if len(splitter.distinct) > 1 else ""
     made = Split(
         table=reference.table,
-        leaf_sql=parser.to_sql(_leaf(splitter, key_items, marker, conditions)),
-        probe_sql=parser.to_sql(tree.select(probe, tree.table(pushdown.ROWS))),
-        direct_sql=parser.to_sql(whole),
-        outer_sql=parser.to_sql(outer),
+        leaf=_leaf(splitter, key_items, marker, conditions),
+        probes=[*key_items, *probes],
+        whole=whole,
+        outer=outer,
         keys=tuple(name for name, _ in splitter.keys.values()),
         distinct_keys=tuple(name for name, _ in splitter.distinct.values()),
         aggregates=tuple(aggregate for aggregate, _ in calls),
-        conditions=conditions,
+        where=where,
         distribution=distribution,
         sets=splitter.sets,
         groupings=tuple(splitter.groupings.values()),
         marker=marker,
         counts=counts,
         column_keys=tuple(
-            (key["column_names"][-1], name)
+            (key.names[-1], name)
             for name, key in splitter.keys.values()
-            if key["type"] == "COLUMN_REF"
+            if isinstance(key, ColumnRef)
         ),
     )
     if marker:
         return made
-    having = node["having"] and unaliased(node["having"], items)
+    having = node.having and unaliased(node.having, items)
     is_final = having and distribution.sole and not splitter.distinct and not is_volatile(having)
     # DuckDB may evaluate a condition on a key before the WHERE, on rows that a view hides.
     if having and is_final and tree.last_names(splitter.outer(having)).isdisjoint(made.keys):
-        made = replace(made, having_sql=parser.expression_text(pushdown.over_rows(having)))
+        made = replace(made, having_sql=to_sql(pushdown.over_rows(having)))
     states = [(one.column, state) for one, state in calls if one.is_sent]
-    aggregation = described(keys, states, conditions, parser, bound.bindings.field_of)
+    aggregation = described(keys, states, where)
     made = replace(made, aggregation=aggregation)
-    return made if splitter.sets else _with_ending(made, outer, bound, parser)
+    return made if splitter.sets else _with_ending(made, bound)
 
 
-def _outer(node: tree.Node, items: list[tree.Node], splitter: Splitter) -> tree.Node:
+def _outer(node: Select, items: list[Expression], splitter: Splitter) -> Select:
     """Builds the aggregator's part of the statement, which runs over the final groups."""
-    outer_items = [splitter.outer(item) for item in items]
-    having = node["having"] and splitter.outer(node["having"])
-    modifiers = [
-        entry if _orders_by_all(entry) else splitter.outer(entry) for entry in node["modifiers"]
-    ]
-    outer = tree.select(outer_items, tree.table(GROUPS), having, modifiers=modifiers)
-    outer["qualify"] = node["qualify"] and splitter.outer(node["qualify"])
-    return outer
+    # The order in which aggregates are found decides their names, and so the keys of partials.
+    outer_items = [*map(splitter.outer, items)]
+    having = node.having and splitter.outer(node.having)
+    ending = Select([], distinct=node.distinct, orders=node.orders, limit=node.limit)
+    return tree.map_operands(ending, splitter.outer).replace(
+        items=outer_items,
+        source=tree.table(GROUPS),
+        where=having,
+        qualify=node.qualify and splitter.outer(node.qualify),
+    )
 
 
 def _leaf(
-    splitter: Splitter, key_items: list[tree.Node], marker: str, conditions: list[tree.Node]
-) -> tree.Node:
+    splitter: Splitter, key_items: list[Expression], marker: str, conditions: list[Expression]
+) -> Select:
     """Builds the leaves' SELECT, which returns the group keys and then the aggregate states.
 
     Grouping by several DISTINCT arguments together would give a group for each combination of
     values. So each argument gets its own grouping set; the column ``marker`` is 0 in the groups of
     the first set.
     """
-    states = [
+    states: list[Expression] = [
         tree.named(state, aggregate.column)
         for aggregate, state in splitter.states.values()
         if aggregate.is_sent
     ]
     rows, where = tree.table(pushdown.ROWS), tree.conjunction(conditions)
     if not marker:
-        groups = [tree.constant("INTEGER", str(n)) for n in range(1, len(key_items) + 1)]
-        return tree.select([*key_items, *states], rows, where, groups)
+        return tree.select([*key_items, *states], rows, where, tree.positions(len(key_items)))
     read = sorted(tree.last_names(*states))
     # Compute keys in a subquery. Otherwise a key that is part of another key's expression would be
     # matched there too.
     inner = tree.select([*map(tree.column, read), *key_items], rows, where)
-    keys = [tree.column(item["alias"]) for item in key_items]
+    keys = [tree.column(item.alias) for item in key_items]
     common = len(splitter.keys)
-    first = tree.named(tree.grouping(keys[common]), marker)
+    first = tree.named(tree.operation("GROUPING", keys[common]), marker)
     source = tree.subquery_table(inner, pushdown.ROWS)
-    leaf = tree.select([*keys, first, *states], source, groups=keys)
-    leaf["group_sets"] = [[*range(common), number] for number in range(common, len(keys))]
-    return leaf
+    sets = tuple((*range(common), number) for number in range(common, len(keys)))
+    return Select([*keys, first, *states], source, groups=tuple(keys), group_sets=sets)
 
 
-def _with_ending(made: Split, outer: tree.Node, bound: Bound, parser: Parser) -> Split:
+def _with_ending(made: Split, bound: Bound) -> Split:
     """Adds two optimizations to a split aggregate, where they are possible.
 
     In the first optimization, leaves send only their top-N groups. In the second, the aggregator
     builds the result without DuckDB.
     """
-    end = final_select(outer, GROUPS)
+    end = final_select(made.outer, GROUPS)
     if end is None:
         return made
     functions = {one.column: one.function for one in made.aggregates if not one.key}
     ordering = ""
     if made.aggregation is not None and not (made.distinct_keys or made.counts):
-        best = top(end, functions, parser, f"{bound.bindings.prefix}o")
+        best = top(end, functions, f"{bound.bindings.prefix}o")
         if best is not None and (made.distribution.groups_whole or searched(best, functions)):
             best.with_null_keys = (
                 bool(made.distribution.whole_key) and not made.distribution.never_null
@@ -222,15 +221,9 @@ def _with_ending(made: Split, outer: tree.Node, bound: Bound, parser: Parser) ->
     return replace(made, direct=direct_finish(end, bound.columns, results, ordering))
 
 
-def _orders_by_all(entry: tree.Node) -> bool:
-    orders = entry["orders"] if entry["type"] == "ORDER_MODIFIER" else []
-    return len(orders) == 1 and orders[0]["expression"]["type"] == "STAR"
-
-
-def _keys(node: tree.Node, items: list[tree.Node], splitter: Splitter) -> list[tree.Node]:
-    groups = node["group_expressions"]
-    distinct = tree.modifier(node, "DISTINCT_MODIFIER")
-    if distinct is not None and distinct["distinct_on_targets"]:
+def _keys(node: Select, items: list[Expression], splitter: Splitter) -> list[Expression]:
+    groups = node.groups
+    if node.distinct:
         raise NoSplitError
 
     aggregates = partial(tree.calls, functions=splitter.functions)
@@ -241,26 +234,26 @@ def _keys(node: tree.Node, items: list[tree.Node], splitter: Splitter) -> list[t
         if len(known) != len(found):
             raise NoSplitError
         return known
-    if any(aggregates(item) for item in items) or (node["having"] and aggregates(node["having"])):
+    if any(aggregates(item) for item in items) or (node.having and aggregates(node.having)):
         return []
-    if distinct is None:
+    if node.distinct is None:
         raise NoSplitError
     return items
 
 
-def _sets(node: tree.Node, splitter: Splitter) -> tuple[tuple[str, ...], ...]:
+def _sets(node: Select, splitter: Splitter) -> tuple[tuple[str, ...], ...]:
     """Returns the key columns of each grouping set, or () for a plain GROUP BY."""
-    groups = node["group_expressions"]
-    if node["group_sets"] in ([], [list(range(len(groups)))]):
+    groups = node.groups
+    if not node.has_grouping_sets:
         return ()
     names = [splitter.key_name(explicit(group, splitter.items) or group) for group in groups]
-    return tuple(tuple(names[place] for place in places) for places in node["group_sets"])
+    return tuple(tuple(names[place] for place in places) for places in node.group_sets)
 
 
-def _conditions(node: tree.Node, splitter: Splitter) -> list[tree.Node]:
+def _conditions(node: Select, splitter: Splitter) -> list[Expression]:
     conditions = []
-    for written in tree.conjuncts(node["where_clause"]):
-        condition = unaliased(written, node["select_list"])
+    for written in tree.conjuncts(node.where):
+        condition = unaliased(written, node.items)
         if condition is None or pushdown.only_alias(condition, splitter.aliases) is None:
             raise NoSplitError
         if tree.calls(condition, splitter.functions):

@@ -4,15 +4,25 @@ Each key and each aggregate becomes a column of the table of final groups. If an
 any other data from the rows, the statement can't run as class `partials`.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from aggregator.functions.allowed import DISTINCT, EXPORTED, NUMERIC, SKETCHES
 from aggregator.reads import pushdown
 from aggregator.reads.distribution import Distribution
-from aggregator.statement import tree
 from aggregator.statement.aliases import explicit
-from aggregator.statement.syntax import Parser
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Collate,
+    ColumnRef,
+    Expression,
+    Function,
+    Operator,
+    Star,
+    Window,
+)
+from alder_common.syntax.printing import to_sql
 
 GROUPS: Final = "__groups"
 """The name of the table of final groups, over which the rest of the statement runs."""
@@ -57,9 +67,9 @@ class NoSplitError(Exception):
     """The statement has a part that can't be split between leaves and aggregator."""
 
 
-def _check_collation(*nodes: tree.Node) -> None:
+def _check_collation(*nodes: Expression) -> None:
     """Raises NoSplitError for a COLLATE, because the columns that leaves send have none."""
-    if any(part.get("class") == "COLLATE" for node in nodes for part in tree.walk(node)):
+    if tree.find_all(Collate, *nodes):
         raise NoSplitError
 
 
@@ -75,19 +85,18 @@ class Splitter:
     functions: frozenset[str]
     prefix: str
     distribution: Distribution
-    items: list[tree.Node]
-    parser: Parser
-    keys: dict[str, tuple[str, tree.Node]] = field(default_factory=dict)
-    states: dict[str, tuple[Aggregate, tree.Node]] = field(default_factory=dict)
-    arguments: dict[str, tree.Node] = field(default_factory=dict)
-    distinct: dict[str, tuple[str, tree.Node]] = field(default_factory=dict)
+    items: list[Expression]
+    keys: dict[Expression, tuple[str, Expression]] = field(default_factory=dict)
+    states: dict[Expression, tuple[Aggregate, Function]] = field(default_factory=dict)
+    arguments: dict[str, Expression] = field(default_factory=dict)
+    distinct: dict[Expression, tuple[str, Expression]] = field(default_factory=dict)
     sets: tuple[tuple[str, ...], ...] = ()
-    groupings: dict[str, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
-    _sums: list[tuple[str, tree.Node]] = field(default_factory=list)
-    _digests: dict[str, str] = field(default_factory=dict)
+    groupings: dict[Expression, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
+    _sums: list[tuple[str, Function]] = field(default_factory=list)
+    _digests: dict[tuple[Expression, Expression | None], str] = field(default_factory=dict)
 
-    def add_key(self, node: tree.Node) -> None:
-        if any(part.get("class") in {"WINDOW", "STAR"} for part in tree.walk(node)):
+    def add_key(self, node: Expression) -> None:
+        if tree.contains(node, Window, Star):
             raise NoSplitError
         _check_collation(node)
         if tree.calls(node, self.functions | {"unnest"}):
@@ -97,90 +106,85 @@ class Splitter:
         name = f"{self.prefix}k{len(self.keys)}"
         self.keys.setdefault(tree.identity(node), (name, pushdown.over_rows(node)))
 
-    def key_name(self, node: tree.Node) -> str:
+    def key_name(self, node: Expression) -> str:
         """Returns the column name of a group key. Raises NoSplitError if ``node`` is not a key."""
         found = self.keys.get(tree.identity(node))
         if found is None:
             raise NoSplitError
         return found[0]
 
-    def outer(self, node: tree.Node) -> tree.Node:
+    def outer(self, node: Expression) -> Expression:
         """Rewrites an expression to read the table of final groups."""
-        if "class" in node:
-            found = self.keys.get(tree.identity(node))
-            if found is not None:
-                return tree.named(tree.column(GROUPS, found[0]), node.get("alias", ""))
-            if node["type"] == "GROUPING_FUNCTION":
-                return tree.named(tree.column(GROUPS, self._grouping(node)), node["alias"])
-            if node["class"] == "STAR":
+        if found := self.keys.get(tree.identity(node)):
+            return ColumnRef((GROUPS, found[0]), alias=node.alias)
+        match node:
+            case Operator("GROUPING"):
+                return ColumnRef((GROUPS, self._grouping(node)), alias=node.alias)
+            case Function(name) if name in self.functions:
+                return tree.named(self._finished(node), node.alias)
+            case Star() | Function("unnest"):
                 raise NoSplitError
-            if node["class"] == "COLUMN_REF" and node["column_names"][0] in self.aliases:
+            case ColumnRef(names) if names[0] in self.aliases:
                 raise NoSplitError
-            if node["class"] == "FUNCTION" and tree.function_name(node) in self.functions:
-                return tree.named(self._finished(node), node["alias"])
-            if tree.function_name(node) == "unnest":
-                raise NoSplitError
-        return tree.mapped(node, self.outer)
+        return tree.map_operands(node, self.outer)
 
     def add_counts(self) -> tuple[tuple[str, str], ...]:
         """Adds the counts that show when a group or a sum has lost all its rows.
 
         Returns the column of each sum with that of its count, and "" with that of the group's.
         """
-        counts = [("", self._aggregate(tree.function("count_star")))]
+        counts = [("", self._aggregate(Function("count_star")))]
         for column, call in self._sums:
-            count = {**tree.function("count", *tree.arguments(call)), "filter": call["filter"]}
+            count = Function("count", call.arguments, filter=call.filter)
             counts.append((column, self._aggregate(count)))
         return tuple(counts)
 
-    def _finished(self, call: tree.Node) -> tree.Node:
+    def _finished(self, call: Function) -> Expression:
         """Returns the expression that reads an aggregate's result from the final groups.
 
         For a call such as ``list(x ORDER BY x)``, the list is collected unordered and then sorted.
         That gives the same result, because elements that tie in this order are equal.
         """
-        orders = call["order_bys"]["orders"]
-        if len(orders) != 1 or tree.function_name(call) not in _LISTS or call["distinct"]:
+        orders = call.orders
+        if len(orders) != 1 or tree.function_name(call) not in _LISTS or call.distinct:
             return tree.column(GROUPS, self._aggregate(call))
         [order] = orders
-        if [tree.identity(order["expression"])] != [*map(tree.identity, tree.arguments(call))]:
+        if [tree.identity(order.expression)] != [*map(tree.identity, tree.arguments(call))]:
             raise NoSplitError
-        unordered = {**call, "order_bys": {**call["order_bys"], "orders": []}}
-        direction = "DESC" if order["type"] == "DESCENDING" else "ASC"
-        nulls = "NULLS FIRST" if order["null_order"] == "NULLS FIRST" else "NULLS LAST"
+        unordered = call.replace(orders=())
         return tree.function(
             "list_sort",
             tree.column(GROUPS, self._aggregate(unordered)),
-            tree.constant("STRING", direction),
-            tree.constant("STRING", nulls),
+            tree.string(order.direction or "ASC"),
+            tree.string(f"NULLS {order.nulls or 'LAST'}"),
         )
 
-    def _grouping(self, node: tree.Node) -> str:
+    def _grouping(self, node: Operator) -> str:
         if not self.sets:
             raise NoSplitError
-        children = [explicit(key, self.items) or key for key in node["children"]]
+        children = [explicit(key, self.items) or key for key in node.operands]
         keys = tuple(self.key_name(tree.named(key, "")) for key in children)
         name = f"{self.prefix}g{len(self.groupings)}"
         return self.groupings.setdefault(tree.identity(node), (name, keys))[0]
 
-    def _aggregate(self, node: tree.Node) -> str:
+    def _aggregate(self, node: Function) -> str:
         known = tree.identity(node)
         if known in self.states:
             return self.states[known][0].column
         name = tree.function_name(node)
-        if (name not in EXPORTED and name not in SKETCHES) or node["order_bys"]["orders"]:
+        if (name not in EXPORTED and name not in SKETCHES) or node.orders:
             raise NoSplitError
         arguments = tree.arguments(node)
         _check_collation(*arguments)
         values = arguments[:1] if name in SKETCHES else arguments
-        parts = [*values, *([node["filter"]] if node["filter"] else [])]
+        parts = [*values, *([node.filter] if node.filter else [])]
         for part in parts:
             if tree.literal(part) is None and pushdown.only_alias(part, self.aliases) is None:
                 raise NoSplitError
             if tree.calls(part, self.functions):
                 raise NoSplitError
         column = f"{self.prefix}a{len(self.states)}"
-        if node["distinct"] and name not in {"min", "max"}:
+        if node.distinct and name not in {"min", "max"}:
             aggregate, state = self._distinct_aggregate(node, name, column, arguments)
         elif name in SKETCHES:
             aggregate, state = self._sketch(node, name, column, arguments)
@@ -190,8 +194,8 @@ class Splitter:
         return column
 
     def _exported(
-        self, node: tree.Node, name: str, column: str, arguments: list[tree.Node]
-    ) -> tuple[Aggregate, tree.Node]:
+        self, node: Function, name: str, column: str, arguments: Sequence[Expression]
+    ) -> tuple[Aggregate, Function]:
         if name == "sum":
             self._sums.append((column, node))
         if name in NUMERIC:
@@ -201,35 +205,35 @@ class Splitter:
             probe = f"{self.prefix}p{len(self.arguments)}"
             self.arguments[probe] = pushdown.over_rows(argument)
             probes.append(probe)
-        call = {
-            **node,
-            "alias": "",
-            "distinct": False,
-            "arguments": [{"name": "", "expression": argument} for argument in arguments],
-            "export_state": not is_own_state(name, len(arguments)),
-        }
+        call = node.replace(
+            alias="",
+            distinct=False,
+            arguments=tuple(arguments),
+            labels=(),
+            export_state=not is_own_state(name, len(arguments)),
+        )
         return Aggregate(name, column, tuple(probes)), pushdown.over_rows(call)
 
     def _sketch(
-        self, node: tree.Node, name: str, column: str, arguments: list[tree.Node]
-    ) -> tuple[Aggregate, tree.Node]:
+        self, node: Function, name: str, column: str, arguments: Sequence[Expression]
+    ) -> tuple[Aggregate, Function]:
         """Splits an approximate aggregate. All quantiles of one value share one t-digest."""
-        if [one["name"] for one in node["arguments"]] != ["", ""]:
+        if node.labels or len(arguments) != 2:
             raise NoSplitError
         value, parameter = arguments
         if tree.column_names(parameter):
             raise NoSplitError
         aggregate, state = self._exported(node, name, column, arguments)
-        aggregate = replace(aggregate, parameter=self.parser.expression_text(parameter))
+        aggregate = replace(aggregate, parameter=to_sql(parameter))
         if name == "approx_quantile":
-            known = tree.identity({"value": value, "filter": node["filter"]})
+            known = value, node.filter
             first = self._digests.setdefault(known, column)
             aggregate = replace(aggregate, shared="" if first == column else first)
         return aggregate, state
 
     def _distinct_aggregate(
-        self, node: tree.Node, name: str, column: str, arguments: list[tree.Node]
-    ) -> tuple[Aggregate, tree.Node]:
+        self, node: Function, name: str, column: str, arguments: Sequence[Expression]
+    ) -> tuple[Aggregate, Function]:
         if name not in DISTINCT or len(arguments) != 1:
             raise NoSplitError
         argument = arguments[0]
@@ -238,10 +242,10 @@ class Splitter:
                 raise NoSplitError
             call = pushdown.over_rows(tree.named(node, ""))
             return Aggregate(name, column, (), final=True), call
-        if node["filter"] is not None:
-            argument = tree.when(node["filter"], argument)
+        if node.filter is not None:
+            argument = tree.when(node.filter, argument)
         known = tree.identity(argument)
         if known not in self.distinct:
             key = f"{self.prefix}d{len(self.distinct)}"
             self.distinct[known] = (key, pushdown.over_rows(argument))
-        return Aggregate(name, column, (), self.distinct[known][0]), {}
+        return Aggregate(name, column, (), self.distinct[known][0]), node

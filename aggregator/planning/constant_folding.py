@@ -11,12 +11,24 @@ from fractions import Fraction
 from math import ceil, floor, isfinite
 from typing import Final
 
-from aggregator.statement import instants, tree
+from aggregator.statement.evaluator import Evaluator
+from aggregator.statement.instants import Instant, TextTime
 from aggregator.statement.names import Field
 from aggregator.statement.parameters import timestamp_literal
-from aggregator.statement.syntax import Parser
 from aggregator.statement.templates import filled
 from alder.errors import AlderError
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Between,
+    Cast,
+    ColumnRef,
+    Comparison,
+    Constant,
+    Expression,
+    Node,
+    Query,
+    TypeName,
+)
 
 FOLDED_MAX: Final = 32
 """Each value costs a call to DuckDB, so a statement's further distinct values stay as they are."""
@@ -26,11 +38,11 @@ _CHEAP: Final = re.compile(
 )
 """The functions that planning may evaluate, because it has no deadline."""
 _ROUNDING: Final[dict[str, tuple[Callable[[Fraction], int], Callable[[Fraction], int]]]] = {
-    "COMPARE_LESSTHAN": (ceil, floor),
-    "COMPARE_LESSTHANOREQUALTO": (floor, ceil),
-    "COMPARE_GREATERTHAN": (floor, ceil),
-    "COMPARE_GREATERTHANOREQUALTO": (ceil, floor),
-    "COMPARE_EQUAL": (round, round),
+    "<": (ceil, floor),
+    "<=": (floor, ceil),
+    ">": (floor, ceil),
+    ">=": (ceil, floor),
+    "=": (round, round),
 }
 """How to round a value on the right side of a comparison, and on its left side."""
 _MICROSECONDS: Final = {"TIMESTAMP": 1, "DATE": 86_400_000_000}
@@ -53,36 +65,34 @@ _TYPED_NUMBER: Final = "typeof(a0) || ':' || CAST(a0 AS VARCHAR)"
 class Folding:
     """Folds the constants of one bound statement."""
 
-    def __init__(self, field_of: Callable[[str], Field | None], parser: Parser) -> None:
+    def __init__(self, field_of: Callable[[str], Field | None], evaluator: Evaluator) -> None:
         self._field_of = field_of
-        self._parser = parser
-        self._values: dict[tuple[str, str], Fraction | None] = {}
+        self._evaluator = evaluator
+        self._values: dict[tuple[Expression, str], Fraction | None] = {}
         """Equal expressions must stay equal, or a select list would not match its GROUP BY."""
 
-    def folded(self, node: tree.Node) -> tree.Node:
+    def folded(self, root: Query) -> Query:
         """The tree with literals in all comparisons that allow it."""
-        kind = str(node.get("type"))
-        if kind in _ROUNDING:
-            on_right, on_left = _ROUNDING[kind]
-            left, right = node["left"], node["right"]
-            node = node | {
-                "left": self._literal(right, left, on_left),
-                "right": self._literal(left, right, on_right),
-            }
-        elif kind == "COMPARE_BETWEEN":
-            node = node | {
-                "lower": self._literal(node["input"], node["lower"], ceil),
-                "upper": self._literal(node["input"], node["upper"], floor),
-            }
-        return tree.mapped(node, self.folded)
+
+        def fold(node: Expression) -> Expression:
+            if isinstance(node, Comparison) and node.operator in _ROUNDING:
+                on_right, on_left = _ROUNDING[node.operator]
+                left = self._literal(node.right, node.left, on_left)
+                node = node.replace(left=left, right=self._literal(node.left, node.right, on_right))
+            elif isinstance(node, Between):
+                low = self._literal(node.value, node.low, ceil)
+                node = node.replace(low=low, high=self._literal(node.value, node.high, floor))
+            return tree.map_operands(node, fold)
+
+        return tree.map_operands(root, fold)
 
     def _literal(
-        self, column: tree.Node, node: tree.Node, rounded: Callable[[Fraction], int]
-    ) -> tree.Node:
+        self, column: Expression, node: Expression, rounded: Callable[[Fraction], int]
+    ) -> Expression:
         """The literal for a value that is compared with a column, or else the value itself."""
-        sql_type = self._type_of(column)
-        if not sql_type or _is_literal(node, sql_type) or not _is_cheap(node):
+        if not self._can_evaluate(column, node):
             return node
+        sql_type = self._type_of(column)
         key = tree.identity(node), sql_type
         try:
             if key not in self._values and len(self._values) < FOLDED_MAX:
@@ -93,24 +103,26 @@ class Folding:
             if value is None or (is_exact and value.denominator > 1):
                 return node
             if sql_type in _NUMBERS:
-                return tree.constant("INTEGER", str(rounded(value)))
+                return tree.integer(rounded(value))
             return timestamp_literal(rounded(value) * _MICROSECONDS[sql_type], sql_type)
         except AlderError:
             return node  # The query fails only if it evaluates the expression.
 
-    def _type_of(self, node: tree.Node) -> str:
+    def _type_of(self, node: Expression) -> str:
         """The type of a column of numbers or times, or of times in strings; else ""."""
-        if node.get("type") == "COLUMN_REF":
-            field = self._field_of(node["column_names"][-1])
+        if isinstance(node, ColumnRef):
+            field = self._field_of(node.names[-1])
             sql_type = "" if field is None else field.sql_type
             return sql_type if sql_type in _NUMBERS or sql_type in _MICROSECONDS else ""
-        return "TIMESTAMP" if node.get("is_time") else ""
+        return "TIMESTAMP" if isinstance(node, TextTime) else ""
 
-    def _value(self, node: tree.Node, sql_type: str) -> Fraction | None:
+    def _value(self, node: Expression, sql_type: str) -> Fraction | None:
         """The value in the units of the column; None if they can't be compared exactly."""
         is_time = sql_type in _MICROSECONDS
-        typed_time = _TYPED_LOCAL_DAY if self._parser.zone else _TYPED_TIME
-        found = self._parser.constant_text(filled(typed_time if is_time else _TYPED_NUMBER, node))
+        typed_time = _TYPED_LOCAL_DAY if self._evaluator.zone else _TYPED_TIME
+        found = self._evaluator.constant_text(
+            filled(typed_time if is_time else _TYPED_NUMBER, node)
+        )
         kind, _, text = (found or "").partition(":")
         if is_time:
             unit = _MICROSECONDS[sql_type]
@@ -120,19 +132,34 @@ class Folding:
         value = Fraction(float(text) if kind == "DOUBLE" else text)
         return value if abs(value) < _EXACT_IN_DOUBLE else None
 
+    def may_fold(self, node: Node) -> bool:
+        """True if a node compares a column with a value that :meth:`folded` would evaluate."""
+        match node:
+            case Comparison(_, left, right):
+                return self._can_evaluate(left, right) or self._can_evaluate(right, left)
+            case Between(column, low, high):
+                return self._can_evaluate(column, low) or self._can_evaluate(column, high)
+        return False
 
-def _is_literal(node: tree.Node, sql_type: str) -> bool:
+    def _can_evaluate(self, column: Expression, value: Expression) -> bool:
+        sql_type = self._type_of(column)
+        return bool(sql_type) and not _is_literal(value, sql_type) and _is_cheap(value)
+
+
+def _is_literal(node: Expression, sql_type: str) -> bool:
     """True if an index can use the value as it is, or if its type depends on the column."""
-    if found := tree.literal(node):
-        return found[0] != "NUMERIC" or sql_type not in _NUMBERS - {"DOUBLE"}
-    is_cast = node.get("type") == "OPERATOR_CAST" and tree.literal(node["child"]) is not None
-    return is_cast and sql_type in _MICROSECONDS and node["type_expr"].get("type_name") == sql_type
+    match node:
+        case Constant(kind):
+            return kind != "NUMERIC" or sql_type not in _NUMBERS - {"DOUBLE"}
+        case Cast(Constant(), TypeName(name)):
+            return sql_type in _MICROSECONDS and name == sql_type
+    return False
 
 
-def _is_cheap(node: tree.Node) -> bool:
+def _is_cheap(node: Expression) -> bool:
     """True for an expression of literals, casts and cheap functions."""
     return all(
-        part["class"] in {"CONSTANT", "CAST", "TYPE"} or _CHEAP.fullmatch(tree.function_name(part))
-        for part in tree.walk(node)
-        if "class" in part and not instants.is_conversion(part)
+        isinstance(part, Constant | Cast | TypeName | Instant)
+        or _CHEAP.fullmatch(tree.function_name(part))
+        for part in tree.find_all(Expression, node)
     )

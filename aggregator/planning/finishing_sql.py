@@ -27,6 +27,9 @@ from aggregator.reads.distribution import EQUAL_BY_BYTES, INTEGERS, TopSearch
 from aggregator.reads.plan import PartialsMerge
 from alder.catalog.field_types import quote
 from alder.sql import duckdb_engine
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cte, Node, Query, Select, SqlText
+from alder_common.syntax.printing import to_sql
 
 _ARRIVES_CHANGED = re.compile(r"\b(BIT|UNION|GEOMETRY|TIME WITH TIME ZONE)\b")
 _GATHERED: Final = "gathered"
@@ -40,13 +43,22 @@ class Finished:
     set, the gathered table has one row with the number of distinct values of this column.
     """
 
-    sql: str
+    query: Select
     columns: tuple[tuple[str, str], ...]
     types: tuple[str, ...] = ()
     search: TopSearch | None = None
     distinct_column: str = ""
     merge: PartialsMerge | None = None
     has_list_states: bool = False
+
+
+class _FinalGroups(Query, frozen=True):
+    """The query that combines the partials. No rewrite has to look inside."""
+
+    sql: str
+
+    def lower(self) -> Node:
+        return SqlText((self.sql,))
 
 
 class Types:
@@ -80,7 +92,7 @@ def _finished(
     cursor.execute(
         f"CREATE TEMP VIEW {pushdown.ROWS} AS SELECT {', '.join(nothing)} WHERE false"
     ).fetchall()
-    probed = cursor.sql(split.probe_sql)
+    probed = cursor.sql(to_sql(tree.select(split.probes or [tree.NULL], tree.table(pushdown.ROWS))))
     types = dict(zip(probed.columns, (str(entry) for entry in probed.types), strict=True))
     if any(_ARRIVES_CHANGED.search(sql_type) for sql_type in types.values()):
         return None
@@ -97,7 +109,7 @@ def _finished(
     if any("VARIANT" in sql_type for sql_type in own.values()):
         return None
     restored = (*((key, types[key]) for key in keys), *((one, own.get(one, "")) for one in states))
-    empty: pa.Table = cursor.sql(split.leaf_sql).to_arrow_table()
+    empty: pa.Table = cursor.sql(to_sql(split.leaf)).to_arrow_table()
     distinct_column = _distinct_column(split, types)
     if distinct_column:
         restored = ((distinct_column, "BIGINT"),)
@@ -116,9 +128,9 @@ def _finished(
     if split.sets:
         groups = f" GROUP BY GROUPING SETS ({', '.join(f'({_listed(one)})' for one in split.sets)})"
     inner = f"SELECT {', '.join(finals)} FROM {quote(split.table)}{groups}"
-    sql = f"WITH {GROUPS} AS ({inner}) {split.outer_sql}"
+    query = split.outer.replace(ctes=(Cte(GROUPS, _FinalGroups(inner)),))
     gathered = {split.table: selected(restored, _GATHERED)}
-    whole, parts = cursor.sql(split.direct_sql), cursor.sql(with_tables(sql, gathered))
+    whole, parts = cursor.sql(to_sql(split.whole)), cursor.sql(with_tables(to_sql(query), gathered))
     if [str(entry) for entry in whole.types] != [str(entry) for entry in parts.types]:
         return None
     search = None
@@ -131,7 +143,7 @@ def _finished(
         stored = dict(zip(partials.columns, map(str, partials.types), strict=True))
         merge = partials_merge(split, types, stored, empty.slice(0, 0), partial(_state, types))
     return Finished(
-        sql, restored, tuple(map(str, whole.types)), search, distinct_column, merge, has_lists
+        query, restored, tuple(map(str, whole.types)), search, distinct_column, merge, has_lists
     )
 
 

@@ -8,13 +8,14 @@ with the square of a document's size.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
 from aggregator.planning.list_conditions import Unnest, unnested_list
-from aggregator.reads import member_terms, pushdown
-from aggregator.statement import tree
+from aggregator.predicates import list_members
+from aggregator.reads import pushdown
+from aggregator.statement.access import MemberRead
 from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.security import is_scan, is_volatile
@@ -22,119 +23,132 @@ from alder.catalog import paths
 from alder.catalog.field_types import ROW_COLUMN
 from alder_common.catalog import members
 from alder_common.fragments.flat_rows import ORDINALITY, UNNEST
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    Expression,
+    Function,
+    Join,
+    NoTable,
+    Query,
+    Select,
+    Subquery,
+    TableRef,
+)
 
 _KEEPING_LEFT: Final = frozenset({"INNER", "LEFT", "SEMI", "ANTI"})
-# Extra keys in syntax tree nodes.
-_UNNESTED: Final = "unnested"
-"""In a table: the names of the list columns that were unnested, the outermost first."""
-_ELEMENT: Final = "element"
-"""Marks a struct that was put together from the columns of a flat row."""
+
+
+class _FlatTable(BaseTable, frozen=True):
+    """``unnested``: the names of the list columns that were unnested, the outermost first."""
+
+    unnested: tuple[str, ...] = ()
+
+
+class _Element(Function, frozen=True):
+    """A struct that was put together from the columns of a flat row."""
 
 
 class FlatRows:
     """Rewrites the SELECTs of one statement. Its references are changed only by :meth:`finish`."""
 
-    def __init__(self, statement: tree.Node, bindings: Bindings) -> None:
+    def __init__(self, statement: Query, bindings: Bindings) -> None:
         self._bindings = bindings
-        uses = Counter(part.get("table_name") for part in tree.walk(statement))
+        uses = Counter(table.name for table in tree.find_all(BaseTable, statement))
         self._references = {one.alias: one for one in bindings.references if uses[one.table] == 1}
 
-    def flattened(self, select: tree.Node) -> tree.Node:
+    def flattened(self, select: Select) -> Select:
         """The SELECT without each ``unnest`` that leaves can do."""
         select = _with_plain_members(select)
         while (flat := self._in_from(select) or self._in_select_list(select)) is not None:
             select = flat
         return select
 
-    def finish(self, statement: tree.Node) -> None:
+    def finish(self, statement: Query) -> None:
         """Gives the references the columns that the rewritten statement reads."""
         used = tree.last_names(statement)
-        for table in tree.walk(statement):
-            if names := table.get(_UNNESTED):
-                reference = self._references[table["alias"]]
-                fields = _fields(reference)
-                path, tags = fields[names[-1]].path, (UNNEST,)
-                rows = replace(fields[names[0]], path=path, sql_type="BOOLEAN", types=tags)
-                reference.columns = {one: name for name, one in fields.items() if name in used}
-                reference.columns[replace(rows, members=())] = names[0]
+        for table in tree.find_all(_FlatTable, statement):
+            reference, names = self._references[table.alias], table.unnested
+            fields = _fields(reference)
+            path, tags = fields[names[-1]].path, (UNNEST,)
+            rows = replace(fields[names[0]], path=path, sql_type="BOOLEAN", types=tags)
+            reference.columns = {one: name for name, one in fields.items() if name in used}
+            reference.columns[replace(rows, members=())] = names[0]
 
-    def _in_from(self, select: tree.Node) -> tree.Node | None:
-        source = _left_deep(select["from_table"])
+    def _in_from(self, select: Select) -> Select | None:
+        source = _left_deep(select.source)
         for join in _joins(source):
-            unnest = Unnest.of(join["right"])
-            is_inner = join["join_type"] == "INNER" and join["ref_type"] in {"CROSS", "REGULAR"}
-            found = unnest and is_inner and self._stored_list(unnest.listed, join["left"])
+            unnest = Unnest.of(join.right)
+            is_inner = join.kind == "INNER" and join.form in {"CROSS", "REGULAR"}
+            found = unnest and is_inner and self._stored_list(unnest.listed, join.left)
             if not unnest or not found:
                 continue
             reference, entry = found
             position = Field(members.elements(entry.path), "BIGINT", (ORDINALITY,))
             values = self._element(reference, entry), self._column(reference, position)
-            columns = {(unnest.alias, a): b for a, b in zip(unnest.columns, values, strict=False)}
-            where = [*tree.conjuncts(select["where_clause"]), *tree.conjuncts(join["condition"])]
-            rest = select | {
-                "from_table": _with_table(source, join, join["left"]),
-                "where_clause": tree.conjunction(where),
-            }
+            names = [(unnest.alias, name) for name in unnest.columns]
+            columns = dict[tuple[str, ...], Expression](zip(names, values, strict=False))
+            where = [*tree.conjuncts(select.where), *tree.conjuncts(join.condition)]
+            rest = select.replace(
+                source=_with_table(source, join, join.left), where=tree.conjunction(where)
+            )
             if flat := self._over_elements(_with_columns(rest, columns), reference, entry):
                 return flat
         return None
 
-    def _in_select_list(self, select: tree.Node) -> tree.Node | None:
+    def _in_select_list(self, select: Select) -> Select | None:
         """Calls in a select list advance together, so all must have the same list."""
-        own = {**select, "from_table": None, "where_clause": None}
+        own = select.replace(source=NoTable(), where=None)
         listed = next(filter(None, map(unnested_list, tree.walk(own))), None)
-        found = listed and self._stored_list(listed, select["from_table"])
+        found = listed and self._stored_list(listed, select.source)
         if not listed or not found or is_volatile(select):
             return None
-        element, names = self._element(*found), listed["column_names"]
+        element = self._element(*found)
 
-        def replacement(node: tree.Node) -> tree.Node | None:
-            if node.get("type") == "SUBQUERY":
+        def replacement(node: Expression) -> Expression | None:
+            if isinstance(node, Subquery):
                 return node
-            return element if (unnested_list(node) or {}).get("column_names") == names else None
+            return element if tree.names_of(unnested_list(node)) == tree.names_of(listed) else None
 
         own = _rewritten(own, replacement)
-        modifiers = [one for one in own["modifiers"] if one["type"] != "DISTINCT_MODIFIER"]
-        distinct = tree.modifier(own, "DISTINCT_MODIFIER") or {}
-        if distinct.get("distinct_on_targets") or not is_scan({**own, "modifiers": modifiers}):
+        if own.distinct or not is_scan(own.replace(distinct=None)):
             return None
-        rest = own | {key: select[key] for key in ("from_table", "where_clause")}
+        rest = own.replace(source=select.source, where=select.where)
         return self._over_elements(rest, *found)
 
-    def _stored_list(self, listed: tree.Node, source: tree.Node) -> tuple[Reference, Field] | None:
+    def _stored_list(self, listed: Expression, source: TableRef) -> tuple[Reference, Field] | None:
         """The reference and field of a column of lists, if its table is a part of ``source``."""
-        alias, *names = listed.get("column_names", [""])
+        alias, *names = tree.names_of(listed) or [""]
         reference = self._references.get(alias)
         if reference is None or not names or not pushdown.kept_whole(source, {alias}):
             return None
         entry = _fields(reference)[names[0]]
-        return (reference, entry) if member_terms.is_list(entry) else None
+        return (reference, entry) if list_members.is_list(entry) else None
 
-    def _over_elements(
-        self, select: tree.Node, reference: Reference, listed: Field
-    ) -> tree.Node | None:
+    def _over_elements(self, select: Select, reference: Reference, listed: Field) -> Select | None:
         """Marks a table as unnested; None if that could change the result or repeat too much."""
         select = _with_plain_members(select)
-        source, fields = select["from_table"], _fields(reference)
+        source, fields = select.source, _fields(reference)
         if not pushdown.kept_whole(source, {reference.alias}) or is_volatile(source):
             return None
-        if any(join.get("ranking_expression") or join["sample"] for join in _joins(source)):
+        if any(join.nearest or join.sample for join in _joins(source)):
             return None
         read = (fields[name] for name in tree.last_names(select) & fields.keys())
         if any(_is_large(one) and members.list_path(one.path) != listed.path for one in read):
             return None
-        table = next(one for one in tree.walk(source) if one.get("table_name") == reference.table)
-        flat = {**table, _UNNESTED: [*table.get(_UNNESTED, ()), reference.columns[listed]]}
-        return {**select, "from_table": _with_table(source, table, flat)}
+        table = next(one for one in tree.find_all(BaseTable, source) if one.name == reference.table)
+        earlier = table.unnested if isinstance(table, _FlatTable) else ()
+        unnested = (*earlier, reference.columns[listed])
+        flat = _FlatTable(table.name, unnested=unnested, alias=table.alias)
+        return select.replace(source=_with_table(source, table, flat))
 
-    def _column(self, reference: Reference, entry: Field) -> tree.Node:
+    def _column(self, reference: Reference, entry: Field) -> Expression:
         return tree.column(reference.alias, self._bindings.column(reference, entry))
 
-    def _element(self, reference: Reference, listed: Field) -> tree.Node:
+    def _element(self, reference: Reference, listed: Field) -> Expression:
         values = {name: self._column(reference, entry) for name, entry in listed.members}
-        values = values or {ROW_COLUMN: tree.constant("BOOLEAN", "true")}
-        arguments = [{"name": name, "expression": value} for name, value in values.items()]
-        return {**tree.function("struct_pack"), "arguments": arguments, _ELEMENT: True}
+        values = values or {ROW_COLUMN: tree.TRUE}
+        return _Element("struct_pack", tuple(values.values()), tuple(values))
 
 
 def _fields(reference: Reference) -> dict[str, Field]:
@@ -150,52 +164,54 @@ def _is_large(entry: Field) -> bool:
     return any(tag.startswith(("json", "list", "binary")) for tag in entry.types)
 
 
-def _with_plain_members(select: tree.Node) -> tree.Node:
+def _with_plain_members(select: Select) -> Select:
     """Reads each member of a flat row from its column, instead of from the element's struct."""
 
-    def column(node: tree.Node) -> tree.Node | None:
-        read = member_terms.member_read(node)
-        if read is None or _ELEMENT not in read[0]:
+    def column(node: Expression) -> Expression | None:
+        if not (isinstance(node, MemberRead) and isinstance(element := node.element, _Element)):
             return None
-        return {one["name"]: one["expression"] for one in read[0]["arguments"]}.get(read[1])
+        return dict(zip(element.labels, element.arguments, strict=True)).get(node.name)
 
     plain = _rewritten(select, column)
     # If the struct is a group key, its columns are not.
-    keys = plain["group_expressions"] and [*plain["group_expressions"], *plain["select_list"]]
-    return select if any(_ELEMENT in key for key in keys) else plain
+    keys = [*plain.groups, *plain.items] if plain.groups else []
+    return select if any(isinstance(key, _Element) for key in keys) else plain
 
 
-def _with_columns(node: tree.Node, columns: dict[tuple[str, str], tree.Node]) -> tree.Node:
-    return _rewritten(node, lambda part: columns.get(tuple(part.get("column_names", ()))))
+def _with_columns(select: Select, columns: Mapping[tuple[str, ...], Expression]) -> Select:
+    return _rewritten(select, lambda node: columns.get(tree.names_of(node)))
 
 
-def _rewritten(node: tree.Node, replacement: Callable[[tree.Node], tree.Node | None]) -> tree.Node:
-    found = replacement(node)
-    if found is not None:
-        return tree.named(found, node["alias"])
-    return tree.mapped(node, lambda child: _rewritten(child, replacement))
+def _rewritten(select: Select, replacement: Callable[[Expression], Expression | None]) -> Select:
+    def visit(node: Expression) -> Expression:
+        found = replacement(node)
+        return tree.named(found, node.alias) if found else tree.map_operands(node, visit)
+
+    return tree.map_operands(select, visit)
 
 
-def _joins(source: tree.Node) -> Iterator[tree.Node]:
-    if source["type"] == "JOIN":
-        yield from _joins(source["left"])
-        yield from _joins(source["right"])
+def _joins(source: TableRef) -> Iterator[Join]:
+    if isinstance(source, Join):
+        yield from _joins(source.left)
+        yield from _joins(source.right)
         yield source
 
 
-def _with_table(source: tree.Node, old: tree.Node, new: tree.Node) -> tree.Node:
-    if source is old or source["type"] != "JOIN":
+def _with_table(source: TableRef, old: TableRef, new: TableRef) -> TableRef:
+    if source is old or not isinstance(source, Join):
         return new if source is old else source
-    return source | {side: _with_table(source[side], old, new) for side in ("left", "right")}
+    return source.replace(
+        left=_with_table(source.left, old, new), right=_with_table(source.right, old, new)
+    )
 
 
-def _left_deep(source: tree.Node) -> tree.Node:
+def _left_deep(source: TableRef) -> TableRef:
     """Regroups ``a, (b JOIN c)``, as which ``a, b JOIN c`` is parsed, to ``(a, b) JOIN c``."""
-    if source["type"] != "JOIN":
+    match source:
+        case Join(right=Join(form="CROSS" | "REGULAR", sample=None) as right, form="CROSS"):
+            if right.kind in _KEEPING_LEFT:
+                source = right.replace(left=source.replace(right=right.left))
+    if not isinstance(source, Join):
         return source
-    right = source["right"]
-    is_plain = right.get("ref_type") in {"CROSS", "REGULAR"} and not right["sample"]
-    if source["ref_type"] == "CROSS" and is_plain and right["join_type"] in _KEEPING_LEFT:
-        source = {**right, "left": {**source, "right": right["left"]}}
-    # An implicit join is printed as a comma, which would undo the grouping.
-    return {**source, "left": _left_deep(source["left"]), "is_implicit": False}
+    # A comma would undo the grouping.
+    return source.replace(left=_left_deep(source.left), is_comma=False)

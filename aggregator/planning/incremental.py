@@ -17,9 +17,11 @@ from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import Aggregate, is_own_state
 from aggregator.reads.distribution import EQUAL_BY_BYTES, INTEGERS
 from aggregator.reads.plan import PartialsMerge
-from aggregator.statement import tree
+from aggregator.statement import barriers
 from aggregator.statement.security import is_scan, is_volatile
 from alder.catalog.field_types import quote
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import BaseTable, DerivedTable, Query, Select, Subquery
 
 KEPT: Final = "__kept"
 ADDED: Final = "__added"
@@ -30,18 +32,16 @@ _OF_ADDED: Final = f" FILTER (WHERE {_SIGN} > 0)"
 _OF_REMOVED: Final = f" FILTER (WHERE {_SIGN} < 0)"
 
 
-def is_filter(node: tree.Node) -> bool:
+def is_filter(node: Query) -> bool:
     """True if each row of a bound query's result depends only on one row of one table."""
-    if is_volatile(node) or any(part.get("class") == "SUBQUERY" for part in tree.walk(node)):
+    if is_volatile(node) or tree.contains(node, Subquery):
         return False
-    while node["type"] == "SELECT_NODE" and is_scan(node):
-        source = node["from_table"]
-        only_sorts = all(one["type"] == "ORDER_MODIFIER" for one in node["modifiers"])
-        if not only_sorts or node["sample"] or source["sample"] or node["cte_map"]["map"]:
+    while isinstance(node := barriers.look_inside(node), Select) and is_scan(node):
+        if node.limit or node.sample or node.source.sample or node.ctes:
             break
-        if source["type"] != "SUBQUERY":
-            return bool(source["type"] == "BASE_TABLE")
-        node = source["subquery"]["node"]
+        if not isinstance(node.source, DerivedTable):
+            return isinstance(node.source, BaseTable)
+        node = node.source.query
     return False
 
 

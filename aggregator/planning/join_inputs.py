@@ -4,20 +4,23 @@ These are the possible semi-join reductions, and for each table a fragment that 
 and a description of what its subquery keeps.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
 from aggregator.binding.binder import Bound
 from aggregator.planning.aggregate_splitter import GROUPS
+from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import fragments, pushdown
 from aggregator.reads.join_reduction import reductions, tables_in
 from aggregator.reads.plan import Plan, Read
-from aggregator.statement import barriers, tree
-from aggregator.statement.syntax import Parser
+from aggregator.statement.barriers import Barrier
 from alder.rpc.plan_classes import PlanClass
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Select, Window
+from alder_common.syntax.printing import to_sql
 
-Aggregate = tuple[tree.Node, tree.Node]
+Aggregate = tuple[Select, Select]
 """A subquery that runs as class `partials`: as it was bound, and as it reads its partials."""
 _ROWS_MAX: Final = 1 << 62
 
@@ -43,53 +46,51 @@ def with_reductions(plan: Plan, bound: Bound, accelerated: bool) -> Plan:
 def described(
     plan: Plan,
     bound: Bound,
-    pushed: pushdown.Pushed,
-    modifiers: Mapping[str, Sequence[tree.Node]],
+    wheres: Mapping[str, Where],
+    endings: Mapping[str, Select],
     aggregates: Mapping[str, Aggregate],
-    parser: Parser,
 ) -> Plan:
-    """Fills in ``count`` and ``join`` of each read. ``modifiers``: those that leaves apply.
+    """Fills in ``count`` and ``join`` of each read. ``endings`` has the LIMITs of leaves.
 
     A table inside a security barrier gets no estimate, since indexes also count the hidden rows.
     """
     bindings = bound.bindings
-    marked = filter(barriers.is_marked, tree.walk(bound.node))
+    marked = tree.find_all(Barrier, bound.node)
     hidden = {table for barrier in marked for table in tables_in(barrier)}
     reads = []
     for read, reference in zip(plan.reads, bindings.references, strict=True):
-        conditions, kept = pushed.conditions[reference.alias], ""
-        own = modifiers.get(read.table, ())
+        where, ending, kept = wheres[read.table], endings.get(read.table), ""
         if read.table in aggregates:
             query, finishing = aggregates[read.table]
-            conditions = [*map(pushdown.over_rows, tree.conjuncts(query["where_clause"]))]
-            kept = _kept_groups_sql(plan, read, query, finishing, parser)
-            own = query["modifiers"] if kept else ()
+            conditions = [*map(pushdown.over_rows, tree.conjuncts(query.where))]
+            where = analyze_where(conditions, bindings, reference)
+            kept = _kept_groups_sql(plan, read, query, finishing)
+            ending = query if kept else None
         count = None
         if read.table not in hidden:
-            count = fragments.count(parser, bindings, reference, conditions)
+            count = fragments.count(bindings, reference, where)
             targets = {one.column for one in plan.reductions if one.target == read.table}
             count.estimate.SetInParent()
             count.estimate.columns.extend(sorted(targets))
-        limits = [one["limit"] for one in own if one["type"] == "LIMIT_MODIFIER"]
-        limit = tree.row_count(limits[0], _ROWS_MAX) if limits else None
-        join = replace(read.join, is_filtered=bool(conditions), limit=limit, kept_groups_sql=kept)
+        limit = tree.row_count(ending.limit.count, _ROWS_MAX) if ending and ending.limit else None
+        join = replace(
+            read.join, is_filtered=bool(where.conditions), limit=limit, kept_groups_sql=kept
+        )
         reads.append(replace(read, count=count, join=join))
     return replace(plan, reads=tuple(reads))
 
 
-def _kept_groups_sql(
-    plan: Plan, read: Read, query: tree.Node, finishing: tree.Node, parser: Parser
-) -> str:
+def _kept_groups_sql(plan: Plan, read: Read, query: Select, finishing: Select) -> str:
     """Builds a SELECT of the join keys that an aggregate keeps after its HAVING and LIMIT.
 
     Returns "" if it keeps all groups, or if its result depends on the groups that it drops.
     """
-    limit = tree.modifier(query, "LIMIT_MODIFIER")
-    if not (query["having"] or limit) or tree.has_window(query):
+    limit = query.limit
+    if not (query.having or limit) or tree.contains(query, Window):
         return ""
-    if limit and (limit["offset"] or limit["limit_type"] != "ROW_COUNT"):
+    if limit and (limit.offset or limit.is_percentage):
         return ""
-    if len(query["group_sets"]) > 1 or tree.modifier(query, "DISTINCT_MODIFIER"):
+    if len(query.group_sets) > 1 or query.distinct is not None:
         return ""
     sources, types = {one.source_column for one in plan.reductions}, dict(read.columns)
     # Arrow, which drops the partials of the other groups, compares floats in another way.
@@ -97,8 +98,8 @@ def _kept_groups_sql(
     if not keys:
         return ""
     items = [
-        *finishing["select_list"],
+        *finishing.items,
         *(tree.named(tree.column(GROUPS, one), one) for one in keys),
     ]
-    inner = tree.subquery_table({**finishing, "select_list": items}, "")
-    return parser.to_sql(tree.select([*map(tree.column, keys)], inner))
+    inner = tree.subquery_table(finishing.replace(items=items), "")
+    return to_sql(tree.select([*map(tree.column, keys)], inner))

@@ -6,129 +6,142 @@ long as the same test with ``list_filter``.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 
-from aggregator.reads import member_terms, pushdown
-from aggregator.statement import barriers, tree
+from aggregator.predicates import list_members
+from aggregator.predicates.model import Columns
+from aggregator.reads import pushdown
+from aggregator.statement.access import MemberRead
 from aggregator.statement.scope import Bindings
 from aggregator.statement.security import is_scan, is_volatile
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    ColumnRef,
+    Expression,
+    Join,
+    Node,
+    NoTable,
+    Query,
+    Select,
+    Subquery,
+    TableFunction,
+    TableRef,
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Unnest:
     """``unnest(listed) AS alias(columns)`` in a FROM: the element, and perhaps its number."""
 
-    listed: tree.Node
+    listed: Expression
     alias: str
     columns: Sequence[str]
 
     @classmethod
-    def of(cls, table: tree.Node) -> "Unnest | None":
+    def of(cls, table: TableRef) -> "Unnest | None":
         """None for any other table."""
-        if table["type"] != "TABLE_FUNCTION" or table["sample"]:
+        if not isinstance(table, TableFunction) or table.sample:
             return None
-        listed = unnested_list(table["function"])
-        return None if listed is None else cls(listed, table["alias"], table["column_name_alias"])
+        listed = unnested_list(table.call)
+        return None if listed is None else cls(listed, table.alias, table.column_aliases)
 
-    def has_match(self, conditions: list[tree.Node]) -> tree.Node:
+    def has_match(self, conditions: list[Expression]) -> Expression:
         """The condition that an element meets all the conditions. It is never NULL."""
         element = self.columns[0]
 
-        def as_parameter(column: tree.Node) -> tree.Node:
-            is_element = column["column_names"] == [self.alias, element]
-            return {**column, "column_names": [element]} if is_element else column
+        def as_parameter(column: ColumnRef) -> Expression:
+            is_element = column.names == (self.alias, element)
+            return column.replace(names=(element,)) if is_element else column
 
         matches = self.listed
         if test := tree.conjunction(conditions):
             if len(conditions) > 1:  # Only in a WHEN does AND short-circuit as in a WHERE.
-                test = tree.when(test, tree.constant("BOOLEAN", "true"))
-            body = tree.replaced(test, "COLUMN_REF", as_parameter)
+                test = tree.when(test, tree.TRUE)
+            body = tree.replace_outermost(test, ColumnRef, as_parameter)
             matches = tree.function("list_filter", matches, tree.lambda_of(element, body))
-        count, zero = tree.function("len", matches), tree.constant("INTEGER", "0")
-        some = tree.comparison("COMPARE_GREATERTHAN", count, zero)
-        return tree.first_of([some, tree.constant("BOOLEAN", "false")])
+        count, zero = tree.function("len", matches), tree.integer(0)
+        some = tree.comparison(">", count, zero)
+        return tree.first_of([some, tree.FALSE])
 
 
-def unnested_list(call: tree.Node) -> tree.Node | None:
+def unnested_list(call: Node) -> Expression | None:
     """The argument of ``unnest`` without options; None for other nodes."""
-    is_plain = tree.function_name(call) == "unnest" and len(call["arguments"]) == 1
+    is_plain = tree.function_name(call) == "unnest" and len(tree.arguments(call)) == 1
     return tree.arguments(call)[0] if is_plain else None
 
 
-def without_subqueries(statement: tree.Node, bindings: Bindings) -> tree.Node:
+def without_subqueries(statement: Query, bindings: Bindings) -> Query:
     """Replaces simple EXISTS and IN subqueries over the elements of stored lists."""
-    items = (item for part in tree.walk(statement) for item in part.get("select_list", ()))
-    outputs = {item["alias"]: item for item in items if item["alias"].startswith(bindings.prefix)}
+    items = (item for select in tree.find_all(Select, statement) for item in select.items)
+    outputs = {item.alias: item for item in items if item.alias.startswith(bindings.prefix)}
 
-    def is_list(node: tree.Node) -> bool:
-        if whole := member_terms.whole_list(node):
+    def is_list(node: Expression) -> bool:
+        if whole := list_members.whole_list(node):
             return is_list(whole)
-        read = member_terms.member_read(node)
-        name = read[1] if read else node.get("column_names", [""])[-1]
+        name = node.name if isinstance(node, MemberRead) else tree.last_name(node)
         if name in outputs and outputs[name] is not node:
             return is_list(outputs[name])
-        return member_terms.is_list(bindings.field_of(name))
+        return list_members.is_list(bindings.field_of(name))
 
-    def replaced(node: tree.Node, kind: str) -> tree.Node:
-        if node.get("subquery_type") != kind or not _only_filters(node):
+    def replaced(node: Expression, kind: str) -> Expression:
+        if not isinstance(node, Subquery) or node.kind != kind:
             return node
-        query = node["subquery"]["node"]
-        conditions = tree.conjuncts(query["where_clause"])
-        if kind == "ANY":
-            item, *others = query["select_list"]
+        query = node.query
+        if not isinstance(query, Select) or not _only_filters(node, query):
+            return node
+        conditions = tree.conjuncts(query.where)
+        if node.operand:
+            item, *others = query.items
             if others:
                 return node
             item = tree.named(item, "")
-            conditions.append(tree.comparison(node["comparison_type"], node["child"], item))
-        for table in reversed(_tables(query["from_table"], only_cross=True)):
+            conditions.append(tree.comparison(node.operator, node.operand, item))
+        for table in reversed(_tables(query.source, only_cross=True)):
             unnest = Unnest.of(table)
             if unnest is None or len(unnest.columns) > 1 or not is_list(unnest.listed):
                 return node
             conditions = [unnest.has_match(conditions)]
-        return tree.named(conditions[0], node["alias"])
+        return tree.named(conditions[0], node.alias)
 
-    def change(node: tree.Node) -> tree.Node:
-        node = replaced(tree.mapped(node, change), "EXISTS")
-        if node.get("where_clause"):
+    def change(node: Node) -> Node:
+        if isinstance(node, Select) and node.where:
             # IN may be NULL where EXISTS is false, which makes no difference only here.
-            conditions = [replaced(one, "ANY") for one in tree.conjuncts(node["where_clause"])]
-            return {**node, "where_clause": tree.conjunction(conditions)}
-        return node
+            conditions = [replaced(condition, "ANY") for condition in tree.conjuncts(node.where)]
+            return node.replace(where=tree.conjunction(conditions))
+        return replaced(node, "EXISTS") if isinstance(node, Subquery) else node
 
-    return change(statement)
+    return tree.replace_all(statement, Node, change)
 
 
-def with_implied(node: tree.Node, bindings: Bindings) -> tree.Node:
+def with_implied(statement: Query, bindings: Bindings) -> Query:
     """Adds to each WHERE on unnested elements that their list has a match, if indexes can tell."""
-    node = tree.mapped(node, lambda child: with_implied(child, bindings))
-    if not node.get("where_clause"):
-        return node
-    conditions = tree.conjuncts(node["where_clause"])
-    for unnest in filter(None, map(Unnest.of, reversed(_tables(node["from_table"])))):
+    return tree.replace_all(statement, Select, partial(_add_implied, bindings))
+
+
+def _add_implied(bindings: Bindings, node: Select) -> Select:
+    conditions = tree.conjuncts(node.where)
+    for unnest in filter(None, map(Unnest.of, reversed(_tables(node.source)))):
         # A condition with a term is not true for NULL, so this holds for outer joins too.
         own = [
             one
             for one in conditions
             if pushdown.only_alias(one, {unnest.alias})
             and tree.last_names(one).isdisjoint(unnest.columns[1:])
-            and member_terms.terms([one], bindings.field_of, unnest.columns[0])
+            and list_members.look_up(one, Columns(bindings.field_of), unnest.columns[0])
         ]
         if own and not is_volatile(implied := unnest.has_match(own)):
             conditions.append(implied)
-    return {**node, "where_clause": tree.conjunction(conditions)}
+    return node.replace(where=tree.conjunction(conditions))
 
 
-def _only_filters(subquery: tree.Node) -> bool:
+def _only_filters(subquery: Subquery, query: Select) -> bool:
     """True if a subquery only filters the rows of its FROM, in a way that a lambda can too."""
-    query = subquery["subquery"]["node"]
-    if query["type"] != "SELECT_NODE" or query["modifiers"] or query["sample"]:
+    if query.has_modifiers or query.sample or query.ctes or is_volatile(subquery):
         return False
-    if query["cte_map"]["map"] or barriers.is_marked(query) or is_volatile(subquery):
-        return False
-    nested = sum(part.get("type") == "SUBQUERY" for part in tree.walk(subquery)) > 1
-    return not nested and is_scan({**query, "from_table": None})
+    return len(tree.find_all(Select, subquery)) == 1 and is_scan(query.replace(source=NoTable()))
 
 
-def _tables(source: tree.Node, only_cross: bool = False) -> list[tree.Node]:
-    if source["type"] != "JOIN" or (only_cross and source["ref_type"] != "CROSS"):
+def _tables(source: TableRef, only_cross: bool = False) -> list[TableRef]:
+    if not isinstance(source, Join) or (only_cross and source.form != "CROSS"):
         return [source]
-    return [*_tables(source["left"], only_cross), *_tables(source["right"], only_cross)]
+    return [*_tables(source.left, only_cross), *_tables(source.right, only_cross)]

@@ -1,32 +1,31 @@
 """Plans parsed statements, and caches the plans.
 
-A plan is cached by the shape of its statement (:mod:`aggregator.planning.statement_shapes`) and by
+A plan is cached by the shape of its statement (:mod:`aggregator.planning.shapes`) and by
 everything else that it depends on: the schemas, the spellings of strings, the distribution of
 collections over leaves, and the requested plan class.
 """
 
-import json
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.binding.binder import Bound, bind
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
-from aggregator.planning import join_strategy, statement_shapes
+from aggregator.planning import join_strategy, shapes
 from aggregator.planning.constant_folding import Folding
 from aggregator.planning.incremental import is_filter
 from aggregator.planning.inline_subqueries import inlined
+from aggregator.planning.plan_templates import Fillings, compile_template
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import ParsedStatement
-from aggregator.planning.statement_shapes import Template
 from aggregator.reads.distribution import Distribution, slots_of
 from aggregator.reads.plan import Plan, State
-from aggregator.statement import memberships, parameters, security, tree
+from aggregator.statement import parameters, placeholders, reader_values, security
 from aggregator.statement.assumptions import Assumptions, KnownSpellings, StringPath
-from aggregator.statement.bounded_functions import with_bounds
+from aggregator.statement.bounded_functions import BOUNDED, with_bounds
 from aggregator.statement.names import Names
-from aggregator.statement.syntax import SQL_BYTES_MAX
+from aggregator.statement.placeholders import COLUMN_TYPES, Filling, Placeholder
 from aggregator.statement.table_name import AsOf, TableName
 from alder.catalog.model import Collection
 from alder.common_errors import unsupported
@@ -36,8 +35,10 @@ from alder.v1 import query_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
 from alder_common.sql.zone_names import checked_zone
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression, Function, Node, Parameter, Query
+from alder_common.syntax.parsing import SQL_BYTES_MAX
 
-T = TypeVar("T")
 PLANS_MAX: Final = 256
 """The number of entries in each cache of plans."""
 VALUES_BYTES_MAX: Final = 100_000
@@ -45,7 +46,6 @@ VALUES_BYTES_MAX: Final = 100_000
 
 A plan holds several copies of the values.
 """
-_NO_TEMPLATE: Final = "no template"
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
 
@@ -67,8 +67,7 @@ class Missing:
 class _PlanRequest:
     """The inputs for building one plan.
 
-    ``values``: the values that were extracted from the statement's WHERE. ``nodes``: the values of
-    the remaining parameters, as syntax tree nodes by parameter name.
+    ``given``: the value of each parameter, by name.
     """
 
     parsed: ParsedStatement
@@ -77,8 +76,7 @@ class _PlanRequest:
     states: Mapping[int, State]
     texts: Statistics
     distributions: Mapping[str, Distribution]
-    values: Sequence[tree.Node | statement_shapes.Literal]
-    nodes: Mapping[str, tree.Node]
+    given: Mapping[str, Expression]
     zone: str
     joins_on_leaves: bool
     incremental: bool
@@ -93,20 +91,24 @@ class _PlanRequest:
         }
 
 
+_Outcome = Callable[[Fillings], Plan] | Missing | frozenset[int]
+"""A plan for any values of its placeholders, what must be fetched, or the misfit placeholders."""
+
+
 class PlanCache:
     """Plans statements, with caching. Use it on one event loop only."""
 
     def __init__(self, threads: PlanningThreads, wall_clock_us: Callable[[], int]) -> None:
         self._threads = threads
         self._wall_clock_us = wall_clock_us
-        self._plans: LruCache[Hashable, Plan | Template | Missing | str] = LruCache(PLANS_MAX)
+        self._plans: LruCache[Hashable, _Outcome] = LruCache(PLANS_MAX)
         self._names: LruCache[tuple[int, bool], tuple[Schema, Names]] = LruCache(_NAMES_MAX)
 
     def forget(self) -> None:
         """Drops all cached plans."""
         self._plans.clear()
 
-    def literal_tree(self, parsed: ParsedStatement, request: query_pb2.ExecuteRequest) -> tree.Node:
+    def literal_tree(self, parsed: ParsedStatement, request: query_pb2.ExecuteRequest) -> Query:
         """Returns the statement's tree with parameters and the current time replaced by literals.
 
         Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, UNSUPPORTED for a
@@ -118,9 +120,8 @@ class PlanCache:
             )
         zone = checked_zone(request.time_zone)
         given = parameters.literals(parsed.statement, request.parameters, bool(zone))
-        nodes = {name: parameters.as_node(value) for name, value in given.items()}
         fixed = security.with_fixed_clock(parsed.statement.node, self._wall_clock_us(), bool(zone))
-        return parameters.bound(fixed, nodes)
+        return parameters.bound(fixed, given)
 
     async def plan(
         self,
@@ -143,16 +144,6 @@ class PlanCache:
         is_large = sum(one.ByteSize() for one in request.parameters) > VALUES_BYTES_MAX
         convert = partial(parameters.literals, parsed.statement, request.parameters, bool(zone))
         given = await self._threads.run(convert) if is_large else convert()
-        if any(isinstance(value, dict) and memberships.is_list(value) for value in given.values()):
-            # List parameters change the structure of conditions, so the shape can't be shared.
-            statement = parsed.statement
-            shape = statement_shapes.as_written(statement.sql, statement.node)
-            parsed = replace(parsed, shape=shape)
-        values: list[tree.Node | statement_shapes.Literal] = [
-            given[value] if isinstance(value, str) else value for value in parsed.shape.values
-        ]
-        left_in = sorted(parsed.shape.parameters)
-        others = {name: parameters.as_node(given[name]) for name in left_in}
         versions = tuple(
             (name, one.collection_id, *_versions(states[one.collection_id]))
             for name, one in collections.items()
@@ -169,106 +160,123 @@ class PlanCache:
             states,
             texts,
             distributions,
-            values,
-            others,
+            given,
             zone,
             join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
             incremental,
             now_us,
         )
-        # A statement can repeat a parameter, and cache keys are built on the event loop.
-        if is_large or sum(map(_size_bytes, values)) > SQL_BYTES_MAX:
-            return await self._threads.run(lambda: self._uncached_plan(spec))
-        left = json.dumps(others) if others else ""
+        values = [
+            given[value.name] if isinstance(value, Parameter) else value
+            for value in parsed.shape.values
+        ]
+        fillings = {} if is_large or parsed.reads_clock else _describe_values(values, zone)
         rest = (
+            parsed.shape.key,
+            tuple([given[name] for name in parsed.other_parameters]),
             request.plan_class,
             zone,
             spec.joins_on_leaves,
             incremental,
             parsed.accelerated,
-            parsed.barriers,
-            parsed.marks,
             parsed.reader,
             versions,
             frozenset(texts.items()),
             _layouts(list(distributions.values())),
-            left,
         )
-        free = [value for value in values if isinstance(value, tuple)]
-        kinds = statement_shapes.kinds(free) if len(free) == len(values) else None
-        if kinds and not statement_shapes.holds_placeholder(left):
-            key = parsed.shape.text, kinds, rest
-            found = self._plans.get(key)
-            if found is None:
-                found = await self._threads.run(lambda: self._template(spec, free))
-                if not _lacks_spellings(found):
-                    self._plans.put(key, found, spec.parsed.weight)
-            if isinstance(found, Template):
-                return found.filled(free)
-            if isinstance(found, Missing):
-                return found
-        return await self._plan_for_values(spec, (parsed.shape.text, json.dumps(values), rest))
+        while True:
+            kinds = [
+                fillings[at].kind if at in fillings else value for at, value in enumerate(values)
+            ]
+            key = None if is_large else (rest, tuple(kinds))
+            outcome = self._plans.get(key)
+            if outcome is None:
+                built, lasts = await self._threads.run(partial(self._build, spec, fillings))
+                if lasts and key:
+                    self._plans.put(key, built, parsed.weight)
+                outcome = built
+            if not isinstance(outcome, frozenset):
+                return outcome if isinstance(outcome, Missing) else outcome(fillings)
+            fillings = {at: filling for at, filling in fillings.items() if at not in outcome}
 
-    async def _plan_for_values(self, spec: _PlanRequest, key: object) -> Plan | Missing:
-        """Returns a plan that is valid only for the request's own values. Uses the cache."""
-        found = self._plans.get(key)
-        if isinstance(found, (Plan, Missing)):
-            return found
-        plan = await self._threads.run(lambda: self._uncached_plan(spec))
-        timeless = isinstance(plan, Missing) or plan.now_us is None
-        if timeless and not _lacks_spellings(plan):
-            self._plans.put(key, plan, spec.parsed.weight)
-        return plan
-
-    def _template(
-        self, spec: _PlanRequest, values: Sequence[statement_shapes.Literal]
-    ) -> Template | Missing | str:
-        """Builds a plan with placeholders, valid for any values of the same kinds as ``values``.
-
-        Returns _NO_TEMPLATE if the plan depends on the values or on the current time.
-        """
-
-        def build(bound: Bound) -> Template | str:
-            if security.reads_clock(bound.node) or not statement_shapes.fits_any_value(bound):
-                return _NO_TEMPLATE
-            return Template(self._planned(spec, bound))
-
-        node = statement_shapes.with_placeholders(spec.parsed.shape, values)
-        return self._built(spec, node, build)
-
-    def _uncached_plan(self, spec: _PlanRequest) -> Plan | Missing:
-        node = statement_shapes.whole(spec.parsed.shape, spec.values)
-        return self._built(spec, node, partial(self._planned, spec))
-
-    def _built(
-        self, spec: _PlanRequest, node: tree.Node, build: Callable[[Bound], T]
-    ) -> T | Missing:
-        """Binds a statement and calls ``build``, unless something must be fetched first."""
+    def _build(self, spec: _PlanRequest, fillings: Fillings) -> tuple[_Outcome, bool]:
+        """Plans with a placeholder for each filling. Also returns whether that may be cached."""
         assumptions = Assumptions(spec.known_spellings())
         try:
-            with self._threads.parser.in_zone(spec.zone):
-                bound = self._bound(spec, node, assumptions)
+            with self._threads.evaluator.in_zone(spec.zone):
+                bound = self._bind(spec, fillings, assumptions)
                 statistics = tuple(dict.fromkeys(bound.bindings.missing_statistics))
                 if statistics or assumptions.missing:
-                    return Missing(statistics, frozenset(assumptions.missing))
-                return build(bound)
+                    # Fetching spellings may leave the key as it is.
+                    return Missing(
+                        statistics, frozenset(assumptions.missing)
+                    ), not assumptions.missing
+                nodes = tree.walk(bound.node)
+                reads_clock = security.reads_clock(nodes)
+                misfits = shapes.find_misfits(nodes, bound.bindings.field_of)
+                if fillings and (misfits or reads_clock):
+                    return frozenset(fillings) if reads_clock else misfits, True
+                plan = self._build_plan(spec, bound, nodes, reads_clock)
+                return compile_template(plan) if fillings else lambda _: plan, not reads_clock
         except AlderError as error:
+            if fillings:  # The error may be about a placeholder, and must quote the real values.
+                return frozenset(fillings), not assumptions.missing
             if paths := frozenset({*assumptions.used, *assumptions.missing}):
-                return Missing(spellings=paths, error=error)
+                return Missing(spellings=paths, error=error), False
             raise
 
-    def _bound(self, spec: _PlanRequest, node: tree.Node, assumptions: Assumptions) -> Bound:
-        node = parameters.bound(node, spec.nodes)
-        sql = spec.parsed.statement.sql
+    def _bind(self, spec: _PlanRequest, fillings: Fillings, assumptions: Assumptions) -> Bound:
+        parsed, as_written = spec.parsed, spec.plan_class == PlanClass.GATHER
+        values = [
+            Placeholder(at, fillings[at].kind) if at in fillings else value
+            for at, value in enumerate(parsed.shape.values)
+        ]
         names = {
             name: self._names_of(spec.states[one.collection_id].schema, _reads_changes(name))
             for name, one in spec.collections.items()
         }
-        as_written = spec.plan_class == PlanClass.GATHER
         bound = bind(
-            node, sql, names, self._threads.parser, spec.texts, assumptions, not as_written
+            parameters.bound(parsed.shape.fill(values), spec.given),
+            parsed.statement.sql,
+            names,
+            self._threads.evaluator,
+            spec.texts,
+            assumptions,
+            not as_written,
+            dict(parsed.reader).get(reader_values.BARE_USER),
         )
-        return bound if as_written else inlined(bound, below_groups=not spec.parsed.accelerated)
+        return bound if as_written else inlined(bound, below_groups=not parsed.accelerated)
+
+    def _build_plan(
+        self, spec: _PlanRequest, bound: Bound, nodes: Sequence[Node], reads_clock: bool
+    ) -> Plan:
+        """``nodes`` are all of the statement's. They show which rewrites have anything to do."""
+        node, bindings, now_us = bound.node, bound.bindings, None
+        if reads_clock:
+            now_us = self._wall_clock_us() if spec.now_us is None else spec.now_us
+            node = security.with_fixed_clock(node, now_us, bool(spec.zone))
+        folding = Folding(bindings.field_of, self._threads.evaluator)
+        if reads_clock or any(map(folding.may_fold, nodes)):
+            node = folding.folded(node)
+        if any(isinstance(part, Function) and part.name in BOUNDED for part in nodes):
+            node = with_bounds(node)
+        plan = self._threads.planner.plan(
+            replace(bound, node=node),
+            spec.plan_class,
+            spec.distributions,
+            spec.joins_on_leaves,
+            spec.parsed.accelerated,
+        )
+        return replace(
+            plan,
+            assumed=frozenset(bindings.assumptions.used),
+            instants=bound.instants,
+            warnings=bindings.warnings(),
+            members=tuple(bindings.assumptions.resolved),
+            ambiguities=tuple(bindings.ambiguities.found.items()),
+            is_filter=spec.incremental and len(plan.reads) == 1 and is_filter(node),
+            now_us=now_us,
+        )
 
     def _names_of(self, schema: Schema, changes: bool) -> Names:
         """Returns the column names of a schema, cached by the schema's ``id()``.
@@ -282,28 +290,19 @@ class PlanCache:
             self._names.put(key, found)
         return found[1]
 
-    def _planned(self, spec: _PlanRequest, bound: Bound) -> Plan:
-        now_us = self._wall_clock_us() if spec.now_us is None else spec.now_us
-        fixed = security.with_fixed_clock(bound.node, now_us, bool(spec.zone))
-        fixed = Folding(bound.bindings.field_of, self._threads.parser).folded(fixed)
-        fixed = with_bounds(fixed, self._threads.parser)
-        plan = self._threads.planner.plan(
-            replace(bound, node=fixed),
-            spec.plan_class,
-            spec.distributions,
-            spec.joins_on_leaves,
-            spec.parsed.accelerated,
-        )
-        return replace(
-            plan,
-            assumed=frozenset(bound.bindings.assumptions.used),
-            instants=bound.instants,
-            warnings=bound.bindings.warnings(),
-            members=tuple(bound.bindings.assumptions.resolved),
-            ambiguities=tuple(bound.bindings.ambiguities.found.items()),
-            is_filter=spec.incremental and len(plan.reads) == 1 and is_filter(fixed),
-            now_us=now_us if security.reads_clock(bound.node) else None,
-        )
+
+def _describe_values(values: Sequence[Expression], zone: str) -> dict[int, Filling]:
+    """The values that placeholders can stand for, by their position."""
+    described = {value: placeholders.describe_value(value) for value in set(values)}
+    fillings = {
+        at: filling
+        for at, value in enumerate(values)
+        # Under a time zone, times are converted while they are bound.
+        if (filling := described[value])
+        and not (zone and "TIMESTAMP" in COLUMN_TYPES[filling.kind])
+    }
+    # A statement can repeat a parameter, and values are filled in on the event loop.
+    return fillings if sum([len(one.sql) for one in fillings.values()]) <= SQL_BYTES_MAX else {}
 
 
 def _distribution(name: str, collection: Collection) -> Distribution:
@@ -328,10 +327,6 @@ def _layouts(distributions: Sequence[Distribution]) -> Hashable:
     return tuple((one.sole, slots.index(one.slots)) for one in distributions)
 
 
-def _size_bytes(value: parameters.Value) -> int:
-    return len(value[1]) if isinstance(value, tuple) else tree.checked_size(value)
-
-
 def _as_of(name: str) -> AsOf | None:
     return TableName.decode(name).as_of
 
@@ -343,8 +338,3 @@ def _reads_changes(name: str) -> bool:
 
 def _versions(state: State) -> tuple[int, int | None]:
     return state.schema.version, None if state.spellings is None else state.spellings.version
-
-
-def _lacks_spellings(result: object) -> bool:
-    """True for a result that must not be cached, because fetching spellings may keep its key."""
-    return isinstance(result, Missing) and bool(result.spellings)

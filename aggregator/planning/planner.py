@@ -13,31 +13,51 @@ tests compare the results of the other classes with that result.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Final
 
 from aggregator.binding.binder import Bound
 from aggregator.binding.select_list import default_name
 from aggregator.planning import aggregate_plan, broadcast_join, join_inputs
 from aggregator.planning.finishing_sql import Types
+from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import fragments, pushdown, scan
 from aggregator.reads.distribution import NO_DISTRIBUTIONS, UNKNOWN, Distribution
 from aggregator.reads.plan import JoinInput, Plan, Read
-from aggregator.statement import barriers, security, tree
+from aggregator.statement import security
 from aggregator.statement.scope import Bindings, Reference
-from aggregator.statement.syntax import Parser
 from alder.common_errors import invalid
 from alder.rpc.plan_classes import CODES, PlanClass, label_of
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    Comparison,
+    Conjunction,
+    Constant,
+    Expression,
+    Function,
+    Node,
+    NoTable,
+    Operator,
+    Query,
+    Select,
+    Star,
+)
+from alder_common.syntax.printing import to_sql
 
-_FIXED: Final = frozenset({"CONSTANT", "COMPARISON", "CONJUNCTION", "OPERATOR"})
-_FINISHES: Final = "finishes"
-"""An extra key in the syntax tree: the table whose partials a SELECT combines."""
+
+class _Finishing(Query, frozen=True):
+    """The query that combines the partials of ``table``."""
+
+    table: str
+    query: Select
+
+    def lower(self) -> Node:
+        return self.query
 
 
 class Planner:
     """Builds query plans. It is not thread-safe."""
 
-    def __init__(self, parser: Parser, catalog: security.Catalog) -> None:
-        self._parser = parser
+    def __init__(self, catalog: security.Catalog) -> None:
         self._catalog = catalog
         self._types = Types()
 
@@ -69,7 +89,7 @@ class Planner:
             )
         plan = None
         if wanted_class in {"", PlanClass.PARTIALS}:
-            plan = self._aggregated(bound, distributions)
+            plan, _ = self._aggregated(bound, distributions) or (None, None)
         if plan is None and wanted_class in {"", PlanClass.ROWS}:
             plan = self._scan(bound)
         if plan is None and wanted_class == "":
@@ -83,31 +103,30 @@ class Planner:
             )
         return plan
 
-    def _aggregated(self, bound: Bound, distributions: Mapping[str, Distribution]) -> Plan | None:
-        """The plan of an aggregate over one collection; None for any other query."""
-        reference = pushdown.lone_reference(bound.node, bound.bindings)
+    def _aggregated(
+        self, bound: Bound, distributions: Mapping[str, Distribution]
+    ) -> tuple[Plan, Select] | None:
+        """The plan of an aggregate over one collection, and its final query; else None."""
+        bindings = bound.bindings
+        reference = pushdown.lone_reference(bound.node, bindings)
         if reference is None:
             return None
-        distribution = distributions.get(reference.collection, UNKNOWN)
-        split = aggregate_plan.split(
-            bound,
-            reference,
-            self._catalog.aggregates,
-            self._parser,
-            replace(distribution, field_of=bound.bindings.field_of),
+        known = replace(
+            distributions.get(reference.collection, UNKNOWN), field_of=bindings.field_of
         )
+        split = aggregate_plan.split(bound, reference, self._catalog.aggregates, known)
         if split is None:
             return None
         columns = [(name, entry.sql_type) for entry, name in reference.columns.items()]
         finished = self._types.finished(split, columns)
         if finished is None:
             return None
-        fragment = fragments.fragment(bound.bindings, reference, split.leaf_sql, split.conditions)
+        fragment = fragments.fragment(bindings, reference, to_sql(split.leaf), split.where)
         fragment.partial_aggregate = split.partial
         if split.aggregation is not None:
             fragment.aggregation.CopyFrom(split.aggregation)
         else:
-            fragments.describe_conditions(fragment, split.conditions, self._parser, bound.bindings)
+            fragments.describe_conditions(fragment, split.where)
         read = Read(
             reference.collection,
             split.table,
@@ -120,39 +139,29 @@ class Planner:
             join=JoinInput(group_keys=split.column_keys, having_sql=split.having_sql),
             merge=finished.merge,
             has_list_states=finished.has_list_states,
+            shown_sql=fragments.print_for_people(split.leaf, bindings),
         )
-        direct = None
-        if split.direct is not None and not split.distinct_keys:
-            direct = split.direct, finished.types
-        names, whole = bound.bindings.user_names(), split.direct_sql
-        return Plan(PlanClass.PARTIALS, (read,), finished.sql, names, direct, whole_sql=whole)
+        direct = (
+            (split.direct, finished.types) if split.direct and not split.distinct_keys else None
+        )
+        plan = _build_plan(PlanClass.PARTIALS, bindings, finished.query, [read])
+        return replace(plan, direct=direct, whole_sql=to_sql(split.whole)), finished.query
 
     def _scan(self, bound: Bound) -> Plan | None:
-        reference = pushdown.lone_reference(bound.node, bound.bindings)
-        if reference is None or not scan.picks_rows(bound.node):
+        bindings = bound.bindings
+        reference = pushdown.lone_reference(bound.node, bindings)
+        if reference is None:
             return None
-        pushed = pushdown.pushed(bound.node, bound.bindings)
-        orders = self._leaf_order(pushed.rest, reference)
-        if orders is None:
+        pushed = pushdown.pushed(bound.node, bindings)
+        if not isinstance(rest := pushed.rest, Select) or not (
+            ending := _leaf_order(rest, reference)
+        ):
             return None
-        wanted = tree.last_names(pushed.rest, *orders)
-        conditions = pushed.conditions[reference.alias]
-        read = fragments.rows(
-            self._parser, PlanClass.ROWS, bound.bindings, reference, conditions, orders, wanted
-        )
-        found = scan.finished_rows(replace(bound, node=pushed.rest), reference)
-        return replace(
-            self._finished(bound, pushed.rest, [read]), plan_class=PlanClass.ROWS, direct=found
-        )
-
-    def _leaf_order(self, rest: tree.Node, reference: Reference) -> list[tree.Node] | None:
-        """Returns the DISTINCT ON, ORDER BY and LIMIT clauses that leaves apply to their rows.
-
-        Returns None if leaves can't apply one of these clauses.
-        """
-        if rest["where_clause"] or not scan.picks_rows(rest):
-            return None
-        return scan.top(rest, reference.alias)
+        where = analyze_where(pushed.conditions[reference.alias], bindings, reference)
+        wanted = tree.last_names(rest, ending)
+        read = fragments.rows(PlanClass.ROWS, bindings, reference, where, ending, wanted)
+        plan = _build_plan(PlanClass.ROWS, bindings, rest, [read])
+        return replace(plan, direct=scan.finished_rows(rest, bound.columns, reference))
 
     def _gather_parts(
         self,
@@ -162,89 +171,89 @@ class Planner:
         accelerated: bool,
     ) -> Plan:
         """Builds a `gather` plan, with the best plan class for each single-collection subquery."""
+        bindings = bound.bindings
         made: dict[str, Read] = {}
         aggregates: dict[str, join_inputs.Aggregate] = {}
 
-        def part(node: tree.Node) -> tree.Node:
-            found = self._inner_aggregate(node, bound.bindings, distributions)
-            if found is None:
-                return tree.mapped(node, part)
-            [read] = found.reads
-            made[read.table] = read
-            finishing = self._parser.parse(found.sql).node
-            aggregates[read.table] = node, finishing
-            finishing = {**finishing, _FINISHES: read.table}
-            return barriers.marked(finishing) if barriers.is_marked(node) else finishing
-
-        def unsplit(node: tree.Node) -> tree.Node:
-            return (
-                aggregates[node[_FINISHES]][0] if _FINISHES in node else tree.mapped(node, unsplit)
+        def split_inner(select: Select) -> Query:
+            # The whole statement was tried before.
+            is_new = select is not bound.node and isinstance(select.source, BaseTable)
+            if is_new and not any(isinstance(item, Star) for item in select.items):
+                names = [item.alias or default_name(item) for item in select.items]
+                if found := self._aggregated(Bound(select, bindings, names), distributions):
+                    [read], finishing = found[0].reads, found[1]
+                    made[read.table], aggregates[read.table] = read, (select, finishing)
+                    return _Finishing(read.table, finishing)
+            return tree.map_children(
+                select, lambda child: tree.replace_outermost(child, Select, split_inner)
             )
 
-        pushed = pushdown.pushed(part(bound.node), bound.bindings)
-        best: dict[str, list[tree.Node]] = {}
-        for node in tree.walk(pushed.rest):
-            reference = pushdown.lone_reference(node, bound.bindings)
-            orders = None if reference is None else self._leaf_order(node, reference)
-            if reference is not None and orders is not None:
-                best[reference.table] = orders
-        wanted = tree.last_names(pushed.rest, *(one for orders in best.values() for one in orders))
+        pushed = pushdown.pushed(tree.replace_outermost(bound.node, Select, split_inner), bindings)
+        wheres = _analyze_pushed(pushed, bindings)
+        endings = {
+            reference.table: ending
+            for select in tree.find_all(Select, pushed.rest)
+            if (reference := pushdown.lone_reference(select, bindings))
+            and (ending := _leaf_order(select, reference))
+        }
+        wanted = tree.last_names(pushed.rest, *endings.values())
         reads = [
             made.get(reference.table)
             or fragments.rows(
-                self._parser,
-                PlanClass.ROWS if reference.table in best else PlanClass.GATHER,
-                bound.bindings,
+                PlanClass.ROWS if reference.table in endings else PlanClass.GATHER,
+                bindings,
                 reference,
-                pushed.conditions[reference.alias],
-                best.get(reference.table, []),
+                wheres[reference.table],
+                endings.get(reference.table),
                 wanted,
             )
-            for reference in bound.bindings.references
+            for reference in bindings.references
         ]
-        plan = self._finished(bound, pushed.rest, reads)
+        plan = _build_plan(PlanClass.GATHER, bindings, pushed.rest, reads)
         if aggregates and not joins_on_leaves:
-            whole_sql = self._parser.to_sql(barriers.sealed(unsplit(pushed.rest)))
-            plan = replace(plan, whole_sql=whole_sql)
+            whole = tree.replace_outermost(
+                pushed.rest, _Finishing, lambda one: aggregates[one.table][0]
+            )
+            plan = replace(plan, whole_sql=to_sql(whole))
         plan = join_inputs.with_reductions(plan, bound, accelerated)
         joins = []
         if joins_on_leaves:
             known = {
-                name: replace(one, field_of=bound.bindings.field_of)
+                name: replace(one, field_of=bindings.field_of)
                 for name, one in distributions.items()
             }
             joins = broadcast_join.joins(bound, pushed, plan.reductions, known)
         if plan.reductions or joins:
-            plan = join_inputs.described(plan, bound, pushed, best, aggregates, self._parser)
-        return self._with_joins(plan, bound, pushed, joins)
+            plan = join_inputs.described(plan, bound, wheres, endings, aggregates)
+        return self._with_joins(plan, bound, wheres, joins)
 
     def _with_joins(
         self,
         plan: Plan,
         bound: Bound,
-        pushed: pushdown.Pushed,
+        wheres: Mapping[str, Where],
         joins: Sequence[broadcast_join.Joined],
     ) -> Plan:
         """Adds the alternative plans in which leaves join tables."""
         broadcasts: list[tuple[str, Plan]] = []
         colocated: list[tuple[str, Plan]] = []
         for one in joins:
-            other = self._joined(bound, pushed, plan, one)
+            other = self._joined(bound, wheres, plan, one)
             if other is not None:
                 found = colocated if one.colocated else broadcasts
                 found.append((one.big.table, other))
         return replace(plan, broadcasts=tuple(broadcasts), colocated=tuple(colocated))
 
     def _joined(
-        self, bound: Bound, pushed: pushdown.Pushed, plan: Plan, one: broadcast_join.Joined
+        self, bound: Bound, wheres: Mapping[str, Where], plan: Plan, one: broadcast_join.Joined
     ) -> Plan | None:
         """Builds the plan in which one collection's leaves run the whole join; None if they
         can't.
         """
-        split = aggregate_plan.split(one.bound, one.big, self._catalog.aggregates, self._parser)
+        split = aggregate_plan.split(one.bound, one.big, self._catalog.aggregates)
         if split is None:
             return None
-        leaf = broadcast_join.over_join(self._parser.parse(split.leaf_sql).node, one.join)
+        leaf = broadcast_join.over_join(split.leaf, one.join)
         split = replace(split, aggregation=None, direct=None)
         columns = [
             (name, entry.sql_type)
@@ -254,11 +263,9 @@ class Planner:
         finished = self._types.finished(split, columns)
         if finished is None:
             return None
-        conditions = pushed.conditions[one.big.alias]
-        fragment = fragments.fragment(
-            bound.bindings, one.big, self._parser.to_sql(leaf), conditions
-        )
-        fragments.describe_conditions(fragment, conditions, self._parser, bound.bindings)
+        where = wheres[one.big.table]
+        fragment = fragments.fragment(bound.bindings, one.big, to_sql(leaf), where)
+        fragments.describe_conditions(fragment, where)
         fragment.partial_aggregate = True
         reads = {read.table: read for read in plan.reads}
         colocated = "" if one.colocated is None else one.colocated.table
@@ -271,55 +278,58 @@ class Planner:
             distinct_column=finished.distinct_column,
             inputs=tuple(table for table in reads if table not in away),
             joined=colocated,
+            shown_sql=fragments.print_for_people(leaf, bound.bindings),
         )
-        names, left = plan.user_names, plan.reductions
-        return Plan(PlanClass.PARTIALS, tuple(reads.values()), finished.sql, names, reductions=left)
-
-    def _inner_aggregate(
-        self, node: tree.Node, bindings: Bindings, distributions: Mapping[str, Distribution]
-    ) -> Plan | None:
-        if node.get("type") != "SELECT_NODE":
-            return None
-        items = node["select_list"]
-        if any(item["type"] == "STAR" for item in items):
-            return None
-        if pushdown.lone_reference(node, bindings) is None:
-            return None
-        names = [item["alias"] or default_name(item, self._parser) for item in items]
-        return self._aggregated(Bound(node, bindings, names), distributions)
+        joined = _build_plan(PlanClass.PARTIALS, bound.bindings, finished.query, [*reads.values()])
+        return replace(joined, reductions=plan.reductions)
 
     def _gather_rows(self, bound: Bound) -> Plan:
         """Builds the plain `gather` plan: leaves send rows, and the statement runs as written."""
-        pushed = pushdown.pushed(bound.node, bound.bindings, only_where=True)
+        bindings = bound.bindings
+        wheres = _analyze_pushed(pushdown.pushed(bound.node, bindings, only_where=True), bindings)
         reads = [
-            fragments.rows(
-                self._parser,
-                PlanClass.GATHER,
-                bound.bindings,
-                reference,
-                pushed.conditions[reference.alias],
-            )
-            for reference in bound.bindings.references
+            fragments.rows(PlanClass.GATHER, bindings, reference, wheres[reference.table])
+            for reference in bindings.references
         ]
-        return self._finished(bound, bound.node, reads)
-
-    def _finished(self, bound: Bound, rest: tree.Node, reads: Sequence[Read]) -> Plan:
-        """Builds a `gather` plan from the table requests ``reads`` and the final query ``rest``."""
-        constant = not reads and _is_constant(rest)
-        names = bound.bindings.user_names()
-        sql = self._parser.to_sql(barriers.sealed(rest))
-        return Plan(PlanClass.GATHER, tuple(reads), sql, names, constant=constant)
+        return _build_plan(PlanClass.GATHER, bindings, bound.node, reads)
 
 
-def _is_constant(node: tree.Node) -> bool:
+def _is_constant(node: Query) -> bool:
     """True for a SELECT of literals and operators."""
     return (
-        node["type"] == "SELECT_NODE"
-        and node["from_table"]["type"] == "EMPTY"
-        and node["sample"] is None
+        isinstance(node, Select)
+        and node.source == NoTable()
+        and node.sample is None
         and all(
-            part["class"] in _FIXED or bool(part.get("is_operator"))
-            for part in tree.walk(node)
-            if "class" in part
+            isinstance(part, Constant | Comparison | Conjunction | Operator)
+            or (isinstance(part, Function) and part.is_operator)
+            for part in tree.find_all(Expression, node)
         )
     )
+
+
+def _build_plan(
+    plan_class: PlanClass, bindings: Bindings, final: Query, reads: Sequence[Read]
+) -> Plan:
+    """Builds a plan from the requests to leaves, and the query over their results."""
+    return Plan(
+        plan_class,
+        tuple(reads),
+        to_sql(final),
+        bindings.user_names(),
+        constant=not reads and _is_constant(final),
+        shown_sql=fragments.print_for_people(final, bindings),
+    )
+
+
+def _analyze_pushed(pushed: pushdown.Pushed, bindings: Bindings) -> dict[str, Where]:
+    """The predicate of each gathered table."""
+    return {
+        reference.table: analyze_where(pushed.conditions[reference.alias], bindings, reference)
+        for reference in bindings.references
+    }
+
+
+def _leaf_order(rest: Select, reference: Reference) -> Select | None:
+    """The DISTINCT ON, ORDER BY and LIMIT that leaves apply; None if they can't apply all."""
+    return None if rest.where or not scan.picks_rows(rest) else scan.top(rest, reference.alias)

@@ -8,9 +8,10 @@ from typing import Final, TypeVar
 
 from aggregator.planning.planner import Planner
 from aggregator.statement import security
-from aggregator.statement.budget import Budget
-from aggregator.statement.syntax import Parser, too_deep
+from aggregator.statement.evaluator import Evaluator
 from alder.common_errors import over_limit
+from alder_common.syntax.budget import Budget
+from alder_common.syntax.parsing import too_deep
 from alder_common.tasks.lanes import Workers, watched
 
 T = TypeVar("T")
@@ -19,24 +20,24 @@ THREADS: Final = 2
 
 
 class _InUse(threading.local):
-    parser: Parser
+    evaluator: Evaluator
     planner: Planner
 
 
 class PlanningThreads:
-    """Runs planning work, each piece with its own budget, parser and planner."""
+    """Runs planning work, each piece with its own budget, evaluator and planner."""
 
     def __init__(self) -> None:
         self.functions: Final = security.Catalog.of_engine()
         self._workers = Workers(THREADS, "alder-plan")
         self._in_use = _InUse()
         self._idle = [self._opened()]
-        """A stack, so that the parser with the warmest caches is used next."""
+        """A stack, so that the evaluator with the warmest caches is used next."""
 
     @property
-    def parser(self) -> Parser:
-        """The parser of the calling work. Use it only inside :meth:`run`."""
-        return self._in_use.parser
+    def evaluator(self) -> Evaluator:
+        """The evaluator of the calling work. Use it only inside :meth:`run`."""
+        return self._in_use.evaluator
 
     @property
     def planner(self) -> Planner:
@@ -44,11 +45,11 @@ class PlanningThreads:
         return self._in_use.planner
 
     async def close(self) -> None:
-        """Waits for running work and releases the parsers and planners."""
+        """Waits for running work and releases the evaluators and planners."""
         await asyncio.to_thread(self._workers.threads.shutdown)
-        for parser, planner in self._idle:
+        for evaluator, planner in self._idle:
             planner.close()
-            parser.close()
+            evaluator.close()
 
     async def run(self, call: Callable[[], T]) -> T:
         """Calls a function on a planning thread, and stops it if the caller is cancelled.
@@ -66,7 +67,7 @@ class PlanningThreads:
         def work() -> T:
             nonlocal tools
             tools = tools or self._opened()
-            self._in_use.parser, self._in_use.planner = tools
+            self._in_use.evaluator, self._in_use.planner = tools
             return budget.run(call)
 
         def interrupt() -> None:
@@ -89,6 +90,5 @@ class PlanningThreads:
             if tools is not None:
                 self._idle.append(tools)
 
-    def _opened(self) -> tuple[Parser, Planner]:
-        parser = Parser()
-        return parser, Planner(parser, self.functions)
+    def _opened(self) -> tuple[Evaluator, Planner]:
+        return Evaluator(), Planner(self.functions)

@@ -1,32 +1,36 @@
 """Parses and checks statements, expands their views, and caches the results by SQL text."""
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
-from aggregator.planning import statement_shapes
 from aggregator.planning.planning_threads import PlanningThreads
-from aggregator.planning.statement_shapes import Shape
+from aggregator.planning.shapes import Shape, shape_of
+from aggregator.planning.similar_statements import SimilarStatements
 from aggregator.postgres.syntax import in_postgres_dialect, with_extensions
 from aggregator.statement import (
     dialect,
     open_pivots,
     published,
     reader_values,
+    security,
     tables_read,
-    tree,
     views,
 )
 from aggregator.statement.open_pivots import OpenPivot
-from aggregator.statement.syntax import Statement
 from alder.auth.model import Identity
 from alder.catalog.definitions import Version
 from alder_common.lru import LruCache
 from alder_common.sql.postgres_dialect import without_prefix
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Node, Parameter, Pivot, Query
+from alder_common.syntax.parsing import Statement
+from alder_common.syntax.printing import to_sql
 
 _STATEMENTS_MAX: Final = 256
-_ENTRY_BYTES: Final = 128 << 10
-"""A statement counts as one more cache entry for each such part of its syntax tree."""
+_ENTRY_BYTES: Final = 32 << 10
+"""A statement counts as one more cache entry for each such part of its shape."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,21 +40,30 @@ class ParsedStatement:
     ``shape``: the statement without its WHERE values, for the plan cache. ``accelerated``: the
     statement reads a view whose partials leaves cache. ``open_pivot``: a PIVOT whose values must be
     queried first. ``barriers``: the views that are security barriers for the user who runs the
-    statement. ``marks``: the stored name bindings of the views and the saved query that the
-    statement uses. ``weight``: the number of cache entries that the statement counts as.
+    statement. ``reader``: that user's value for each of the statement's ``reader_uses``.
+    ``other_parameters``: the parameters that remain in the shape.
     """
 
     statement: Statement
     shape: Shape
     tables: tuple[str, ...]
+    open_pivot: OpenPivot | None
+    reader_uses: tuple[reader_values.Use, ...]
+    reads_clock: bool
+    other_parameters: tuple[str, ...]
     accelerated: bool = False
-    open_pivot: OpenPivot | None = None
     barriers: frozenset[str] = frozenset()
-    marks: tuple[str, ...] = ()
-    weight: int = 1
-    reader_uses: tuple[reader_values.Use, ...] = ()
-    reader: tuple[reader_values.Value, ...] = ()
-    """The reader's values that were filled in. Cache keys need them, as the SQL text lacks them."""
+    reader: tuple[tuple[reader_values.Use, reader_values.Value], ...] = ()
+
+    @property
+    def key(self) -> Hashable:
+        """Equal for statements with the same meaning, which their SQL text does not show."""
+        return self.shape.key, self.shape.values, self.accelerated, self.barriers, self.reader
+
+    @property
+    def weight(self) -> int:
+        """The number of cache entries that the statement counts as."""
+        return 1 + max(self.shape.size, len(self.statement.sql)) // _ENTRY_BYTES
 
 
 class StatementCache:
@@ -59,22 +72,25 @@ class StatementCache:
     def __init__(self, threads: PlanningThreads) -> None:
         self._threads = threads
         self._statements: LruCache[str, ParsedStatement] = LruCache(_STATEMENTS_MAX)
+        self._similar: SimilarStatements[ParsedStatement] = SimilarStatements(_STATEMENTS_MAX)
         self._expanded: LruCache[Hashable, ParsedStatement] = LruCache(_STATEMENTS_MAX)
         self._filled: LruCache[Hashable, ParsedStatement] = LruCache(_STATEMENTS_MAX)
 
     def knows(self, sql: str) -> bool:
-        """True if a statement with this text is cached."""
-        return sql in self._statements
+        """True if a statement with this text is cached, or can be made from a similar one."""
+        return sql in self._statements or self._from_similar(sql) is not None
 
     async def statement(self, sql: str) -> ParsedStatement:
         """Parses and checks a statement.
 
         Raises AlderError: SYNTAX, UNSUPPORTED, LIMIT, FORBIDDEN.
         """
-        parsed = self._statements.get(sql)
+        parsed = self._statements.get(sql) or self._from_similar(sql)
         if parsed is None:
-            parsed = await self._threads.run(lambda: _parsed_statement(self._checked(sql)))
+            parsed = await self._threads.run(lambda: self._parse(sql))
             self._statements.put(sql, parsed, parsed.weight)
+            if parsed.open_pivot is None:
+                self._similar.add(sql, parsed.statement, parsed.shape, parsed)
         return parsed
 
     async def expanded(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
@@ -84,31 +100,32 @@ class StatementCache:
         """
         if not pinned:
             return parsed
-        key = parsed.statement.sql, parsed.tables, parsed.marks, frozenset(pinned.items())
-        found = self._expanded.get(key)
-        if found is None:
-            found = await self._threads.run(lambda: self._with_views(parsed, pinned))
-            self._expanded.put(key, found, found.weight)
-        return found
+        key = parsed.key, frozenset(pinned.items())
+        if found := self._expanded.get(key):
+            return found
+        texts = [view.version.sql for view in pinned.values()]
+        trees = {sql: (await self.statement(sql)).statement.node for sql in texts}
+
+        def expand() -> ParsedStatement:
+            made = _parsed_statement(views.expanded(parsed.statement, pinned, trees))
+            accelerated = any(view.accelerate for view in pinned.values())
+            barriers = frozenset(view.name for view in pinned.values() if view.barrier)
+            return replace(made, accelerated=accelerated, barriers=barriers)
+
+        return await self._build(self._expanded, key, expand)
 
     async def for_reader(self, parsed: ParsedStatement, reader: Identity) -> ParsedStatement:
         """Fills in the reader's user name and claims. The views must be expanded already."""
         if not parsed.reader_uses:
             return parsed
         values = {use: reader_values.value_of(use, reader) for use in parsed.reader_uses}
-        statement, own = parsed.statement, tuple(values.values())
 
         def fill() -> ParsedStatement:
-            node = reader_values.filled(statement.node, values, self._threads.parser)
-            made = _derived(_parsed_statement(replace(statement, node=node)), parsed)
-            return replace(made, marks=parsed.marks, reader=own)
+            node = reader_values.filled(parsed.statement.node, values)
+            made = _parsed_statement(replace(parsed.statement, node=node))
+            return replace(_derive(made, parsed), reader=tuple(values.items()))
 
-        key = statement.sql, parsed.tables, parsed.marks, parsed.barriers, parsed.accelerated, own
-        found = self._filled.get(key)
-        if found is None:
-            found = await self._threads.run(fill)
-            self._filled.put(key, found, found.weight)
-        return found
+        return await self._build(self._filled, (parsed.key, tuple(values.values())), fill)
 
     async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
         """Attaches the stored name bindings of a view or saved query to its parsed SELECT.
@@ -116,72 +133,84 @@ class StatementCache:
         The bindings ensure that the names in the SELECT keep their meaning when fields are added
         later.
         """
-        key = parsed.statement.sql, version
-        found = self._expanded.get(key)
-        if found is None:
-            node = await self._threads.run(lambda: published.marked(parsed.statement.node, version))
-            found = await self.of_tree(node)
-            self._expanded.put(key, found, found.weight)
-        return found
+        key, node = (parsed.key, version), parsed.statement.node
+        return await self._build(
+            self._expanded, key, lambda: _of_tree(published.marked(node, version))
+        )
 
-    async def of_tree(self, node: tree.Node) -> ParsedStatement:
+    async def of_tree(self, node: Query) -> ParsedStatement:
         """Builds a ParsedStatement from a syntax tree derived from an already checked statement."""
-        return await self._threads.run(lambda: self._of_tree(node))
+        return await self._threads.run(lambda: _of_tree(node))
 
     async def values_query(self, pivot: OpenPivot, parsed: ParsedStatement) -> ParsedStatement:
         """Returns the query that fetches the values for a PIVOT without an IN list."""
-        return await self._threads.run(lambda: self._rewritten(parsed, pivot.values_query))
+        return await self._threads.run(lambda: _of_tree(pivot.values_query, parsed))
 
     async def with_values(
         self, pivot: OpenPivot, parsed: ParsedStatement, values: Sequence[str | None]
     ) -> ParsedStatement:
         """Fills in the values of a PIVOT without an IN list. Raises AlderError(LIMIT)."""
-        node = open_pivots.with_values(parsed.statement.node, pivot, values)
-        return await self._threads.run(lambda: self._rewritten(parsed, node))
+        fill = partial(open_pivots.with_values, parsed.statement.node, pivot, values)
+        return await self._threads.run(lambda: _of_tree(fill(), parsed))
 
-    def _checked(self, sql: str) -> Statement:
+    async def _build(
+        self,
+        cache: LruCache[Hashable, ParsedStatement],
+        key: Hashable,
+        build: Callable[[], ParsedStatement],
+    ) -> ParsedStatement:
+        found = cache.get(key)
+        if found is None:
+            found = await self._threads.run(build)
+            cache.put(key, found, found.weight)
+        return found
+
+    def _parse(self, sql: str) -> ParsedStatement:
         """Parses one SELECT and checks the functions that it calls."""
-        statement = dialect.parsed(self._threads.parser, sql)
+        statement = dialect.parsed(sql)
         if without_prefix(sql) is None:
             node = with_extensions(statement.node, sql)
         else:
             node = in_postgres_dialect(statement.node)
-        self._threads.functions.check(node)
-        return replace(statement, node=node)
+        nodes = tree.walk(node)
+        self._threads.functions.check(nodes)
+        return _parsed_statement(replace(statement, node=node), nodes)
 
-    def _rewritten(self, parsed: ParsedStatement, node: tree.Node) -> ParsedStatement:
-        return _derived(self._of_tree(node), parsed)
-
-    def _of_tree(self, node: tree.Node) -> ParsedStatement:
-        made = _parsed_statement(
-            Statement(self._threads.parser.to_sql(node), node, tree.parameters(node))
-        )
-        return replace(made, marks=published.marks(node))
-
-    def _with_views(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
-        expanded = _parsed_statement(views.expanded(parsed.statement, pinned, self._checked))
-        accelerated = any(view.accelerate for view in pinned.values())
-        barriers = frozenset(view.name for view in pinned.values() if view.barrier)
-        marks = published.marks(expanded.statement.node)
-        return replace(expanded, accelerated=accelerated, barriers=barriers, marks=marks)
+    def _from_similar(self, sql: str) -> ParsedStatement | None:
+        similar = self._similar.find(sql)
+        if similar is None:
+            return None
+        known, values = similar
+        statement = Statement(sql, known.shape.fill(values), known.statement.parameters)
+        parsed = replace(known, statement=statement, shape=replace(known.shape, values=values))
+        self._statements.put(sql, parsed, parsed.weight)
+        return parsed
 
 
-def _derived(made: ParsedStatement, source: ParsedStatement) -> ParsedStatement:
-    """Gives a rewritten statement the properties of its source that its SQL text does not show."""
-    return replace(
-        made, accelerated=source.accelerated, barriers=source.barriers, reader=source.reader
-    )
-
-
-def _parsed_statement(statement: Statement) -> ParsedStatement:
-    weight = 1 + tree.checked_size(statement.node) // _ENTRY_BYTES
-    shape = statement_shapes.shape_of(statement.sql, statement.node)
-    pivot = open_pivots.first_open(statement.node)
+def _parsed_statement(statement: Statement, nodes: Sequence[Node] = ()) -> ParsedStatement:
+    """Collects what later steps need to know. ``nodes``: all of the tree's, if they are at hand."""
+    query = statement.node
+    nodes = nodes or tree.walk(query)
+    kinds, shape = set(map(type, nodes)), shape_of(query)
     return ParsedStatement(
         statement,
         shape,
-        tuple(tables_read.tables(statement.node)),
-        open_pivot=pivot,
-        weight=weight,
-        reader_uses=reader_values.uses(statement),
+        tuple(tables_read.tables(query)),
+        open_pivots.first_open(query) if Pivot in kinds else None,
+        reader_values.uses(nodes) if "current_" in statement.sql.lower() else (),
+        security.reads_clock(nodes),
+        tuple(sorted(tree.parameters(shape.node))) if Parameter in kinds else (),
+    )
+
+
+def _of_tree(node: Query, source: ParsedStatement | None = None) -> ParsedStatement:
+    """``source``: the statement that was rewritten to this tree."""
+    made = _parsed_statement(Statement(to_sql(node), node, tree.parameters(node)))
+    return _derive(made, source) if source else made
+
+
+def _derive(made: ParsedStatement, source: ParsedStatement) -> ParsedStatement:
+    """Gives a rewritten statement the properties of its source that its tree does not show."""
+    return replace(
+        made, accelerated=source.accelerated, barriers=source.barriers, reader=source.reader
     )

@@ -4,11 +4,11 @@ from typing import Final
 
 from aggregator.postgres import casts, printing
 from aggregator.postgres.calls import Call, Rules, constant_of
-from aggregator.statement import tree
 from aggregator.values import coercions, nested, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Elements, Value
 from alder.common_errors import unsupported
+from alder_common.syntax import tree
 
 RULES: Final = Rules()
 _LENGTH: Final = "CASE WHEN a1 = 1 THEN nullif(len(a0), 0) END"
@@ -24,7 +24,7 @@ def as_array(call: Call, value: Value, element: str = "") -> Value:
     if elements is not None:
         # Indexes serve only this form of a list.
         node = tree.function("list_value", *(one.node for one in elements))
-        if value.kind is Kind.LIST and tree.literal(node["arguments"][0]["expression"]):
+        if value.kind is Kind.LIST and tree.literal(elements[0].node):
             return value if value.type.sql.endswith("INT[]") else Value(node, value.type)
         is_typed = any(one.literal is not None for one in elements)
         value = Value(node, types.list_of(types.TEXT if is_typed else types.NULL))

@@ -5,16 +5,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from aggregator.statement import templates, tree
+from aggregator.statement import templates
+from aggregator.statement.placeholders import Placeholder
 from aggregator.values import casts, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.common_errors import unsupported
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast, ColumnRef, Comparison, Conjunction, Expression
 
-NULL: Final = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
-IS_FILTER: Final = "is_filter"
-"""An extra key in a condition: NULL and false are the same for it."""
+NULL: Final = Value(tree.NULL, types.NULL)
 _ARGUMENT: Final = re.compile(r"\ba\d\b")
 _BY_KIND: Final = {
     Kind.TEXT: "text", Kind.TIME_OF_DAY: "time", Kind.INTERVAL: "interval", Kind.BOOLEAN: "bool",
@@ -40,7 +41,7 @@ class Call:
 
     context: Context
     name: str
-    node: tree.Node
+    node: Expression
     native: Native
 
     def sql(self, template: str, *arguments: Value) -> Value:
@@ -48,16 +49,16 @@ class Call:
 
         A user's text must be passed as an argument, never as a part of the template.
         """
-        body = self.context.parser.templates.parsed(template)
+        body = templates.parse(template)
         nodes, uses = [one.node for one in arguments], _ARGUMENT.findall(template)
         if len(set(uses)) < len(uses) or "lambda" in template:
             node = templates.filled(template, *nodes)
         else:
             # The planner can fold, limit and index only what it sees as plain nodes.
-            node = tree.replaced(body, "COLUMN_REF", lambda one: nodes[_position(one)])
-        if body["class"] == "CAST":
-            known = casts.type_of(self.context, body)
-        elif body["class"] in {"COMPARISON", "CONJUNCTION"}:
+            node = tree.replace_outermost(body, ColumnRef, lambda one: nodes[int(one.names[0][1:])])
+        if isinstance(body, Cast):
+            known = casts.type_of(self.context, body.type)
+        elif isinstance(body, Comparison | Conjunction):
             known = types.BOOLEAN
         else:
             known = self.context.engine_type(node)
@@ -77,6 +78,8 @@ class Call:
 
     def sql_type(self, value: Value) -> str:
         """The name of a value's type in DuckDB."""
+        if isinstance(value.node, Placeholder) and value.node.kind == "INTEGER":
+            return "BIGINT"
         kind, text = tree.literal(value.node) or ("", "")
         return "INTEGER" if kind == "INTEGER" and len(text) < 10 else self.context.sql_type(value)
 
@@ -85,7 +88,7 @@ class Call:
 
         A string literal is ``unknown``. Stored values of several types are ``mixed``.
         """
-        if value.literal is not None:
+        if value.is_string_literal:
             return "unknown"
         if value.kind is Kind.MIXED:
             return "jsonb" if value.type.made or value.type.is_list else "mixed"
@@ -93,10 +96,6 @@ class Call:
         if not sql and value.kind is Kind.NUMBER:
             raise unsupported(f"an operand of {self.name} is invalid, or needs a cast to its type")
         return _BY_SQL.get(sql) or _BY_KIND.get(value.kind, "other")
-
-
-def _position(argument: tree.Node) -> int:
-    return int(argument["column_names"][0][1])
 
 
 Rule = Callable[..., Value]
@@ -128,7 +127,7 @@ class Rules(list[tuple[str, Sequence[str], Rule | str]]):
 
 def string(text: str | None) -> Value:
     """A string literal, whose type its context decides."""
-    return NULL if text is None else Value(tree.constant("STRING", text), types.TEXT, literal=text)
+    return NULL if text is None else Value(tree.string(text), types.TEXT, literal=text)
 
 
 def constant_of(value: Value) -> str | None:

@@ -5,12 +5,13 @@ from typing import Final
 
 from aggregator.postgres import numbers, printing, times
 from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
-from aggregator.statement import tree
 from aggregator.values import casts, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.common_errors import invalid, unsupported
 from alder_common.sql.postgres_dialect import array_elements
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast, Expression, Operator, TypeName
 
 RULES: Final = Rules()
 _BOOLEAN: Final = "(CASE a0 WHEN 'on' THEN 't' WHEN 'off' THEN 'f' ELSE a0 END)::BOOLEAN"
@@ -21,19 +22,20 @@ _JSON_SCALAR: Final = unless(
 
 @RULES.of("::(any)")
 def _cast(call: Call, value: Value) -> Value:
-    if call.node["try_cast"]:
+    if not isinstance(call.node, Cast) or call.node.is_try:
         return call.native(value)
-    return _converted(call, value, call.node["type_expr"]) or call.native(value)
+    return _converted(call, value, call.node.type) or call.native(value)
 
 
-def _converted(call: Call, value: Value, written: tree.Node) -> Value | None:
+def _converted(call: Call, value: Value, written: TypeName) -> Value | None:
     """The value in the type ``written``; None if the cast is the same as in Alder's dialect."""
-    name, sizes = written["type_name"].lower(), written["children"]
+    name, sizes = written.name.lower(), written.parameters
     given = call.type_of(value)
     if name == "bpchar":
         raise unsupported("the type character(n) is not supported; use text or varchar(n)")
-    target = casts.type_of(call.context, {**call.node, "type_expr": written})
-    if name == "list" and target.element and (given == "array" or constant_of(value) is not None):
+    target = casts.type_of(call.context, written)
+    is_array = given == "array" or constant_of(value) is not None
+    if name == "list" and target.element and is_array and isinstance(sizes[0], TypeName):
         return _array(call, value, sizes[0], target.element)
     if name == "decimal" and target.sql:
         exact = _numeric(call, value)
@@ -90,7 +92,7 @@ def _numeric(call: Call, value: Value) -> Value:
     return numbers.parsed(call, text, numbers.NUMERIC)
 
 
-def _array(call: Call, value: Value, written: tree.Node, element: types.Type) -> Value:
+def _array(call: Call, value: Value, written: TypeName, element: types.Type) -> Value:
     def convert(one: Value) -> Value:
         return _converted(call, one, written) or call.cast(one, element.sql)
 
@@ -117,19 +119,19 @@ def elements_of(array: Value) -> list[Value] | None:
     node, element = array.node, array.type.element or types.NULL
     if tree.function_name(node) == "list_value":
         nodes = tree.arguments(node)
-    elif node["type"] == "ARRAY_CONSTRUCTOR":
-        nodes = node["children"]
+    elif isinstance(node, Operator) and node.kind == "ARRAY":
+        nodes = node.operands
     else:
         return None
     if element.sql in types.INTEGERS:
-        nodes = [_plain_integer(one) for one in nodes]
+        nodes = tuple(map(_plain_integer, nodes))
     kinds = {(tree.literal(one) or ("",))[0] for one in nodes}
     if kinds <= {"STRING"}:
-        return [string(one["literal"]["text"]) for one in nodes]
+        return [string(tree.string_value(one)) for one in nodes]
     return [Value(one, types.NUMBER) for one in nodes] if kinds == {"INTEGER"} else None
 
 
-def _plain_integer(node: tree.Node) -> tree.Node:
-    _, text = tree.literal(node.get("child") or {}) or ("", "")
+def _plain_integer(node: Expression) -> Expression:
+    _, text = tree.literal(node.child if isinstance(node, Cast) else None) or ("", "")
     is_integer = text.isascii() and text.removeprefix("-").isdecimal()
     return tree.constant("INTEGER", text) if is_integer else node

@@ -3,11 +3,14 @@
 from typing import Final
 
 from aggregator.postgres import arrays, casts, jsonb
-from aggregator.postgres.calls import IS_FILTER, Call, Rules
-from aggregator.statement import tree
+from aggregator.postgres.calls import Call, Rules
+from aggregator.statement import placeholders
+from aggregator.statement.placeholders import Placeholder
 from aggregator.values import comparisons, types
 from aggregator.values.coercions import spelled_number
 from aggregator.values.value import Value
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Between, ColumnRef, Comparison, Subquery
 
 RULES: Final = Rules()
 
@@ -19,7 +22,9 @@ def _compared(call: Call, *operands: Value) -> Value:
         return call.native(*(jsonb.sort_key(call, one) for one in operands))
     if given == {"array", "unknown"} and all("{" in (one.literal or "{") for one in operands):
         return call.native(*arrays.alike(call, *operands))
-    is_order = call.node["class"] == "BETWEEN" or not comparisons.is_equality(call.node["type"])
+    is_order = isinstance(call.node, Between) or (
+        isinstance(call.node, Comparison) and not comparisons.is_equality(call.node.operator)
+    )
     if "mixed" in given and is_order:
         # Drivers such as node-postgres send numbers as untyped strings.
         return call.native(*map(_number_if_numeral, operands))
@@ -34,18 +39,21 @@ def _stored_number(value: Value) -> Value:
 
 
 def _number_if_numeral(value: Value) -> Value:
+    if isinstance(value.node, Placeholder) and value.node.is_string:
+        raise placeholders.value_needed()
     number = spelled_number(value.literal or "")
     return value if number is None else Value(comparisons.number_literal(number), types.NUMBER)
 
 
 @RULES.of("=any(any, any)")
 def _any(call: Call, value: Value, array: Value) -> Value:
-    context, operator = call.context, call.node["comparison_type"]
+    assert isinstance(call.node, Subquery)
+    context, operator = call.context, call.node.operator
     if operator == comparisons.EQUAL and (elements := casts.elements_of(array)):
         return Value(comparisons.among(context, value, elements), types.BOOLEAN)
     listed = arrays.as_array(call, array, "" if value.type.is_dynamic else value.type.sql)
-    is_stored = listed.node["type"] == "COLUMN_REF" and tree.literal(value.node)
-    if operator == comparisons.EQUAL and is_stored and IS_FILTER in call.node:
+    is_stored = isinstance(listed.node, ColumnRef) and tree.literal(value.node)
+    if operator == comparisons.EQUAL and is_stored and call.node.is_filter:
         return call.sql("list_contains(a0, a1)", listed, value)
 
     def test(element: Value) -> Value:

@@ -112,7 +112,7 @@ def _parsed_time(call: Call, text: Value, pattern: Value) -> Value:
     parsed = call.sql("strptime(a0, a1)", text, string(codes))
     if call.name == "to_date":
         return call.cast(parsed, "DATE")
-    if call.context.parser.zone:
+    if call.context.evaluator.zone:
         return call.cast(parsed, types.TIMESTAMPTZ.sql)
     return time_zones.from_utc(parsed) if call.context.zone else call.cast(parsed, "TIMESTAMP")
 

@@ -6,13 +6,14 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.postgres import casts, printing
-from aggregator.postgres.calls import IS_FILTER, Call, Rules, constant_of, string, unless
-from aggregator.statement import tree
+from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
 from aggregator.values import coercions, nested, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog.paths import json_pointer
 from alder.common_errors import invalid, unsupported
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast
 
 RULES: Final = Rules()
 _JSONB: Final = types.EXPLICIT_JSON
@@ -117,14 +118,14 @@ def _at_keys(call: Call, value: Value, *keys: Value) -> Value:
 @RULES.of("@>(jsonb|mixed, any)", "@>(array, jsonb)", "<@(any, jsonb|mixed)")
 def _containment(call: Call, *values: Value) -> Value:
     value, part = values if call.name == "@>" else values[::-1]
-    inner = Value(part.node.get("child") or part.node, types.TEXT)
+    inner = Value(part.node.child if isinstance(part.node, Cast) else part.node, types.TEXT)
     try:
         wanted = json.loads(call.constant(inner, "contained value"))
     except ValueError as error:
         raise invalid(f"the contained value of {call.name} is not valid JSON: {error}") from None
     value = document(call, value)
     on_columns = _on_columns(call, value, wanted)
-    if all(on_columns) and IS_FILTER in call.node:
+    if all(on_columns) and call.node.is_filter:
         return _all([*filter(None, on_columns)])
     tests = _contains(call, value, wanted)
     if not isinstance(wanted, dict | list):
@@ -134,7 +135,7 @@ def _containment(call: Call, *values: Value) -> Value:
 
 
 def _all(tests: list[Value]) -> Value:
-    return Value(tree.conjunction([one.node for one in tests]) or {}, types.BOOLEAN)
+    return Value(tree.conjunction([one.node for one in tests]) or tree.TRUE, types.BOOLEAN)
 
 
 def _contains(call: Call, value: Value, wanted: object) -> Value:

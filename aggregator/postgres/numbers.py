@@ -9,9 +9,9 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.postgres.calls import Call, Rules, constant_of, unless
-from aggregator.statement import tree
 from aggregator.values import types
 from aggregator.values.value import Value
+from alder_common.syntax import tree
 
 WHOLE_DIGITS: Final = 20
 SCALE_MAX: Final = 18

@@ -26,6 +26,7 @@ from aggregator.values import coercions, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.errors import AlderError, Reason
+from alder_common.syntax import nodes
 
 RULES: Final[dict[str, list[tuple[Sequence[str], Rule | str]]]] = {}
 for _module in (casts, comparisons, jsonb, arrays, times, numbers, formats, patterns, strings):
@@ -62,8 +63,7 @@ def applied(call: Call, operands: Sequence[Value]) -> Value:
         if len(parameters) == len(given) and all(map(_fits, parameters, given)):
             passed = [_passed(call, *pair) for pair in zip(parameters, operands, strict=True)]
             return call.sql(rule, *passed) if isinstance(rule, str) else rule(call, *passed)
-    name = call.node.get("function_name")
-    if name is not None and name not in Catalog.of_engine().scalars:
+    if isinstance(call.node, nodes.Call) and call.node.name not in Catalog.of_engine().scalars:
         raise AlderError(
             Reason.WRONG_TYPE,
             f"there is no function {call.name}({', '.join(given)}); cast the arguments",

@@ -9,10 +9,11 @@ from typing import Final
 
 from aggregator.postgres import numbers
 from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
-from aggregator.statement import instants
+from aggregator.statement.instants import Instant
 from aggregator.values import time_zones, types
 from aggregator.values.value import Value
 from alder.common_errors import invalid, unsupported
+from alder_common.syntax.nodes import Function
 
 RULES: Final = Rules()
 _INSTANT: Final = types.TIMESTAMPTZ.sql
@@ -34,7 +35,7 @@ _STRIDE: Final = unless(
 
 def _in_utc(call: Call, value: Value) -> Value:
     """An instant as a plain timestamp in UTC."""
-    if instants.is_conversion(value.node):
+    if isinstance(value.node, Instant):
         return call.cast(time_zones.unconverted(value), "TIMESTAMP")
     return Value(time_zones.in_utc(value.node), types.TIMESTAMP)
 
@@ -43,12 +44,12 @@ def local(call: Call, value: Value) -> Value:
     """An instant as a local time in the connection's zone; any other value as it is."""
     if call.type_of(value) != "timestamptz":
         return value
-    return call.cast(value, "TIMESTAMP") if call.context.parser.zone else _in_utc(call, value)
+    return call.cast(value, "TIMESTAMP") if call.context.evaluator.zone else _in_utc(call, value)
 
 
 def _of_instant(call: Call, template: str, instant: Value, other: Value) -> Value:
     """Computes one instant from another in the connection's zone."""
-    if call.context.parser.zone:
+    if call.context.evaluator.zone:
         return call.sql(template, call.cast(instant, _INSTANT), other)
     return time_zones.from_utc(call.sql(template, _in_utc(call, instant), other))
 
@@ -87,7 +88,7 @@ def _truncated(call: Call, field: Value, value: Value, zone: Value | None = None
         raise unsupported("date_trunc to a century or millennium is not supported; use extract")
     if zone is None and call.type_of(value) == "timestamp":
         return call.sql("date_trunc(a1, a0)", value, field)
-    if zone or call.context.parser.zone:
+    if zone or call.context.evaluator.zone:
         instant = call.cast(value, _INSTANT)
         there = _at_zone(call, zone, instant) if zone else local(call, instant)
         if _BELOW_A_DAY.match(call.constant(field, "field")):
@@ -137,7 +138,7 @@ def _at_zone(call: Call, zone: Value, value: Value) -> Value:
 @RULES.of("+ -(timestamptz, interval)", "+(timestamptz, unknown)")
 def _shifted(call: Call, value: Value, interval: Value) -> Value:
     interval = call.cast(interval, "INTERVAL")
-    if not call.context.parser.zone:
+    if not call.context.evaluator.zone:
         return _of_instant(call, f"a0 {call.name} a1", value, interval)
     # Across a change of the offset, the order matters. DuckDB subtracts the hours first.
     months, days = (call.sql(f"date_trunc('{unit}', a0)", interval) for unit in ("month", "day"))
@@ -159,7 +160,8 @@ def _age(call: Call, *values: Value) -> Value:
 
 @RULES.of("make_interval(NUMBER, ...)")
 def _make_interval(call: Call, *values: Value) -> Value:
-    labels = [one["name"].lower() for one in call.node["arguments"]]
+    written = call.node.labels if isinstance(call.node, Function) else ()
+    labels = [*map(str.lower, written)] or [""] * len(values)
     if len(labels) > len(_INTERVAL_PARTS) or not {"", *_INTERVAL_PARTS}.issuperset(labels):
         raise invalid(f"the arguments of make_interval are {', '.join(_INTERVAL_PARTS)}")
     total = call.sql("to_days(0)")

@@ -15,19 +15,28 @@ import pyarrow.compute as pc
 
 from aggregator.reads import pushdown
 from aggregator.reads.leaf_aggregation import described_value
-from aggregator.statement import tree
 from aggregator.statement.aliases import explicit, unaliased
-from aggregator.statement.syntax import Parser
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.v1 import leaf_pb2
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    ColumnRef,
+    Expression,
+    Lambda,
+    Limit,
+    Order,
+    Select,
+    Subquery,
+    Window,
+)
+from alder_common.syntax.printing import to_sql
 
 STATE_IS_RESULT: Final = frozenset({"count", "count_star", "max", "min", "sum"})
-_NULLS_LAST: Final = frozenset({"ORDER_DEFAULT", "NULLS LAST"})
 _ROWS_MAX: Final = 1 << 31
 
 
 @dataclass(frozen=True, slots=True)
-class Constant:
+class ConstantColumn:
     """A literal in a select list: its SQL type, and its value."""
 
     sql_type: str
@@ -46,7 +55,7 @@ class DirectFinish:
     orders: tuple[tuple[str, bool], ...]
     offset: int
     limit: int | None
-    constants: Mapping[str, Constant]
+    constants: Mapping[str, ConstantColumn]
     nulls_first: tuple[str, ...] = ()
 
 
@@ -55,36 +64,30 @@ class FinalSelect:
     """The select list, order and limit over a table of final groups. ``limit`` may be None."""
 
     groups: str
-    items: Sequence[tree.Node]
-    orders: Sequence[tree.Node]
+    items: Sequence[Expression]
+    orders: Sequence[Order]
     offset: int
     limit: int | None
 
 
-def final_select(outer: tree.Node, groups: str) -> FinalSelect | None:
+def final_select(outer: Select, groups: str) -> FinalSelect | None:
     """Describes the outer SELECT over ``groups``. None if it does more than sort and limit."""
-    if outer["where_clause"] or outer["having"] or outer["qualify"] or tree.has_window(outer):
+    if outer.where or outer.having or outer.qualify or outer.distinct is not None:
         return None
-    limit: int | None = None
-    offset = 0
-    orders: list[tree.Node] = []
-    for entry in outer["modifiers"]:
-        if entry["type"] == "ORDER_MODIFIER":
-            orders = entry["orders"]
-        elif entry["type"] == "LIMIT_MODIFIER" and entry["limit_type"] == "ROW_COUNT":
-            limit = tree.row_count(entry["limit"], _ROWS_MAX)
-            skipped = 0 if entry["offset"] is None else tree.row_count(entry["offset"], _ROWS_MAX)
-            if limit is None or skipped is None:
-                return None
-            offset = skipped
-        else:
-            return None
-    return FinalSelect(groups, outer["select_list"], orders, offset, limit)
+    rows = first_rows(outer.limit, _ROWS_MAX) if outer.limit else (0, None)
+    if rows is None or tree.contains(outer, Window):
+        return None
+    return FinalSelect(groups, outer.items, outer.orders, *rows)
 
 
-def top(
-    end: FinalSelect, aggregates: Mapping[str, str], parser: Parser, result: str
-) -> leaf_pb2.TopGroups | None:
+def first_rows(limit: Limit, end: int) -> tuple[int, int] | None:
+    """The offset and the count of a LIMIT; None unless they are integer literals below ``end``."""
+    count = tree.row_count(limit.count, end)
+    offset = tree.row_count(limit.offset, end) if limit.offset else 0
+    return None if limit.is_percentage or count is None or offset is None else (offset, count)
+
+
+def top(end: FinalSelect, aggregates: Mapping[str, str], result: str) -> leaf_pb2.TopGroups | None:
     """Builds the request for each leaf's top-N groups; None if leaves must send all groups.
 
     ``aggregates``: the aggregate function of each column. ``result``: the column name for the sort
@@ -93,25 +96,22 @@ def top(
     if end.limit is None or not end.orders:
         return None
     first = end.orders[0]
-    term = explicit(first["expression"], list(end.items))
+    term = explicit(first.expression, end.items)
     if term is None:
         return None
     plain = _group_column(term, end.groups)
     is_never_null = aggregates.get(plain or "") in {"count", "count_star"}
-    if first["null_order"] not in _NULLS_LAST and not is_never_null:
+    if first.nulls == "FIRST" and not is_never_null:
         return None
-    names = set()
-    for part in tree.walk(term):
-        if part.get("type") in {"LAMBDA", "SUBQUERY"}:
-            return None
-        if part.get("type") == "COLUMN_REF":
-            names.add(_group_column(part, end.groups))
+    if tree.contains(term, Lambda, Subquery):
+        return None
+    names = {_group_column(column, end.groups) for column in tree.find_all(ColumnRef, term)}
     if not names or not all(aggregates.get(name or "") in STATE_IS_RESULT for name in names):
         return None
     return leaf_pb2.TopGroups(
-        sql="" if plain else parser.expression_text(pushdown.over_rows(term)),
+        sql="" if plain else to_sql(pushdown.over_rows(term)),
         columns=sorted(name for name in names if name),
-        descending=first["type"] == "DESCENDING",
+        descending=first.direction == "DESC",
         rows=end.offset + end.limit,
         result="" if plain else result,
     )
@@ -126,19 +126,19 @@ def direct_finish(
     ``results`` maps each column of the groups to its aggregate function, or to "" for a group key.
     ``ordering`` is the column that holds the first sort key, or "" if there is no such column.
     """
-    first = explicit(end.orders[0]["expression"], list(end.items)) if ordering else None
+    first = explicit(end.orders[0].expression, end.items) if ordering else None
     computed = None if first is None else tree.identity(first)
     results = {**results, ordering: ""} if ordering else results
 
-    def column_of(node: tree.Node | None) -> str | None:
+    def column_of(node: Expression | None) -> str | None:
         if node is not None and computed is not None and tree.identity(node) == computed:
             return ordering
         return None if node is None else _group_column(node, end.groups)
 
     columns: list[tuple[str, str]] = []
-    constants: dict[str, Constant] = {}
+    constants: dict[str, ConstantColumn] = {}
     for item, name in zip(end.items, names, strict=True):
-        node = unaliased(item, list(end.items))
+        node = unaliased(item, end.items)
         constant = None if node is None else _constant(node)
         if constant is not None:
             place = f"constant {len(columns)}"
@@ -151,48 +151,38 @@ def direct_finish(
         columns.append((column, name))
     orders, nulls_first = [], []
     for entry in end.orders:
-        column = column_of(explicit(entry["expression"], list(end.items)))
+        column = column_of(explicit(entry.expression, end.items))
         if column is None or results.get(column) not in STATE_IS_RESULT | {""}:
             return None
-        if entry["null_order"] not in _NULLS_LAST:
+        if entry.nulls == "FIRST":
             nulls_first.append(column)
-        orders.append((column, entry["type"] == "DESCENDING"))
+        orders.append((column, entry.direction == "DESC"))
     return DirectFinish(
         tuple(columns), tuple(orders), end.offset, end.limit, constants, tuple(nulls_first)
     )
 
 
-def selected(
-    columns: Sequence[str], modifiers: Sequence[tree.Node], parser: Parser
-) -> leaf_pb2.Selection | None:
+def selected(query: Select) -> leaf_pb2.Selection | None:
     """Describes a SELECT's columns, order and limit so that leaves can run it without DuckDB.
 
     Returns None if the SELECT has DISTINCT or OFFSET, or an ORDER BY or LIMIT that is not simple
     enough.
     """
-    selection = leaf_pb2.Selection(columns=columns)
-    for entry in modifiers:
-        if entry["type"] == "DISTINCT_MODIFIER":
+    selection = leaf_pb2.Selection(columns=filter(None, map(tree.last_name, query.items)))
+    rows = query.limit and first_rows(query.limit, _ROWS_MAX)
+    if query.distinct is not None or (query.limit and (not rows or query.limit.offset)):
+        return None
+    if rows:
+        selection.limit = rows[1]
+    for order in query.orders:
+        nulls_last, descending = order.nulls != "FIRST", order.direction == "DESC"
+        if column := tree.last_name(order.expression):
+            name = {"column" if nulls_last else "nulls_first_column": column}
+            selection.orders.add(**name, descending=descending)
+        elif nulls_last and (value := described_value(order.expression)):
+            selection.orders.add(value=value, descending=descending)
+        else:
             return None
-        if entry["type"] == "LIMIT_MODIFIER":
-            limit = tree.row_count(entry["limit"], _ROWS_MAX)
-            if limit is None or entry["offset"] is not None:
-                return None
-            selection.limit = limit
-            continue
-        for order in entry["orders"]:
-            term = order["expression"]
-            nulls_last, descending = (
-                order["null_order"] in _NULLS_LAST,
-                order["type"] == "DESCENDING",
-            )
-            if term.get("type") == "COLUMN_REF":
-                name = {"column" if nulls_last else "nulls_first_column": term["column_names"][-1]}
-                selection.orders.add(**name, descending=descending)
-            elif nulls_last and (value := described_value(term, parser)):
-                selection.orders.add(value=value, descending=descending)
-            else:
-                return None
     return selection
 
 
@@ -227,19 +217,18 @@ def finished(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.T
     return pa.Table.from_arrays(arrays, schema=pa.schema(fields))
 
 
-def _group_column(node: tree.Node, groups: str) -> str | None:
-    if node.get("type") != "COLUMN_REF" or len(node["column_names"]) != 2:
-        return None
-    return str(node["column_names"][1]) if node["column_names"][0] == groups else None
+def _group_column(node: Expression, groups: str) -> str | None:
+    names = tree.names_of(node)
+    return names[1] if len(names) == 2 and names[0] == groups else None
 
 
-def _constant(node: tree.Node) -> Constant | None:
+def _constant(node: Expression) -> ConstantColumn | None:
     """Converts a literal whose SQL type is certain. Returns None for any other expression."""
     match tree.literal(node):
         case "BOOLEAN", text:
-            return Constant("BOOLEAN", pa.scalar(text == "true"))
+            return ConstantColumn("BOOLEAN", pa.scalar(text == "true"))
         case "STRING", text:
-            return Constant("VARCHAR", pa.scalar(text))
+            return ConstantColumn("VARCHAR", pa.scalar(text))
         case "INTEGER", text if abs(int(text)) < 1 << 31:
-            return Constant("INTEGER", pa.scalar(int(text), pa.int32()))
+            return ConstantColumn("INTEGER", pa.scalar(int(text), pa.int32()))
     return None

@@ -16,11 +16,11 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final
 
-from aggregator.reads.index_terms import terms
-from aggregator.statement import tree
 from aggregator.statement.names import Field
 from alder.catalog.model import Collection
 from alder.v1 import leaf_pb2
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import ColumnRef, Expression
 
 INTEGERS: Final = frozenset({"TINYINT", "SMALLINT", "INTEGER", "BIGINT"})
 EQUAL_BY_BYTES: Final = INTEGERS | {"BOOLEAN", "DATE", "TIMESTAMP", "VARCHAR"}
@@ -77,15 +77,15 @@ class Distribution:
         return self.sole or bool(self.whole_key)
 
     def over(
-        self, keys: Iterable[tuple[str, tree.Node]], conditions: Iterable[tree.Node]
+        self, keys: Iterable[tuple[str, Expression]], terms: Iterable[leaf_pb2.Term]
     ) -> "Distribution":
         """Returns a copy with ``whole_key`` and ``never_null`` set for these keys and filters."""
         whole = [name for name, node in keys if self._sharding(node) is not None]
-        known = {term.path for term in terms(conditions, self.field_of) if term.operator != "null"}
+        known = {term.path for term in terms if term.operator != "null"}
         never_null = self.keyed or self.sharded_by in known
         return replace(self, whole_key=whole[0] if whole else "", never_null=never_null)
 
-    def counts_once(self, argument: tree.Node) -> bool:
+    def counts_once(self, argument: Expression) -> bool:
         """True if the distinct values of an expression can be counted per leaf and added up."""
         by_group = bool(self.whole_key) and self.never_null
         return self.sole or by_group or self._sharding(argument) is not None
@@ -112,11 +112,11 @@ class Distribution:
         alike = same_hash and self.keyed == other.keyed
         return alike or own.types != ("string",)
 
-    def _sharding(self, node: tree.Node) -> Field | None:
+    def _sharding(self, node: Expression) -> Field | None:
         """Returns the sharding field if the expression is just that field; otherwise None."""
-        if not self.sharded_by or node.get("type") != "COLUMN_REF":
+        if not self.sharded_by or not isinstance(node, ColumnRef):
             return None
-        entry = self.field_of(node["column_names"][-1])
+        entry = self.field_of(node.names[-1])
         if entry is None or entry.path != self.sharded_by or entry.overflow:
             return None
         return entry if entry.types in _ONE_SPELLING else None

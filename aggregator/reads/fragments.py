@@ -5,80 +5,66 @@ that leaves can look up in indexes. A fragment that is simple enough also has a 
 run without DuckDB.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Container
 
-from aggregator.binding import geo_functions, text_functions
-from aggregator.reads import member_terms, pushdown, search_terms, string_time_terms
+from aggregator.predicates.where import Where
+from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import selected
-from aggregator.reads.index_terms import exact, terms
 from aggregator.reads.leaf_aggregation import described, described_conditions
 from aggregator.reads.plan import COUNT_COLUMN, Read
-from aggregator.statement import barriers, tree
 from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings, Reference
-from aggregator.statement.syntax import Parser
+from aggregator.statement.words import WordTest
 from alder.catalog.field_types import ROW_COLUMN
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 from alder_common.fragments.flat_rows import UNNEST
 from alder_common.sql.inner_strings import key_for
-from alder_common.sql.spellings import ANY, Spellings
+from alder_common.sql.spellings import ANY
 from alder_common.sql.zone_names import MAKES_ZONED_VALUES
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Function, Query, Select
+from alder_common.syntax.printing import to_sql
 
 
 def rows(
-    parser: Parser,
     read_class: PlanClass,
     bindings: Bindings,
     reference: Reference,
-    conditions: list[tree.Node],
-    modifiers: Sequence[tree.Node] = (),
+    where: Where,
+    ending: Select | None = None,
     wanted: Container[str] | None = None,
 ) -> Read:
     """Builds the request that fetches the rows of one table of a statement from the leaves.
 
-    ``wanted`` lists the needed columns; None means all columns.
+    ``ending`` has the DISTINCT ON, ORDER BY and LIMIT. ``wanted`` lists the needed columns; None
+    means all columns.
     """
     columns = [
         (name, entry.sql_type)
         for entry, name in reference.columns.items()
         if wanted is None or name in wanted
     ]
-    names = [name for name, _ in columns]
-    items = [tree.column(name) for name in names]
-    if not items:
-        items = [tree.named(tree.constant("BOOLEAN", "true"), ROW_COLUMN)]
-        columns = [(ROW_COLUMN, "BOOLEAN")]
-    query = tree.select(
-        items,
-        tree.table(pushdown.ROWS),
-        tree.conjunction(conditions),
-        modifiers=list(modifiers),
+    items = [tree.column(name) for name, _ in columns] or [tree.named(tree.TRUE, ROW_COLUMN)]
+    query = (ending or Select([])).replace(
+        items=items, source=tree.table(pushdown.ROWS), where=tree.conjunction(where.conditions)
     )
-    sql, read = parser.to_sql(query), tree.last_names(query)
-    made = fragment(bindings, reference, sql, conditions, read)
-    describe_conditions(made, conditions, parser, bindings)
-    selection = selected(names, modifiers, parser)
-    if selection is not None:
+    made = fragment(bindings, reference, to_sql(query), where, tree.last_names(query))
+    describe_conditions(made, where)
+    if (selection := selected(query)) is not None:
         made.selection.CopyFrom(selection)
-    return Read(reference.collection, reference.table, read_class, made, tuple(columns))
+    sent = tuple(columns) or ((ROW_COLUMN, "BOOLEAN"),)
+    shown = print_for_people(query, bindings)
+    return Read(reference.collection, reference.table, read_class, made, sent, shown_sql=shown)
 
 
-def count(
-    parser: Parser, bindings: Bindings, reference: Reference, conditions: list[tree.Node]
-) -> leaf_pb2.Fragment:
+def count(bindings: Bindings, reference: Reference, where: Where) -> leaf_pb2.Fragment:
     """Builds a fragment that counts the rows of a table reference that meet the conditions."""
-    call = {**tree.function("count_star"), "export_state": True}
-    query = tree.select(
-        [tree.named(call, COUNT_COLUMN)],
-        tree.table(pushdown.ROWS),
-        tree.conjunction(conditions),
-    )
-    made = fragment(bindings, reference, parser.to_sql(query), conditions)
+    call = Function("count_star", export_state=True, alias=COUNT_COLUMN)
+    query = Select([call], tree.table(pushdown.ROWS), tree.conjunction(where.conditions))
+    made = fragment(bindings, reference, to_sql(query), where)
     made.partial_aggregate = True
-    calls = [(COUNT_COLUMN, call)]
-    simple = described([], calls, conditions, parser, bindings.field_of)
-    if simple is not None:
+    if (simple := described([], [(COUNT_COLUMN, call)], where)) is not None:
         made.aggregation.CopyFrom(simple)
     return made
 
@@ -87,35 +73,21 @@ def fragment(
     bindings: Bindings,
     reference: Reference,
     sql: str,
-    conditions: Sequence[tree.Node],
+    where: Where,
     read: Container[str] | None = None,
 ) -> leaf_pb2.Fragment:
     """Builds a fragment from SQL. The argument ``read`` lists its input columns; None means all."""
-    plain = barriers.unguarded(conditions)
-
-    def spellings(entry: Field) -> Spellings:
-        return bindings.assumptions.used.get((reference.collection, entry.path), ANY)
-
-    def is_exact(condition: tree.Node) -> bool:
-        if exact(condition, bindings.field_of):
-            return True
-        # In flat rows, an exact term on a member is about the row's own element.
-        is_flat = any(UNNEST in entry.types for entry in reference.columns)
-        return not is_flat and member_terms.is_exact(condition, bindings.field_of)
-
+    columns = _columns(bindings, reference, read)
     return leaf_pb2.Fragment(
-        sql=sql,
-        columns=_columns(bindings, reference, read),
-        terms=[
-            *terms(plain, bindings.field_of),
-            *string_time_terms.terms(plain, bindings.field_of, spellings),
-            *text_functions.terms(plain, bindings.field_of),
-            *search_terms.terms(plain, bindings.field_of),
-            *geo_functions.terms(plain, bindings.field_of),
-            *member_terms.terms(plain if reference.members else [], bindings.field_of),
-        ],
-        terms_exact=all(map(is_exact, conditions)),
+        sql=sql, columns=columns, terms=where.terms, terms_exact=where.is_exact
     )
+
+
+def print_for_people(query: Query, bindings: Bindings) -> str:
+    """A query's SQL with `match` in place of each test for words; "" if the statement has none."""
+    if not bindings.has_word_tests:
+        return ""
+    return to_sql(tree.replace_all(query, WordTest, WordTest.as_call))
 
 
 def may_depend_on_zone(made: leaf_pb2.Fragment) -> bool:
@@ -124,12 +96,10 @@ def may_depend_on_zone(made: leaf_pb2.Fragment) -> bool:
     return bool(made.inputs) or any(map(MAKES_ZONED_VALUES.search, texts))
 
 
-def describe_conditions(
-    made: leaf_pb2.Fragment, conditions: Sequence[tree.Node], parser: Parser, bindings: Bindings
-) -> None:
+def describe_conditions(made: leaf_pb2.Fragment, where: Where) -> None:
     """Lists a fragment's conditions one by one, so that leaves can check them while they scan."""
-    made.conditions.extend(described_conditions(conditions, parser, bindings.field_of))
-    made.conditions_complete = len(made.conditions) == len(conditions)
+    made.conditions.extend(described_conditions(where))
+    made.conditions_complete = len(made.conditions) == len(where.conditions)
 
 
 def _columns(

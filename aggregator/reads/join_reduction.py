@@ -19,16 +19,35 @@ columns must have the same type, so that leaves compare them as SQL does.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Final
 
 from aggregator.functions.allowed import AGGREGATE_MACROS
 from aggregator.reads import pushdown
-from aggregator.statement import barriers, tree
+from aggregator.statement import barriers
 from aggregator.statement.aliases import explicit
+from aggregator.statement.barriers import Barrier
 from aggregator.statement.scope import Bindings
 from aggregator.statement.security import Catalog, is_scan
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    Comparison,
+    Cte,
+    DerivedTable,
+    Expression,
+    Join,
+    Node,
+    NoTable,
+    Or,
+    Query,
+    Select,
+    SetOperation,
+    Subquery,
+    TableRef,
+    Window,
+)
 
 _COMPARABLE: Final = frozenset(
     {"VARCHAR", "BIGINT", "INTEGER", "DOUBLE", "BOOLEAN", "DATE", "TIMESTAMP"}
@@ -68,16 +87,16 @@ class Reduction:
     source_column: str
 
 
-def reductions(query: tree.Node, bindings: Bindings) -> tuple[Reduction, ...]:
+def reductions(query: Query, bindings: Bindings) -> tuple[Reduction, ...]:
     """Finds all possible semi-join reductions in a statement whose names are resolved.
 
     A table that the statement reads more than once is never reduced. Rows that a security barrier
     may hide never reduce a table outside it: whether a reader's condition on that table fails on
     some row would reveal whether a hidden row has its key.
     """
-    nodes = list(tree.walk(query))
+    nodes = tree.walk(query)
     finder = _Finder(nodes, bindings)
-    places = Counter(node["table_name"] for node in nodes if node.get("type") == "BASE_TABLE")
+    places = Counter(node.name for node in nodes if isinstance(node, BaseTable))
     sources: dict[_Stored, set[_Stored]] = defaultdict(set)
     for node in nodes:
         for target, source in finder.of_node(node):
@@ -87,7 +106,7 @@ def reductions(query: tree.Node, bindings: Bindings) -> tuple[Reduction, ...]:
     hiding = [
         tables_in(node)
         for node in nodes
-        if barriers.is_marked(node) and not _hides_on_leaves(node, bindings)
+        if isinstance(node, Barrier) and not _hides_on_leaves(node.query, bindings)
     ]
     return tuple(
         Reduction(*target, *source)
@@ -98,9 +117,9 @@ def reductions(query: tree.Node, bindings: Bindings) -> tuple[Reduction, ...]:
     )
 
 
-def tables_in(query: tree.Node) -> set[str]:
+def tables_in(query: Query) -> set[str]:
     """The names of the tables that a query reads."""
-    return {node["table_name"] for node in tree.walk(query) if node.get("type") == "BASE_TABLE"}
+    return {node.name for node in tree.walk(query) if isinstance(node, BaseTable)}
 
 
 def _reachable(start: _Stored, sources: Mapping[_Stored, Set[_Stored]]) -> set[_Stored]:
@@ -112,178 +131,178 @@ def _reachable(start: _Stored, sources: Mapping[_Stored, Set[_Stored]]) -> set[_
     return found
 
 
-def _hides_on_leaves(barrier: tree.Node, bindings: Bindings) -> bool:
-    """True if a security barrier shows all rows that pass its pushed-down conditions."""
-    reference = pushdown.lone_reference(barrier, bindings)
-    if reference is None or barrier["modifiers"] or not is_scan(barrier):
+def _hides_on_leaves(query: Query, bindings: Bindings) -> bool:
+    """True if the query of a barrier shows all rows that pass its pushed-down conditions."""
+    reference = pushdown.lone_reference(query, bindings)
+    if not (reference and isinstance(query, Select)) or query.has_modifiers or not is_scan(query):
         return False
-    conditions = tree.conjuncts(barrier["where_clause"])
-    return all(pushdown.only_alias(one, {reference.alias}) for one in conditions)
+    return all(pushdown.only_alias(one, {reference.alias}) for one in tree.conjuncts(query.where))
 
 
 class _Finder:
     """Finds the direct semi-join reductions of one statement, as pairs of target and source."""
 
-    def __init__(self, nodes: list[tree.Node], bindings: Bindings) -> None:
+    def __init__(self, nodes: list[Node], bindings: Bindings) -> None:
         self._bindings = bindings
         self._tables = {one.alias: one.table for one in bindings.references}
-        self._outputs: dict[_Name, tuple[tree.Node, int]] = {}
+        self._outputs: dict[_Name, tuple[Query, int]] = {}
         """For each column of a subquery or CTE, its query and its position in the select list."""
-        ctes = {node["key"]: node["value"]["query_node"] for node in nodes if _is_cte(node)}
+        ctes = {node.name: node.query for node in nodes if isinstance(node, Cte)}
         for node in nodes:
-            if node.get("type") == "SUBQUERY" and "column_name_alias" in node:
-                self._add_outputs(node, node["subquery"]["node"])
-            elif node.get("type") == "BASE_TABLE" and node["table_name"] in ctes:
-                self._add_outputs(node, ctes[node["table_name"]])
+            if isinstance(node, DerivedTable):
+                self._add_outputs(node, node.query)
+            elif isinstance(node, BaseTable) and node.name in ctes:
+                self._add_outputs(node, ctes[node.name])
 
-    def _add_outputs(self, table: tree.Node, query: tree.Node) -> None:
-        first = query["children"][0] if query["type"] == "SET_OPERATION_NODE" else query
-        own = [item["alias"] for item in first.get("select_list", ())]
-        for position, name in enumerate(table["column_name_alias"] or own):
-            self._outputs[table["alias"], name] = query, position
+    def _add_outputs(self, table: TableRef, query: Query) -> None:
+        items = _items(query.inputs[0] if isinstance(query, SetOperation) else query)
+        for position, name in enumerate(table.column_aliases or [item.alias for item in items]):
+            self._outputs[table.alias, name] = query, position
 
     def type_of(self, column: _Stored | None) -> str:
         """The SQL type of a stored column; "" for None."""
         field = column and self._bindings.field_of(column[1])
         return field.sql_type if field else ""
 
-    def of_node(self, node: tree.Node) -> Iterator[tuple[_Stored, _Stored]]:
+    def of_node(self, node: Node) -> Iterator[tuple[_Stored, _Stored]]:
         """Yields the reductions that follow from the WHERE of a SELECT, or the ON of a join."""
-        if node.get("type") == "SELECT_NODE" and node["sample"] is None:
-            condition, tables = node["where_clause"], [node["from_table"]]
-        elif node.get("type") == "JOIN" and node["ref_type"] == "REGULAR":
-            sides = _NEED_PARTNERS.get(node["join_type"], ())
-            condition, tables = node["condition"], [node[side] for side in sides]
+        if isinstance(node, Select) and node.sample is None:
+            condition, tables = node.where, [node.source]
+        elif isinstance(node, Join) and node.form == "REGULAR":
+            condition, tables = node.condition, _sides(node, _NEED_PARTNERS.get(node.kind, ()))
         else:
             return
         for name, source in self._required(condition):
             for table in tables:
                 yield from ((target, source) for target in self._targets(name, table))
         for term in tree.conjuncts(condition):
-            if _is_in(term) and (outer := self._origin(term["child"])):
-                yield from ((one, outer) for one in self._inputs(term["subquery"]["node"], 0))
+            if isinstance(term, Subquery) and (outer := self._origin(_tested_by_in(term))):
+                yield from ((target, outer) for target in self._inputs(term.query, 0))
 
-    def _required(self, condition: tree.Node | None) -> set[tuple[_Name, _Stored]]:
+    def _required(self, condition: Expression | None) -> set[tuple[_Name, _Stored]]:
         """Pairs of a column and a stored column that has its value whenever a condition is true."""
         found: set[tuple[_Name, _Stored]] = set()
         for term in tree.conjuncts(condition):
             pairs = []
-            if term["type"] == "COMPARE_EQUAL":
-                pairs = [(term["left"], term["right"]), (term["right"], term["left"])]
-            elif term["type"] == "CONJUNCTION_OR":
-                found |= set.intersection(*map(self._required, term["children"]))
-            elif term.get("subquery_type") in {"EXISTS", "ANY"}:
-                query = term["subquery"]["node"]
-                pairs = [(term["child"], query["select_list"][0])] if _is_in(term) else []
-                for inner in _conditions_for_a_row(query):
-                    found |= self._required(inner)
+            match term:
+                case Comparison("=", left, right):
+                    pairs = [(left, right), (right, left)]
+                case Or(operands):
+                    found |= set.intersection(*map(self._required, operands))
+                case Subquery("EXISTS" | "ANY", query):
+                    pairs = [(value, _items(query)[0])] if (value := _tested_by_in(term)) else []
+                    for inner in _conditions_for_a_row(query):
+                        found |= self._required(inner)
             for column, other in pairs:
                 if (name := _name(column)) and (source := self._origin(other)):
                     found.add((name, source))
         return found
 
-    def _origin(self, value: tree.Node) -> _Stored | None:
+    def _origin(self, value: Expression | None) -> _Stored | None:
         """The stored column that has all non-NULL values of an expression, if there is one."""
         name = _name(value)
         if name and name[0] in self._tables:
             return self._tables[name[0]], name[1]
-        if value.get("subquery_type") == "SCALAR":
-            query, position = value["subquery"]["node"], 0
+        if isinstance(value, Subquery) and value.kind == "SCALAR":
+            query, position = value.query, 0
         elif name in self._outputs:
             query, position = self._outputs[name]
         else:
             return None
-        is_select = query["type"] == "SELECT_NODE"
-        return self._origin(query["select_list"][position]) if is_select else None
+        return self._origin(items[position]) if (items := _items(query)) else None
 
-    def _targets(self, name: _Name, table: tree.Node) -> list[_Stored]:
+    def _targets(self, name: _Name, table: TableRef) -> list[_Stored]:
         """The stored columns by which a FROM clause can be narrowed to some values of ``name``.
 
         Skipping the stored rows with other values leaves the clause's rows with these values as
         they are. An outer join may return more rows in which the column is NULL.
         """
-        if table["sample"] is not None:
+        if table.sample is not None:
             return []
-        if table["type"] == "JOIN":
-            sides = _ROW_BY_ROW.get(table["ref_type"], ())
-            return [one for side in sides for one in self._targets(name, table[side])]
-        if table["alias"] != name[0]:
+        if isinstance(table, Join):
+            sides = _sides(table, _ROW_BY_ROW.get(table.form, ()))
+            return [stored for side in sides for stored in self._targets(name, side)]
+        if table.alias != name[0]:
             return []
         if name[0] in self._tables:
             return [(self._tables[name[0]], name[1])]
-        is_subquery = table["type"] == "SUBQUERY" and name in self._outputs
+        is_subquery = isinstance(table, DerivedTable) and name in self._outputs
         return self._inputs(*self._outputs[name]) if is_subquery else []
 
-    def _inputs(self, query: tree.Node, position: int) -> list[_Stored]:
+    def _inputs(self, query: Query, position: int) -> list[_Stored]:
         """Like :meth:`_targets`, for the column of a query at a position."""
-        if query["type"] == "SELECT_NODE":
-            name = _name(query["select_list"][position])
-            if not name or not _is_partitioned_by(query, name):
-                return []
-            return self._targets(name, query["from_table"])
-        if query["type"] != "SET_OPERATION_NODE" or query["modifiers"]:
+        query = barriers.look_inside(query)
+        if isinstance(query, Select):
+            name = _name(query.items[position])
+            return (
+                self._targets(name, query.source)
+                if name and _is_partitioned_by(query, name)
+                else []
+            )
+        if not isinstance(query, SetOperation) or query.has_modifiers:
             return []
         # Inputs of different types are cast, and are then compared in another way.
-        items = [child["select_list"][position] for child in query["children"]]
-        if len({self.type_of(self._origin(item)) for item in items}) > 1:
+        if len({self.type_of(self._origin(_items(part)[position])) for part in query.inputs}) > 1:
             return []
-        return [one for child in query["children"] for one in self._inputs(child, position)]
+        return [stored for part in query.inputs for stored in self._inputs(part, position)]
 
 
-def _name(node: tree.Node | None) -> _Name:
+def _sides(join: Join, names: Iterable[str]) -> list[TableRef]:
+    return [join.left if name == "left" else join.right for name in names]
+
+
+def _name(node: Expression | None) -> _Name:
     """The alias and name of a column reference; () for any other node."""
-    names = node.get("column_names", ()) if node else ()
-    return tuple(names) if len(names) == 2 else ()
+    names = tree.names_of(node)
+    return names if len(names) == 2 else ()
 
 
-def _is_cte(node: tree.Node) -> bool:
-    return type(node.get("value")) is dict and "query_node" in node["value"]
+def _items(query: Query) -> Sequence[Expression]:
+    """The select list of a query; empty unless it is a SELECT."""
+    query = barriers.look_inside(query)
+    return query.items if isinstance(query, Select) else ()
 
 
-def _is_in(term: tree.Node) -> bool:
-    """True for ``value IN (SELECT column ...)``."""
-    if term.get("subquery_type") != "ANY" or term["comparison_type"] != "COMPARE_EQUAL":
-        return False
-    return len(term["subquery"]["node"].get("select_list", ())) == 1
+def _tested_by_in(term: Expression) -> Expression | None:
+    """The value in ``value IN (SELECT column ...)``; None for any other condition."""
+    is_in = isinstance(term, Subquery) and term.operator == "=" and len(_items(term.query)) == 1
+    return term.operand if isinstance(term, Subquery) and is_in else None
 
 
-def _own_parts(query: tree.Node) -> tree.Node:
+def _own_parts(query: Select) -> Select:
     """The parts of a SELECT that are computed from its filtered rows."""
-    return {**query, "from_table": None, "where_clause": None, "cte_map": None}
+    return query.replace(source=NoTable(), where=None, ctes=())
 
 
-def _is_partitioned_by(query: tree.Node, name: _Name) -> bool:
+def _is_partitioned_by(query: Select, name: _Name) -> bool:
     """True if a SELECT's rows for one value of a column depend only on the input with that value.
 
     A SELECT with GROUP BY can select a column only if it is a key.
     """
-    groups = list(range(len(query["group_expressions"])))
-    if query["sample"] is not None or query["group_sets"] not in ([], [groups]):
+    if query.sample or query.has_grouping_sets or query.limit:
         return False
-    windows = (one for one in tree.walk(_own_parts(query)) if one.get("class") == "WINDOW")
-    partitions = [window["partitions"] for window in windows]
-    for modifier in query["modifiers"]:
-        if modifier["type"] not in {"ORDER_MODIFIER", "DISTINCT_MODIFIER"}:
-            return False
-        if targets := modifier.get("distinct_on_targets"):
-            partitions.append([explicit(one, query["select_list"]) for one in targets])
+    windows = tree.find_all(Window, _own_parts(query))
+    partitions = list[Sequence[Expression | None]](window.partitions for window in windows)
+    if query.distinct:
+        partitions.append([explicit(target, query.items) for target in query.distinct])
     return all(name in map(_name, keys) for keys in partitions)
 
 
-def _conditions_for_a_row(query: tree.Node) -> Iterator[tree.Node | None]:
+def _conditions_for_a_row(query: Query) -> Iterator[Expression | None]:
     """Yields the conditions that some input must meet for a query to return a row."""
-    if query["type"] != "SELECT_NODE":
+    query = barriers.look_inside(query)
+    if not isinstance(query, Select):
         return
-    if query["group_sets"]:
-        has_total = not all(query["group_sets"])
+    if query.group_sets:
+        has_total = not all(query.group_sets)
     else:
         aggregates = Catalog.of_engine().aggregates | AGGREGATE_MACROS
-        has_total = bool(query["having"]) or tree.calls(_own_parts(query), aggregates)
+        has_total = bool(query.having) or tree.calls(_own_parts(query), aggregates)
     if has_total:
         return
-    yield query["where_clause"]
-    tables = [query["from_table"]]
+    yield query.where
+    tables = [query.source]
     for table in tables:
-        if table.get("join_type") == "INNER" and table["ref_type"] in {"REGULAR", "CROSS"}:
-            yield table["condition"]
-            tables += [table["left"], table["right"]]
+        if isinstance(table, Join) and table.kind == "INNER" and table.form in {"REGULAR", "CROSS"}:
+            yield table.condition
+            tables += [table.left, table.right]

@@ -5,20 +5,19 @@ reads one column, leaves can evaluate the expression over the distinct values of
 of over its rows. If any part can't be described, there is no description, and leaves run the SQL.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from aggregator.reads import search_terms
-from aggregator.reads.index_terms import exact
-from aggregator.reads.member_terms import is_list
-from aggregator.statement import tree
-from aggregator.statement.names import Field
+from aggregator.predicates.list_members import is_list
+from aggregator.predicates.model import Columns, Predicate
+from aggregator.predicates.where import Where, analyze, build_row_test
 from aggregator.statement.security import is_volatile
-from aggregator.statement.syntax import Parser
 from alder.v1 import leaf_pb2
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import ColumnRef, Expression, Function, Lambda, Subquery
+from alder_common.syntax.printing import to_sql
 
-Named = Iterable[tuple[str, tree.Node]]
 _FUNCTIONS: Final = frozenset({"avg", "count", "max", "mean", "min", "sum"})
 
 
@@ -30,56 +29,47 @@ class _NotSimple(Exception):
 
 
 def described(
-    keys: Named,
-    calls: Named,
-    conditions: Sequence[tree.Node],
-    parser: Parser,
-    field_of: Callable[[str], Field | None],
+    keys: Iterable[tuple[str, Expression]], calls: Iterable[tuple[str, Function]], where: Where
 ) -> leaf_pb2.Aggregation | None:
     """Describes an aggregation so that leaves can run it without DuckDB; None if too complex."""
     try:
         return leaf_pb2.Aggregation(
-            keys=[leaf_pb2.GroupKey(name=name, value=_value(node, parser)) for name, node in keys],
-            aggregates=[_call(name, node, parser, field_of) for name, node in calls],
-            conditions=[_condition(node, parser, field_of) for node in conditions],
+            keys=[leaf_pb2.GroupKey(name=name, value=_value(node)) for name, node in keys],
+            aggregates=[_call(name, call, where.columns) for name, call in calls],
+            conditions=list(map(_condition, where.conditions, where.predicates)),
         )
     except _NotSimple:
         return None
 
 
-def described_conditions(
-    conditions: Sequence[tree.Node], parser: Parser, field_of: Callable[[str], Field | None]
-) -> Iterator[leaf_pb2.RowCondition]:
+def described_conditions(where: Where) -> Iterator[leaf_pb2.RowCondition]:
     """Describes each condition that is simple enough."""
-    for node in conditions:
+    field_of = where.columns.field_of
+    for node, predicate in zip(where.conditions, where.predicates, strict=True):
         names = sorted(filter(field_of, tree.last_names(node)))
         if any(is_list(field_of(name)) for name in names):
             # Its other names are the parameters of lambdas.
-            value = leaf_pb2.RowValue(columns=names, sql=parser.expression_text(node))
-            yield leaf_pb2.RowCondition(value=value)
+            yield leaf_pb2.RowCondition(value=leaf_pb2.RowValue(columns=names, sql=to_sql(node)))
             continue
         with suppress(_NotSimple):
-            yield _condition(node, parser, field_of)
+            yield _condition(node, predicate)
 
 
-def described_value(node: tree.Node, parser: Parser) -> leaf_pb2.RowValue | None:
+def described_value(node: Expression) -> leaf_pb2.RowValue | None:
     """Describes an expression that leaves may evaluate more than once for a row; else None."""
     try:
-        return None if is_volatile(node) else _value(node, parser)
+        return None if is_volatile(node) else _value(node)
     except _NotSimple:
         return None
 
 
-def _call(
-    name: str, node: tree.Node, parser: Parser, field_of: Callable[[str], Field | None]
-) -> leaf_pb2.AggregateCall:
-    function = str(node["function_name"]).lower()
-    arguments = tree.arguments(node)
-    if node["order_bys"]["orders"]:
+def _call(name: str, node: Function, columns: Columns) -> leaf_pb2.AggregateCall:
+    function, arguments = node.name, node.arguments
+    if node.orders:
         raise _NotSimple
-    only = None if node["filter"] is None else _condition(node["filter"], parser, field_of)
+    only = None if node.filter is None else _condition(node.filter, analyze(node.filter, columns))
     literal = tree.literal(arguments[0]) if len(arguments) == 1 else None
-    counts_rows = literal is not None and literal[0] != "NULL_LITERAL" and not node["distinct"]
+    counts_rows = literal is not None and literal[0] != "NULL" and not node.distinct
     if function == "count_star" or (function == "count" and (not arguments or counts_rows)):
         return leaf_pb2.AggregateCall(name=name, function="count_star", filter=only)
     if function not in _FUNCTIONS or len(arguments) != 1:
@@ -87,23 +77,20 @@ def _call(
     return leaf_pb2.AggregateCall(
         name=name,
         function="avg" if function == "mean" else function,
-        argument=_value(arguments[0], parser),
-        distinct=bool(node["distinct"]),
+        argument=_value(arguments[0]),
+        distinct=node.distinct,
         filter=only,
     )
 
 
-def _condition(
-    node: tree.Node, parser: Parser, field_of: Callable[[str], Field | None]
-) -> leaf_pb2.RowCondition:
-    value = _value(node, parser)
-    terms = exact(node, field_of) or search_terms.exact(node, field_of)
-    return leaf_pb2.RowCondition(value=value, terms=terms)
+def _condition(node: Expression, predicate: Predicate) -> leaf_pb2.RowCondition:
+    return leaf_pb2.RowCondition(value=_value(node), terms=build_row_test(predicate))
 
 
-def _value(node: tree.Node, parser: Parser) -> leaf_pb2.RowValue:
-    names = set(map(".".join, tree.column_names(node)))
-    if not names or any(part.get("type") in {"LAMBDA", "SUBQUERY"} for part in tree.walk(node)):
+def _value(node: Expression) -> leaf_pb2.RowValue:
+    parts = tree.walk(node)
+    names = {".".join(part.names) for part in parts if isinstance(part, ColumnRef)}
+    if not names or not {Lambda, Subquery}.isdisjoint(map(type, parts)):
         raise _NotSimple
-    sql = "" if node.get("type") == "COLUMN_REF" else parser.expression_text(node)
+    sql = "" if isinstance(node, ColumnRef) else to_sql(node)
     return leaf_pb2.RowValue(columns=sorted(names), sql=sql)

@@ -80,6 +80,8 @@ class Read:
     join: JoinInput = JoinInput()
     merge: PartialsMerge | None = None
     has_list_states: bool = False
+    shown_sql: str = ""
+    """What EXPLAIN shows, if that is not the SQL of the fragment."""
 
     @property
     def name(self) -> str:
@@ -124,6 +126,8 @@ class Plan:
     members: tuple[str, ...] = ()
     ambiguities: tuple[tuple[Ambiguity, str], ...] = ()
     is_filter: bool = False
+    shown_sql: str = ""
+    """What EXPLAIN shows, if that is not ``sql``."""
     now_us: int | None = None
     """The value of now(), if the statement reads the clock. Such a plan must not be cached."""
 

@@ -10,12 +10,30 @@ table are pushed down, and the OR also stays in the statement.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
-from aggregator.statement import memberships, tree
+from aggregator.statement import memberships
 from aggregator.statement.aliases import unaliased
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.security import is_volatile
+from aggregator.values.coercions import can_repeat
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    ColumnRef,
+    DerivedTable,
+    Expression,
+    Join,
+    Lambda,
+    Node,
+    Or,
+    Query,
+    Select,
+    Star,
+    Subquery,
+    TableRef,
+    Window,
+)
 
 ROWS = "rows"
 _DROPPED_BY_ON: Final[Mapping[str, tuple[bool, bool]]] = {
@@ -26,6 +44,7 @@ _DROPPED_BY_ON: Final[Mapping[str, tuple[bool, bool]]] = {
     "ANTI": (False, True),
 }
 """For each join type, whether its ON can drop rows of the left table and of the right table."""
+E = TypeVar("E", bound=Expression)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,44 +54,44 @@ class Pushed:
     The conditions refer to the leaf's table `rows`.
     """
 
-    rest: tree.Node
-    conditions: Mapping[str, list[tree.Node]]
+    rest: Query
+    conditions: Mapping[str, list[Expression]]
 
 
-def pushed(query: tree.Node, bindings: Bindings, only_where: bool = False) -> Pushed:
+def pushed(query: Query, bindings: Bindings, only_where: bool = False) -> Pushed:
     """Separates the conditions that can be pushed down from the statement.
 
     If ``only_where`` is true, only the WHERE terms on a single table are pushed down.
     """
     aliases = {reference.alias for reference in bindings.references}
-    found: dict[str, list[tree.Node]] = {alias: [] for alias in aliases}
+    found: dict[str, list[Expression]] = {alias: [] for alias in aliases}
 
-    def change(node: tree.Node) -> tree.Node:
-        if node.get("type") == "SELECT_NODE" and node["where_clause"] and node["sample"] is None:
+    def change(node: Node) -> Node:
+        if isinstance(node, Select) and node.where and node.sample is None:
             rest = _rest_of_where(node, aliases, found)
             if not only_where:
-                _push_of_branches(rest, kept_whole(node["from_table"], aliases), aliases, found)
-            node = {**node, "where_clause": tree.conjunction(rest)}
-        elif node.get("type") == "JOIN" and node["ref_type"] == "REGULAR" and not only_where:
+                _push_of_branches(rest, kept_whole(node.source, aliases), aliases, found)
+            node = node.replace(where=tree.conjunction(rest))
+        elif isinstance(node, Join) and node.form == "REGULAR" and not only_where:
             node = _without_terms_of_on(node, aliases, found)
-        return tree.mapped(node, change)
+        return tree.map_children(node, change)
 
-    return Pushed(change(query), found)
+    return Pushed(tree.replace_outermost(query, Node, change), found)
 
 
 def _rest_of_where(
-    node: tree.Node, aliases: set[str], found: Mapping[str, list[tree.Node]]
-) -> list[tree.Node]:
+    node: Select, aliases: set[str], found: Mapping[str, list[Expression]]
+) -> list[Expression]:
     """Returns the WHERE terms that can't be pushed down. The other terms are added to ``found``."""
-    alone = node["from_table"]["type"] == "BASE_TABLE"
-    reachable = kept_whole(node["from_table"], aliases)
+    alone = isinstance(node.source, BaseTable)
+    reachable = kept_whole(node.source, aliases)
     rest = []
-    for condition in tree.conjuncts(node["where_clause"]):
-        plain = unaliased(condition, node["select_list"]) if alone else condition
+    for condition in tree.conjuncts(node.where):
+        plain = unaliased(condition, node.items) if alone else condition
         plain = plain and memberships.without_any(plain)
         alias = only_alias(plain, aliases) if plain is not None else None
-        if alone and tree.literal(condition) == ("BOOLEAN", "false"):
-            alias = node["from_table"]["alias"]
+        if alone and condition == tree.FALSE:
+            alias = node.source.alias
         if plain is not None and alias in reachable and not is_volatile(plain):
             found[str(alias)].append(over_rows(plain))
         else:
@@ -81,10 +100,10 @@ def _rest_of_where(
 
 
 def _push_of_branches(
-    conditions: list[tree.Node],
+    conditions: list[Expression],
     reachable: set[str],
     aliases: set[str],
-    found: Mapping[str, list[tree.Node]],
+    found: Mapping[str, list[Expression]],
 ) -> None:
     """Derives single-table filters from conditions with OR, and adds them to ``found``.
 
@@ -92,105 +111,90 @@ def _push_of_branches(
     down to that table.
     """
     for condition in conditions:
-        if condition.get("type") != "CONJUNCTION_OR" or is_volatile(condition):
+        if not isinstance(condition, Or) or is_volatile(condition):
             continue
-        branches = [tree.conjuncts(branch) for branch in condition["children"]]
+        branches = [tree.conjuncts(branch) for branch in condition.operands]
         for alias in sorted(reachable):
             own = [
                 tree.conjunction([term for term in terms if only_alias(term, aliases) == alias])
                 for terms in branches
             ]
-            if all(term is not None for term in own):
-                found[alias].append(over_rows({**condition, "children": own}))
+            if all(own):
+                found[alias].append(over_rows(condition.replace(operands=tuple(filter(None, own)))))
 
 
 def _without_terms_of_on(
-    join: tree.Node, aliases: set[str], found: Mapping[str, list[tree.Node]]
-) -> tree.Node:
+    join: Join, aliases: set[str], found: Mapping[str, list[Expression]]
+) -> Join:
     """Returns the join without those ON terms that can be pushed down.
 
     The removed terms are added to ``found``.
     """
-    left, right = _DROPPED_BY_ON.get(join["join_type"], (False, False))
-    reachable = kept_whole(join["left"], aliases) if left else set()
-    reachable |= kept_whole(join["right"], aliases) if right else set()
+    left, right = _DROPPED_BY_ON.get(join.kind, (False, False))
+    reachable = kept_whole(join.left, aliases) if left else set()
+    reachable |= kept_whole(join.right, aliases) if right else set()
     rest = []
-    for condition in tree.conjuncts(join["condition"]):
+    for condition in tree.conjuncts(join.condition):
         alias = only_alias(condition, aliases)
         if alias in reachable and not is_volatile(condition):
             found[str(alias)].append(over_rows(condition))
         else:
             rest.append(condition)
-    if join["condition"] and not rest:
-        rest = [tree.constant("BOOLEAN", "true")]
-    return {**join, "condition": tree.conjunction(rest)}
+    if join.condition and not rest:
+        rest = [tree.TRUE]
+    return join.replace(condition=tree.conjunction(rest))
 
 
-def only_alias(condition: tree.Node, aliases: set[str]) -> str | None:
+def only_alias(condition: Expression, aliases: set[str]) -> str | None:
     """The alias of the one table that an expression reads; None if it reads anything else."""
-    found: set[str] = set()
-    parameters = _lambda_parameters(condition)
-    for part in tree.walk(condition):
-        if part.get("type") in {"SUBQUERY", "STAR", "WINDOW"} or part.get("class") == "WINDOW":
-            return None
-        if part.get("type") == "COLUMN_REF" and part["column_names"][0].lower() not in parameters:
-            names = part["column_names"]
-            if len(names) != 2 or names[0] not in aliases:
-                return None
-            found.add(names[0])
-    return found.pop() if len(found) == 1 else None
-
-
-def _lambda_parameters(within: tree.Node) -> set[str]:
-    return {
-        names[0].lower()
-        for part in tree.walk(within)
-        if part.get("type") == "LAMBDA"
-        for names in tree.column_names(part["lhs"])
+    parts = tree.walk(condition)
+    if not {Subquery, Star, Window}.isdisjoint(map(type, parts)):
+        return None
+    heads = [part.head for part in parts if isinstance(part, Lambda)]
+    parameters = {names[0].lower() for head in heads for names in tree.column_names(head)}
+    tables = {
+        part.names[0] if len(part.names) == 2 else ""
+        for part in parts
+        if isinstance(part, ColumnRef) and not (parameters and part.names[0].lower() in parameters)
     }
+    return tables.pop() if len(tables) == 1 and tables <= aliases else None
 
 
-def over_rows(expression: tree.Node) -> tree.Node:
+def over_rows(expression: E) -> E:
     """Rewrites an expression over one table so that it refers to the leaf's table `rows`."""
 
-    def change(node: tree.Node) -> tree.Node:
-        if node.get("type") == "COLUMN_REF" and len(node["column_names"]) == 2:
-            return {**node, "column_names": node["column_names"][1:]}
-        return tree.mapped(node, change)
+    def unqualify(column: ColumnRef) -> ColumnRef:
+        return ColumnRef(column.names[1:], alias=column.alias) if len(column.names) == 2 else column
 
-    return change(expression)
+    return tree.replace_outermost(expression, ColumnRef, unqualify)
 
 
-def lone_reference(query: tree.Node, bindings: Bindings) -> Reference | None:
+def lone_reference(query: Node, bindings: Bindings) -> Reference | None:
     """Returns the table reference of a deterministic query that reads exactly one table.
 
     Returns None for any other query.
     """
-    if query.get("type") != "SELECT_NODE" or query["from_table"]["type"] != "BASE_TABLE":
+    if not isinstance(query, Select) or not isinstance(source := query.source, BaseTable):
         return None
-    source = query["from_table"]
-    if source["sample"] is not None or query["sample"] is not None or query["cte_map"]["map"]:
+    if source.sample or query.sample or query.ctes or not can_repeat(query):
         return None
-    if any(part.get("type") == "SUBQUERY" for part in tree.walk(query)):
-        return None
-    known = {reference.table: reference for reference in bindings.references}
-    return None if is_volatile(query) else known.get(source["table_name"])
+    return next((one for one in bindings.references if one.table == source.name), None)
 
 
-def kept_whole(node: tree.Node, aliases: set[str]) -> set[str]:
+def kept_whole(node: TableRef, aliases: set[str]) -> set[str]:
     """Returns the tables of a FROM for which a WHERE condition can be applied before the joins.
 
     This excludes sampled tables, and tables that an outer join fills with NULLs.
     """
-    if node["type"] in {"BASE_TABLE", "SUBQUERY"} and node["alias"] in aliases:
-        return {node["alias"]} if node["sample"] is None else set()
-    if node["type"] != "JOIN" or node["ref_type"] == "POSITIONAL":
+    if isinstance(node, BaseTable | DerivedTable) and node.alias in aliases:
+        return {node.alias} if node.sample is None else set()
+    if not isinstance(node, Join) or node.form == "POSITIONAL":
         return set()
-    left = kept_whole(node["left"], aliases)
-    right = kept_whole(node["right"], aliases)
-    if node["ref_type"] == "ASOF":
-        return left if node["join_type"] in {"INNER", "LEFT"} else set()
-    match node["join_type"]:
+    left = kept_whole(node.left, aliases)
+    right = kept_whole(node.right, aliases)
+    if node.form == "ASOF":
+        return left if node.kind in {"INNER", "LEFT"} else set()
+    match node.kind:
         case "INNER":
             return left | right
         case "LEFT" | "SEMI" | "ANTI":

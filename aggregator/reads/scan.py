@@ -6,88 +6,56 @@ the first row for that key on its own leaf, and its rank on that leaf is no wors
 rank.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
-from aggregator.binding.binder import Bound
 from aggregator.reads import pushdown
-from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_select
-from aggregator.statement import tree
+from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_select, first_rows
 from aggregator.statement.aliases import explicit
 from aggregator.statement.scope import Reference
 from aggregator.statement.security import is_scan
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Select
 
 _ROWS_MAX: Final = 1 << 62
 
 
-class _NotKnown(Exception):
-    """Raised if leaves can't compute the top-N rows for a statement."""
-
-
-def picks_rows(node: tree.Node) -> bool:
+def picks_rows(node: Select) -> bool:
     """Like :func:`is_scan`, but also true for a scan with DISTINCT ON."""
-    distinct = tree.modifier(node, "DISTINCT_MODIFIER")
-    if distinct is not None and distinct["distinct_on_targets"]:
-        node = {**node, "modifiers": [one for one in node["modifiers"] if one is not distinct]}
-    return is_scan(node)
+    return is_scan(node.replace(distinct=None) if node.distinct else node)
 
 
-def top(node: tree.Node, alias: str) -> list[tree.Node] | None:
-    """Returns the DISTINCT ON, ORDER BY and LIMIT for leaves, or None if they can't apply them.
+def top(node: Select, alias: str) -> Select | None:
+    """Returns a SELECT with the DISTINCT ON, ORDER BY and LIMIT for leaves; None if they can't.
 
-    Returns an empty list if the statement has neither DISTINCT ON nor LIMIT. Such a statement needs
-    all rows.
+    It has none of these if the statement has neither DISTINCT ON nor LIMIT, and so needs all rows.
     """
-    distinct = tree.modifier(node, "DISTINCT_MODIFIER")
-    limit = tree.modifier(node, "LIMIT_MODIFIER")
-    if distinct is None and limit is None:
-        return []
-    found = []
-    try:
-        if distinct is not None:
-            targets = distinct["distinct_on_targets"]
-            own = [_term(target, node, alias) for target in targets]
-            found.append({**distinct, "distinct_on_targets": own})
-        order = tree.modifier(node, "ORDER_MODIFIER")
-        if order is not None:
-            orders = [
-                {**entry, "expression": _term(entry["expression"], node, alias)}
-                for entry in order["orders"]
-            ]
-            found.append({**order, "orders": orders})
-        return found if limit is None else [*found, _first(limit)]
-    except _NotKnown:
+    if node.distinct is None and node.limit is None:
+        return Select([])
+    terms = {}
+    for written in (*(node.distinct or ()), *(order.expression for order in node.orders)):
+        term = explicit(written, node.items)
+        if term is None or pushdown.only_alias(term, {alias}) is None:
+            return None
+        terms[id(written)] = pushdown.over_rows(tree.named(term, ""))
+    rows = node.limit and first_rows(node.limit, _ROWS_MAX)
+    if node.limit and not rows:
         return None
-
-
-def _term(term: tree.Node, node: tree.Node, alias: str) -> tree.Node:
-    """Rewrites an ORDER BY or DISTINCT ON term for the leaf's table `rows`. Raises _NotKnown."""
-    found = explicit(term, node["select_list"])
-    if found is None or pushdown.only_alias(found, {alias}) is None:
-        raise _NotKnown
-    return pushdown.over_rows(tree.named(found, ""))
-
-
-def _first(limit: tree.Node) -> tree.Node:
-    """Returns the LIMIT that each leaf applies: the statement's limit plus its offset.
-
-    The offset is added because all skipped rows may be on one leaf.
-    """
-    count = tree.row_count(limit["limit"], _ROWS_MAX)
-    offset = 0 if limit["offset"] is None else tree.row_count(limit["offset"], _ROWS_MAX)
-    if limit["limit_type"] != "ROW_COUNT" or count is None or offset is None:
-        raise _NotKnown
-    return {**limit, "limit": tree.constant("INTEGER", str(count + offset)), "offset": None}
+    ending = Select([], distinct=node.distinct, orders=node.orders)
+    # The offset is added to the limit, because all skipped rows may be on one leaf.
+    limit = tree.limit(sum(rows)) if rows else None
+    return tree.map_operands(ending, lambda written: terms[id(written)]).replace(limit=limit)
 
 
 def finished_rows(
-    bound: Bound, reference: Reference
+    query: Select, result_names: Sequence[str], reference: Reference
 ) -> tuple[DirectFinish, tuple[str, ...]] | None:
     """Plans how to build the result without DuckDB. None if it needs more computation."""
-    end = final_select(bound.node, reference.alias)
+    end = final_select(query, reference.alias)
     if end is None:
         return None
     types = {name: entry.sql_type for entry, name in reference.columns.items()}
-    found = direct_finish(end, bound.columns, dict.fromkeys(types, ""))
+    found = direct_finish(end, result_names, dict.fromkeys(types, ""))
     if found is None or "VARIANT" in types.values():
         return None
     types |= {name: one.sql_type for name, one in found.constants.items()}

@@ -1,18 +1,31 @@
-"""Helpers for chains of member and index accesses, such as ``value.key[1]['key']``."""
+"""Member and index accesses, such as ``value.key[1]['key']``."""
 
-from aggregator.statement import tree
+from collections.abc import Sequence
 
-
-def steps(node: tree.Node) -> tuple[tree.Node, list[tree.Node]]:
-    """Splits ``value.key[1].key`` into the leftmost value and its accesses in order."""
-    found: list[tree.Node] = []
-    while node.get("type") in {"STRUCT_EXTRACT", "ARRAY_EXTRACT"}:
-        found.append(node)
-        node = node["children"][0]
-    return node, found[::-1]
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression, Node
 
 
-def key_of(step: tree.Node) -> str | None:
-    """The constant key of a member access; None for an index or a computed key."""
-    found = tree.literal(step["children"][1])
-    return found[1] if found is not None and found[0] == "STRING" else None
+def steps(node: Expression) -> tuple[Expression, list[Expression]]:
+    """Splits ``value.key[1].key`` into the leftmost value and its keys and indexes in order."""
+    keys: list[Expression] = []
+    while operands := tree.operands(node, "MEMBER", "INDEX"):
+        node, key = operands
+        keys.append(key)
+    return node, keys[::-1]
+
+
+def leading_keys(keys: Sequence[Expression]) -> list[str]:
+    """The names of the members before the first index or computed key."""
+    texts = [*map(tree.string_value, keys), None]
+    return [*map(str, texts[: texts.index(None)])]
+
+
+class MemberRead(Expression, frozen=True):
+    """The member column ``name`` of an element of a stored list."""
+
+    element: Expression
+    name: str
+
+    def lower(self) -> Node:
+        return tree.function("struct_extract", self.element, tree.string(self.name))

@@ -1,8 +1,10 @@
 """Replaces aliases and column numbers with the expressions of the select list."""
 
+from collections.abc import Sequence
 from typing import Final
 
-from aggregator.statement import tree
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import ColumnRef, Constant, Expression, Lambda, Star
 
 _ALIAS_DEPTH_MAX: Final = 16
 
@@ -11,21 +13,20 @@ class _TooDeep(Exception):
     """Raised if a chain of aliases, each referring to the next, is too long."""
 
 
-def explicit(term: tree.Node, items: list[tree.Node]) -> tree.Node | None:
+def explicit(term: Expression, items: Sequence[Expression]) -> Expression | None:
     """Replaces the column number or aliases in a GROUP BY or ORDER BY term with expressions.
 
     Returns None if the term refers to no single expression, as with a column number that is out of
     range, or `*`.
     """
-    found = tree.literal(term)
-    if found is not None and found[0] == "INTEGER":
-        position = int(found[1])
-        item = items[position - 1] if 1 <= position <= len(items) else None
-        return unaliased(item, items) if item is not None and item["type"] != "STAR" else None
-    return None if term.get("type") == "STAR" else unaliased(term, items)
+    if isinstance(term, Constant) and term.kind == "INTEGER":
+        if not 1 <= int(term.text) <= len(items):
+            return None
+        term = items[int(term.text) - 1]
+    return None if isinstance(term, Star) else unaliased(term, items)
 
 
-def unaliased(node: tree.Node, items: list[tree.Node]) -> tree.Node | None:
+def unaliased(node: Expression, items: Sequence[Expression]) -> Expression | None:
     """Replaces the select-list aliases in an expression with the expressions that they stand for.
 
     Returns None if aliases refer to other aliases too deeply. Lambda bodies are unchanged, because
@@ -37,14 +38,13 @@ def unaliased(node: tree.Node, items: list[tree.Node]) -> tree.Node | None:
         return None
 
 
-def _unaliased(node: tree.Node, items: list[tree.Node], depth: int) -> tree.Node:
-    if node.get("type") == "LAMBDA":
+def _unaliased(node: Expression, items: Sequence[Expression], depth: int) -> Expression:
+    if isinstance(node, Lambda):
         return node
-    if node.get("type") == "COLUMN_REF" and len(node["column_names"]) == 1:
-        name = node["column_names"][0].lower()
+    if isinstance(node, ColumnRef) and len(node.names) == 1:
         for item in items:
-            if item["alias"].lower() == name:
+            if item.alias.lower() == node.names[0].lower():
                 if depth == 0:
                     raise _TooDeep
-                return tree.named(_unaliased(tree.named(item, ""), items, depth - 1), "")
-    return tree.mapped(node, lambda child: _unaliased(child, items, depth))
+                return _unaliased(tree.named(item, ""), items, depth - 1)
+    return tree.map_operands(node, lambda child: _unaliased(child, items, depth))

@@ -7,11 +7,12 @@ well.
 """
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, TypeVar
 
-from aggregator.statement import tree
-from aggregator.statement.syntax import Parser
+from aggregator.statement import templates
 from alder_common.sql.size_bounds import TOO_LARGE, VALUES_MAX
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Function, Node, TableFunction
 
 _NUMBER: Final = (
     "coalesce(try_cast({0}::VARCHAR AS DOUBLE), epoch_us(try_cast({0}::VARCHAR AS {1})))"
@@ -35,38 +36,31 @@ _SIZES: Final[Mapping[str, tuple[int, Mapping[int, str]]]] = {
     ),
 }
 _ALIKE: Final = {"generate_series": "range"}
+BOUNDED: Final = frozenset({*_SIZES, *_ALIKE})
+N = TypeVar("N", bound=Node)
 
 
-def with_bounds(node: tree.Node, parser: Parser) -> tree.Node:
+def with_bounds(root: N) -> N:
     """The tree in which such calls fail if their result would be too large."""
 
-    def bounded(part: tree.Node) -> tree.Node:
-        if part.get("type") == "TABLE_FUNCTION":
+    def bound_calls(node: Node) -> Node:
+        if isinstance(node, TableFunction):
             # In a FROM these functions give rows one by one, so they need no limit.
-            return {**part, "function": tree.mapped(part["function"], bounded)}
-        found = tree.mapped(part, bounded)
-        name = tree.function_name(found)
-        if not name:
-            return found
-        place, sizes = _SIZES.get(_ALIKE.get(name, name), (0, {}))
-        given = tree.arguments(found)
-        size = sizes.get(len(given))
-        if size is None:
-            return found
-        arguments = list(found["arguments"])
-        checked = _checked(size, place, given, parser)
-        arguments[place] = {**arguments[place], "expression": checked}
-        return {**found, "arguments": arguments}
+            return node.replace(call=tree.map_children(node.call, bound_calls))
+        node = tree.map_children(node, bound_calls)
+        return _bound_call(node) if isinstance(node, Function) else node
 
-    if not tree.calls(node, {*_SIZES, *_ALIKE}):
-        return node
-    node = bounded(node)
-    tree.checked_size(node)  # Nested calls double at each level; this fails before any copying.
-    return node
+    if not tree.calls(root, BOUNDED):
+        return root
+    root = tree.replace_outermost(root, Node, bound_calls)
+    tree.walk(root)  # Nested calls double at each level; this fails before any copying.
+    return root
 
 
-def _checked(size: str, place: int, given: list[tree.Node], parser: Parser) -> tree.Node:
-    sql = f"CASE WHEN {size} > {VALUES_MAX} THEN error('{TOO_LARGE}') ELSE a{place} END"
-    by_name = {f"a{number}": argument for number, argument in enumerate(given)}
-
-    return parser.expression(sql, by_name.__getitem__)
+def _bound_call(call: Function) -> Function:
+    position, sizes = _SIZES.get(_ALIKE.get(call.name, call.name), (0, {}))
+    arguments = [*call.arguments]
+    if size := sizes.get(len(arguments)):
+        sql = f"CASE WHEN {size} > {VALUES_MAX} THEN error('{TOO_LARGE}') ELSE a{position} END"
+        arguments[position] = templates.substitute(sql, lambda name: call.arguments[int(name[1])])
+    return call.replace(arguments=tuple(arguments))

@@ -15,12 +15,12 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from aggregator.statement import open_pivots, postgres_text, tables_read
-from aggregator.statement.syntax import SQL_BYTES_MAX, Parser, Statement, check_size
 from aggregator.statement.table_name import POSITION, TIMESTAMP, AsOf, TableName
 from alder.catalog.field_types import quote
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Kind, Token, name_of, tokens
 from alder_common.sql.postgres_dialect import without_prefix
+from alder_common.syntax.parsing import SQL_BYTES_MAX, Statement, check_size, parse_statement
 
 _MAY_NEED_REWRITE: Final = re.compile(r'[\w"]@\d|\bOF\b', re.IGNORECASE)
 _VISIBLE: Final = re.compile(r"[^\n\r]")
@@ -43,16 +43,16 @@ class Rewritten:
     as_of: AsOf | None = None
 
 
-def parsed(parser: Parser, sql: str) -> Statement:
+def parsed(sql: str) -> Statement:
     """Parses a statement that may use Alder's extensions to SQL: ``v@2`` and ``AS OF``.
 
     In the returned tree, each table name is an encoded :class:`TableName`. Raises the errors of
-    :func:`rewritten` and :meth:`Parser.parse`.
+    :func:`rewritten` and :func:`parse_statement`.
     """
     check_size(sql)
     postgres = without_prefix(sql)
     text = rewritten(postgres_text.respelled(postgres or sql, postgres is not None))
-    statement = parser.parse(open_pivots.with_placeholders(text.sql))
+    statement = parse_statement(open_pivots.with_placeholders(text.sql))
     if postgres is not None:
         statement = replace(statement, sql=sql)
     if text.as_of is None:

@@ -11,7 +11,10 @@ optimization: any code that does not know about the conversion gets a true TIMES
 from collections.abc import Mapping
 from typing import Final
 
-from aggregator.statement import templates, tree
+from aggregator.statement import templates
+from aggregator.statement.templates import Template
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
 
 TYPES: Final[Mapping[str, str]] = {
     "TIMESTAMP": "TIMESTAMP WITH TIME ZONE",
@@ -24,28 +27,43 @@ _CONVERSIONS: Final = {
     "TIMESTAMP": f"coalesce({_FINITE}, CAST(a0 AS TIMESTAMPTZ))",
     "TIMESTAMP_NS": "timezone('UTC', a0)",
 }
-_MARK: Final = "converts_utc"
+_MICROSECONDS: Final = len("2026-03-01T08:00:00.000000")
 
 
-def from_utc(node: tree.Node, sql_type: str, finite: bool = False) -> tree.Node:
+class Instant(Template, frozen=True):
+    """The conversion of its only argument, a timestamp in UTC."""
+
+
+def from_utc(node: Expression, sql_type: str, finite: bool = False) -> Expression:
     """Converts a timestamp in UTC, or a list of them. ``sql_type`` is the type of ``node``."""
     if sql_type.endswith("[]"):
         element = _CONVERSIONS[sql_type.removesuffix("[]")].replace("a0", "__lz")
         return templates.filled(f"list_transform(a0, lambda __lz: {element})", node)
-    return {**templates.filled(_FINITE if finite else _CONVERSIONS[sql_type], node), _MARK: True}
+    return Instant.fill(_FINITE if finite else _CONVERSIONS[sql_type], node)
 
 
-def is_conversion(node: tree.Node) -> bool:
-    """True for a timestamp from :func:`from_utc`."""
-    return _MARK in node
-
-
-def unconverted(node: tree.Node) -> tree.Node:
+def unconverted(node: Expression) -> Expression:
     """The timestamp in UTC inside a conversion; any other expression as it is."""
-    inner: tree.Node = node["children"][0] if is_conversion(node) else node
-    return inner
+    return node.arguments[0] if isinstance(node, Instant) else node
 
 
-def converted_like(example: tree.Node, node: tree.Node) -> tree.Node:
+def converted_like(example: Expression, node: Expression) -> Expression:
     """Converts ``node``, which stands for the unconverted ``example``, as ``example`` is."""
-    return templates.refilled({**example, "children": [node]}) if is_conversion(example) else node
+    return Instant.fill(example.sql, node) if isinstance(example, Instant) else node
+
+
+class TextTime(Template, frozen=True):
+    """Its only argument, a string, read as a time in UTC."""
+
+
+def time_literal(text: str, moment: str) -> Expression:
+    """A literal in UTC for a time whose canonical form is ``moment``.
+
+    A plain date stays a string, so that DuckDB gives it the type of the other side.
+    """
+    if text == moment[:10]:
+        return tree.string(text)
+    has_nanoseconds = moment[_MICROSECONDS:] != "000Z"
+    written = moment[:-1] if has_nanoseconds else moment[:_MICROSECONDS].removesuffix(".000000")
+    literal = tree.string(written.replace("T", " "))
+    return tree.cast(literal, "TIMESTAMP_NS" if has_nanoseconds else "TIMESTAMP")

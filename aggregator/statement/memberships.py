@@ -5,9 +5,11 @@ comparison rules and indexes as any other condition. DuckDB's list functions wou
 common type for the value and the elements.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
-from aggregator.statement import tree
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression, Function, Node, NoTable, Select, Subquery
 
 CONTAINS: Final = frozenset(
     {"contains", "list_contains", "list_has", "array_contains", "array_has"}
@@ -15,58 +17,48 @@ CONTAINS: Final = frozenset(
 """Functions that take a list and an element. The parser turns ``x IN list`` into ``contains``."""
 LIST: Final = "list_value"
 """The function that builds a list from its arguments."""
-_NULL: Final = ("NULL_LITERAL", "")
 
 
-def is_list(node: tree.Node) -> bool:
+def is_list(node: Expression) -> bool:
     """True for a list constructor such as ``[a, b]``."""
-    return node.get("function_name") == LIST
+    return tree.function_name(node) == LIST
 
 
-def list_of(node: tree.Node) -> tree.Node | None:
+def list_of(node: Node) -> Expression | None:
     """The list that a membership test searches; None for any other expression."""
-    if _is_any(node):
-        return unnested(node)
-    return tree.arguments(node)[0] if _is_contains(node) else None
+    match node:
+        case Subquery("ANY", operator="="):
+            return unnested(node)
+        case Function(name, [listed, _]) if name in CONTAINS:
+            return listed
+    return None
 
 
-def without_any(node: tree.Node) -> tree.Node:
+def without_any(node: Expression) -> Expression:
     """Rewrites ``value = ANY(list)``, which is parsed as a subquery, to ``list_contains``."""
-    listed = unnested(node) if _is_any(node) else None
-    return node if listed is None else tree.function("list_contains", listed, node["child"])
+    if isinstance(node, Subquery) and node.operand and (listed := list_of(node)):
+        return tree.function("list_contains", listed, node.operand)
+    return node
 
 
-def in_elements(node: tree.Node, elements: list[tree.Node]) -> tree.Node | None:
+def in_elements(node: Expression, elements: Sequence[Expression]) -> Expression | None:
     """Rewrites a list membership test to ``value IN (elements)``.
 
     Returns None if the test is a function such as ``list_contains`` and all elements are NULL. The
     function then returns false for a non-NULL value, and NULL for a NULL value. No IN list behaves
     like that.
     """
-    if _is_any(node):
-        return tree.named(tree.one_of(node["child"], elements), node["alias"])
-    present = [one for one in elements if tree.literal(one) != _NULL]
+    if isinstance(node, Subquery) and node.operand:
+        return tree.named(tree.one_of(node.operand, elements), node.alias)
+    present = [element for element in elements if element != tree.NULL]
     if elements and not present:
         return None
-    return tree.named(tree.one_of(tree.arguments(node)[1], present), node["alias"])
+    return tree.named(tree.one_of(tree.arguments(node)[1], present), node.alias)
 
 
-def _is_any(node: tree.Node) -> bool:
-    return node.get("subquery_type") == "ANY" and node["comparison_type"] == "COMPARE_EQUAL"
-
-
-def _is_contains(node: tree.Node) -> bool:
-    name = str(node.get("function_name", "")).lower()
-    return name in CONTAINS and len(tree.arguments(node)) == 2
-
-
-def unnested(node: tree.Node) -> tree.Node | None:
+def unnested(node: Node) -> Expression | None:
     """The list in ``ANY(list)``, which is parsed as ``SELECT unnest(list)``; else None."""
-    query = node["subquery"]["node"]
-    items = query.get("select_list", [])
-    if len(items) != 1 or items[0].get("function_name") != "unnest":
-        return None
-    if query["from_table"]["type"] != "EMPTY" or query["where_clause"] is not None:
-        return None
-    listed: tree.Node = tree.arguments(items[0])[0]
-    return listed
+    match node:
+        case Subquery("ANY", Select([Function("unnest", [listed, *_])], NoTable(), None)):
+            return listed
+    return None

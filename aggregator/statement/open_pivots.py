@@ -13,9 +13,24 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Final
 
-from aggregator.statement import tables_read, tree
+from aggregator.statement import tables_read
 from alder.common_errors import over_limit, unsupported
 from alder.sql.tokens import Kind, Token, tokens
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Cte,
+    DerivedTable,
+    Expression,
+    Node,
+    Pivot,
+    PivotColumn,
+    PivotEntry,
+    Query,
+    RecursiveUnion,
+    Select,
+    Star,
+    TableRef,
+)
 
 VALUES_MAX: Final = 1_000
 PLACEHOLDER: Final = "\ue000 values of a PIVOT"
@@ -33,9 +48,9 @@ _CLOSING: Final = frozenset({")", "]", "}"})
 class OpenPivot:
     """A PIVOT whose values are not known yet. ``values_query`` is the query that fetches them."""
 
-    node: tree.Node
+    node: Pivot
     place: int
-    values_query: tree.Node
+    values_query: Select
 
 
 def with_placeholders(sql: str) -> str:
@@ -50,84 +65,76 @@ def with_placeholders(sql: str) -> str:
     return "".join([*made, sql[done:]])
 
 
-def first_open(node: tree.Node) -> OpenPivot | None:
+def first_open(node: Node) -> OpenPivot | None:
     """Finds the PIVOT whose values must be queried next; None if every PIVOT has its values.
 
     The query for its values includes the enclosing CTEs. Otherwise the name of a CTE could resolve
     to a collection, which would be read without a privilege check. Raises AlderError(UNSUPPORTED)
     if the PIVOT reads the recursive CTE that contains it.
     """
-    ctes = node["cte_map"]["map"] if "cte_map" in node else []
-    for number, entry in enumerate(ctes):
-        if found := first_open(entry["value"]["query_node"]):
+    ctes = node.ctes if isinstance(node, Query) else ()
+    for number, cte in enumerate(ctes):
+        if found := first_open(cte.query):
             return _after(ctes[:number], found)
-    for child in tree.children({key: value for key, value in node.items() if key != "cte_map"}):
-        if found := first_open(child):
-            if node.get("type") == "RECURSIVE_CTE_NODE" and child is node["right"]:
-                _check_not_recursive(found, node["cte_name"])
+    for child in tree.children(node):
+        if not isinstance(child, Cte) and (found := first_open(child)):
+            if isinstance(node, RecursiveUnion) and child is node.step:
+                _check_not_recursive(found, node.name)
             return _after(ctes, found)
-    for place, pivot in enumerate(node["pivots"] if node.get("type") == "PIVOT" else []):
-        if _has_placeholder(pivot):
-            return OpenPivot(node, place, _values_query(node, pivot))
+    if isinstance(node, Pivot):
+        for place, column in enumerate(node.columns):
+            if any(tree.string_value(entry.expression) == PLACEHOLDER for entry in column.entries):
+                return OpenPivot(node, place, _values_query(node, column))
     return None
 
 
-def with_values(query: tree.Node, pivot: OpenPivot, values: Sequence[str | None]) -> tree.Node:
+def with_values(query: Query, pivot: OpenPivot, values: Sequence[str | None]) -> Query:
     """Fills in the values of a PIVOT. Raises AlderError(LIMIT) if there are too many."""
     found = sorted({value for value in values if value is not None}, key=str.encode)
     if len(values) > VALUES_MAX:
         raise over_limit(
             f"PIVOT would create more than {VALUES_MAX} columns; list the values with ON … IN (…)"
         )
-    pivots = list(pivot.node["pivots"])
-    (expression,) = pivots[pivot.place]["pivot_expressions"]
-    entries = [
-        {"values": [], "star_expr": _literal(value), "alias": ""} for value in found or [_NOTHING]
-    ]
-    pivots[pivot.place] = {
-        **pivots[pivot.place],
-        "pivot_expressions": [tree.cast(expression, "VARCHAR")],
-        "entries": entries,
-    }
-    closed = {**pivot.node, "pivots": pivots}
-    if not found:
-        closed = _without_values(closed)
-
-    def change(part: tree.Node) -> tree.Node:
-        return closed if part is pivot.node else tree.mapped(part, change)
-
-    return change(query)
+    columns = list(pivot.node.columns)
+    [expression] = columns[pivot.place].expressions
+    columns[pivot.place] = columns[pivot.place].replace(
+        expressions=(tree.cast(expression, "VARCHAR"),),
+        entries=tuple(PivotEntry(_literal(value)) for value in found or [_NOTHING]),
+    )
+    filled = pivot.node.replace(columns=tuple(columns))
+    closed = filled if found else _without_values(filled)
+    return tree.replace_all(query, Pivot, lambda node: closed if node is pivot.node else node)
 
 
-def _literal(value: str) -> tree.Node:
+def _literal(value: str) -> Expression:
     """A value for the IN list. The cast distinguishes a stored string from the placeholder."""
-    constant = tree.constant("STRING", value)
+    constant = tree.string(value)
     return tree.cast(constant, "VARCHAR") if value == PLACEHOLDER else constant
 
 
-def _without_values(pivot: tree.Node) -> tree.Node:
+def _without_values(pivot: Pivot) -> TableRef:
     """Rewrites a PIVOT that has no values to a subquery that returns only its group columns.
 
     DuckDB's PIVOT needs at least one value, so it gets a dummy value whose columns are then
     removed.
     """
-    is_dummy = tree.function("contains", tree.column("name"), tree.constant("STRING", _NOTHING))
-    is_group = tree.operation("OPERATOR_NOT", is_dummy)
-    groups = tree.function("list_filter", tree.star(), tree.lambda_of("name", is_group))
-    source = {**pivot, "alias": "", "column_name_alias": []}
-    query = tree.select([{**tree.star(), "columns": True, "expr": groups}], source)
-    table = tree.subquery_table(query, pivot["alias"])
-    return {**table, "column_name_alias": pivot["column_name_alias"]}
+    is_dummy = tree.function("contains", tree.column("name"), tree.string(_NOTHING))
+    is_group = tree.operation("NOT", is_dummy)
+    groups = tree.function("list_filter", Star(), tree.lambda_of("name", is_group))
+    query = Select(
+        [Star(is_columns=True, choice=groups)], pivot.replace(alias="", column_aliases=())
+    )
+    return DerivedTable(query, alias=pivot.alias, column_aliases=pivot.column_aliases)
 
 
-def _after(ctes: list[tree.Node], pivot: OpenPivot) -> OpenPivot:
+def _after(ctes: tuple[Cte, ...], pivot: OpenPivot) -> OpenPivot:
     """Adds an enclosing WITH clause to the query that fetches the values of a PIVOT."""
     if not ctes:
         return pivot
     query = pivot.values_query
-    if query["cte_map"]["map"]:
-        query = tree.select([tree.star()], tree.subquery_table(query, ""))
-    return replace(pivot, values_query={**query, "cte_map": {"map": ctes}})
+    if query.ctes:
+        query = Select([Star()], DerivedTable(query))
+    return replace(pivot, values_query=query.replace(ctes=ctes))
 
 
 def _check_not_recursive(pivot: OpenPivot, cte: str) -> None:
@@ -138,20 +145,11 @@ def _check_not_recursive(pivot: OpenPivot, cte: str) -> None:
         )
 
 
-def _values_query(node: tree.Node, pivot: tree.Node) -> tree.Node:
-    (expression,) = pivot["pivot_expressions"]
+def _values_query(pivot: Pivot, column: PivotColumn) -> Select:
+    [expression] = column.expressions
     item = tree.named(tree.cast(expression, "VARCHAR"), "value")
-    first = tree.constant("INTEGER", "1")
-    limit = tree.limit(VALUES_MAX + 1)
-    return tree.select([item], node["source"], groups=[first], modifiers=[limit])
-
-
-def _has_placeholder(pivot: tree.Node) -> bool:
-    return any(
-        entry["star_expr"] is not None
-        and tree.literal(entry["star_expr"]) == ("STRING", PLACEHOLDER)
-        for entry in pivot["entries"]
-    )
+    query = tree.select([item], pivot.source, groups=tree.positions(1))
+    return query.replace(limit=tree.limit(VALUES_MAX + 1))
 
 
 def _open_items(words: Sequence[Token]) -> Iterator[tuple[int, int]]:

@@ -6,25 +6,24 @@ Values are never inserted as SQL text, so no part of a value can be parsed as SQ
 import datetime
 import re
 from collections.abc import Collection, Mapping, Sequence
-from typing import Final
+from typing import Final, TypeVar
 
-from aggregator.statement import budget, memberships, tree
-from aggregator.statement.syntax import SQL_BYTES_MAX, Statement
+from aggregator.statement import memberships
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
+from alder_common.syntax import budget, tree
+from alder_common.syntax.nodes import Constant, Expression, Node, Parameter
+from alder_common.syntax.parsing import SQL_BYTES_MAX, Statement
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1)
 _NUMBER = re.compile(r"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?\Z")
-
-
-Value = tree.Node | tuple[str, str]
-"""An expression, or the kind and text of a literal as from :func:`tree.literal`."""
+N = TypeVar("N", bound=Node)
 
 
 def literals(
     statement: Statement, parameters: Sequence[query_pb2.Parameter], zoned: bool = False
-) -> dict[str, Value]:
+) -> dict[str, Expression]:
     """The value of each parameter of a statement, by name. ``zoned``: it has a time zone.
 
     Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, LIMIT if a list is too
@@ -65,52 +64,38 @@ def only(
     return found
 
 
-def as_node(value: Value) -> tree.Node:
-    """Converts a parameter value to an expression node."""
-    return tree.constant(*value) if isinstance(value, tuple) else value
-
-
-def as_instant(timestamp: tree.Node) -> tree.Node:
+def as_instant(timestamp: Expression) -> Expression:
     """The TIMESTAMPTZ literal for a TIMESTAMP from :func:`timestamp_literal`."""
-    text = timestamp["child"]["literal"]["text"]
-    return tree.cast(tree.constant("STRING", f"{text}+00"), "TIMESTAMPTZ")
+    [literal] = tree.find_all(Constant, timestamp)
+    return tree.cast(tree.string(f"{literal.text}+00"), "TIMESTAMPTZ")
 
 
-def bound(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
-    """Replaces the parameters in a tree with these literal nodes."""
-    if not nodes:
-        return node
+def bound(root: N, values: Mapping[str, Expression]) -> N:
+    """Replaces the parameters in a tree with these literals.
 
-    def replace(node: tree.Node) -> tree.Node:
-        if node.get("class") == "PARAMETER":
-            return tree.named(nodes[node["identifier"]], node.get("alias", ""))
-        return tree.mapped(_with_elements(node, nodes), replace)
-
-    return replace(node)
-
-
-def _with_elements(node: tree.Node, nodes: Mapping[str, tree.Node]) -> tree.Node:
-    """Rewrites a membership test on a list parameter, such as ``x = ANY($1)``, to an IN list.
-
-    Returns any other node unchanged.
+    A membership test on a list parameter, such as ``x = ANY($1)``, becomes an IN list.
     """
-    if node.get("type") == "COMPARE_IN":
-        value, *options = node["children"]
-        spread: list[tree.Node] = []
-        for option in options:
-            elements = _elements(option, nodes)
-            budget.spend(len(elements or ()))
-            spread += [option] if elements is None else elements
-        return tree.named(tree.one_of(value, spread), node["alias"])
-    listed = memberships.list_of(node)
-    elements = None if listed is None else _elements(listed, nodes)
-    return node if elements is None else memberships.in_elements(node, elements) or node
 
+    def elements_of(node: Expression | None) -> Sequence[Expression] | None:
+        value = values[node.name] if isinstance(node, Parameter) else None
+        if value is None or not memberships.is_list(value):
+            return None
+        budget.spend(len(tree.arguments(value)))
+        return tree.arguments(value)
 
-def _elements(node: tree.Node, nodes: Mapping[str, tree.Node]) -> list[tree.Node] | None:
-    """The elements if a node is a parameter whose value is a list, else None."""
-    value = nodes[node["identifier"]] if node.get("class") == "PARAMETER" else None
-    return tree.arguments(value) if value is not None and memberships.is_list(value) else None
+    def bind(node: Expression) -> Expression:
+        if isinstance(node, Parameter):
+            return tree.named(values[node.name], node.alias)
+        if operands := tree.operands(node, "IN"):
+            options: list[Expression] = []
+            for option in operands[1:]:
+                options += [option] if (elements := elements_of(option)) is None else elements
+            node = tree.named(tree.one_of(operands[0], options), node.alias)
+        elif (elements := elements_of(memberships.list_of(node))) is not None:
+            node = memberships.in_elements(node, elements) or node
+        return tree.map_operands(node, bind)
+
+    return tree.replace_outermost(root, Expression, bind) if values else root
 
 
 def by_name(parameters: Sequence[query_pb2.Parameter]) -> dict[str, query_pb2.Parameter]:
@@ -138,22 +123,22 @@ def _count(number: int) -> str:
     return {0: "no parameters", 1: "one parameter"}.get(number, f"{number} parameters")
 
 
-def _literal(parameter: query_pb2.Parameter, zoned: bool) -> Value:
+def _literal(parameter: query_pb2.Parameter, zoned: bool) -> Expression:
     budget.spend(budget.COPY_STEPS)
     match parameter.WhichOneof("value"):
         case "string_value":
-            return "STRING", parameter.string_value
+            return tree.string(parameter.string_value)
         case "int_value":
-            return "INTEGER", str(parameter.int_value)
+            return tree.integer(parameter.int_value)
         case "null_value":
-            return "NULL_LITERAL", ""
+            return tree.NULL
         case "bool_value":
-            return "BOOLEAN", "true" if parameter.bool_value else "false"
+            return tree.TRUE if parameter.bool_value else tree.FALSE
         case "float_value":
-            return tree.cast(tree.constant("STRING", repr(parameter.float_value)), "DOUBLE")
+            return tree.cast(tree.string(repr(parameter.float_value)), "DOUBLE")
         case "bytes_value":
             hexes = "".join(f"\\x{byte:02X}" for byte in parameter.bytes_value)
-            return tree.cast(tree.constant("STRING", hexes), "BLOB")
+            return tree.cast(tree.string(hexes), "BLOB")
         case "timestamp_us_value":
             timestamp = timestamp_literal(parameter.timestamp_us_value)
             return as_instant(timestamp) if zoned else timestamp
@@ -170,12 +155,12 @@ def _literal(parameter: query_pb2.Parameter, zoned: bool) -> Value:
                     "a collection and join with that collection"
                 )
             elements = (_literal(one, zoned) for one in parameter.list_value.elements)
-            return tree.function(memberships.LIST, *map(as_node, elements))
+            return tree.function(memberships.LIST, *elements)
         case _:
             raise invalid("a parameter has no value; set null_value for NULL")
 
 
-def timestamp_literal(moment_us: int, type_name: str = "TIMESTAMP") -> tree.Node:
+def timestamp_literal(moment_us: int, type_name: str = "TIMESTAMP") -> Expression:
     """A literal TIMESTAMP, DATE or TIME from microseconds since 1970 UTC."""
     try:
         moment = _EPOCH + datetime.timedelta(microseconds=moment_us)
@@ -189,11 +174,11 @@ def timestamp_literal(moment_us: int, type_name: str = "TIMESTAMP") -> tree.Node
         "DATE": moment.date().isoformat(),
         "TIME": moment.time().isoformat(),
     }
-    return tree.cast(tree.constant("STRING", texts[type_name]), type_name)
+    return tree.cast(tree.string(texts[type_name]), type_name)
 
 
-def _decimal(text: str) -> Value:
+def _decimal(text: str) -> Expression:
     if not _NUMBER.match(text):
         raise invalid(f"the parameter {text!r} is not a number")
     integer = text.lstrip("+-").isdecimal()
-    return "INTEGER" if integer else "NUMERIC", text.removeprefix("+")
+    return Constant("INTEGER" if integer else "NUMERIC", text.removeprefix("+"))

@@ -6,10 +6,6 @@ from typing import Final
 
 from alder.sql.tokens import Kind, Token, tokens
 
-RULE: Final = "postgres_rule"
-"""An extra key in an expression: the name of its rules in :mod:`aggregator.postgres`."""
-IS_POSTGRES: Final = "is_postgres"
-"""An extra key in the query of a statement or view: whether it is in PostgreSQL's dialect."""
 OPERATORS: Final = {"->": "->@", "#>": "@@>", "#>>": "@@>>", "#": "@@^"}
 OPERATORS.update({"?": "@@=", "?|": "@@|", "?&": "@@&"})
 """DuckDB parses these as lambdas or parameters, but unknown operators as PostgreSQL does."""

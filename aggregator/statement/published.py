@@ -15,69 +15,70 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import astuple, dataclass, replace
-from typing import Final
+from typing import TypeGuard
 
 from aggregator.functions import search_query
 from aggregator.functions.allowed import SEARCH
-from aggregator.statement import tables_read, tree
-from aggregator.statement.access import key_of, steps
+from aggregator.statement import tables_read
+from aggregator.statement.access import leading_keys, steps
 from aggregator.statement.names import ANY_KEY, Keys, folded, is_reserved, needs_publishing, path_of
-from aggregator.statement.postgres_text import IS_POSTGRES, RULE
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.table_name import TableName
 from alder.catalog import paths
 from alder.catalog.definitions import BoundTable, Version
 from alder_common.catalog import members
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    Call,
+    ColumnRef,
+    Cte,
+    DerivedTable,
+    Expression,
+    Function,
+    Join,
+    Node,
+    Operator,
+    Order,
+    Pivot,
+    PivotEntry,
+    Position,
+    Query,
+    Select,
+    Star,
+    Subquery,
+    TableFunction,
+    TableRef,
+)
 
-MARK: Final = "published"
-"""The key under which a node carries its binding as JSON text. The engine ignores unknown keys."""
-MEMBERS: Final = "published_members"
-"""The key under which a ``*`` or an UNNEST carries the members of lists that it may expand."""
-OF_VIEW: Final = "of_view"
-"""The key that marks the query of a view, where it stands in a statement that reads the view."""
-STRICT: Final = "strict_names"
-"""The key that marks a query which must fail if one of its names is ambiguous."""
-_TABLES: Final = ("BASE_TABLE", "SUBQUERY", "JOIN")
 
-
-def marked(query: tree.Node, version: Version) -> tree.Node:
+def marked(query: Query, version: Version) -> Query:
     """Attaches the stored name bindings of a view or saved query to the syntax tree of its SELECT.
 
     Each table and each NATURAL JOIN gets a binding, which says which fields existed at publication
-    and which names are reserved. An ``EXCLUDE (table.column)`` gets an empty mark.
+    and which names are reserved.
     """
-    query = _with_marked_stars(query)
-    if version.strict and not version.is_bound:
-        query = {**query, STRICT: True}
-    bound = {one.name: one for one in version.tables}
-    if not bound:
-        return query
+    bound = {table.name: table for table in version.tables}
+    listed = tuple(member_paths(version.tables[0])) if bound else None
 
-    def mark_table(table: tree.Node) -> tree.Node:
-        found = bound.get(_table_key(table, version))
-        return table if found is None else {**table, MARK: json.dumps(astuple(found))}
+    def bind_table(table: BaseTable) -> TableRef:
+        return table.replace(binding=bound.get(_table_key(table, version)))
 
-    def mark_joins(node: tree.Node) -> tree.Node:
-        node = tree.mapped(node, mark_joins)
-        if node.get("relation_name") or tree.function_name(node) == "unnest":
-            return {**node, MEMBERS: member_paths(version.tables[0])}
-        if _is_natural(node) and all(MARK in one for one in _joined(node)):
-            known = [path for one in _joined(node) for path in binding_of(one).paths]
-            return {**node, MARK: json.dumps(astuple(BoundTable("", tuple(known))))}
+    def mark(node: Node) -> Node:
+        if isinstance(node, Star):
+            is_published = any(len(names) > 1 for names in node.excluded)
+            return node.replace(
+                is_published=is_published, members=listed if node.relation else None
+            )
+        if isinstance(node, Function) and node.name == "unnest":
+            return node.replace(members=listed)
+        if _is_natural(node) and all(bindings := [table.binding for table in _joined(node)]):
+            known = [path for binding in filter(None, bindings) for path in binding.paths]
+            return node.replace(binding=BoundTable("", tuple(known)))
         return node
 
-    return mark_joins(tables_read.mapped(query, mark_table))
-
-
-def _with_marked_stars(node: tree.Node) -> tree.Node:
-    node = tree.mapped(node, _with_marked_stars)
-    return {**node, MARK: ""} if node.get("qualified_exclude_list") else node
-
-
-def binding_of(node: tree.Node) -> BoundTable:
-    """Returns the stored name binding that :func:`marked` attached to a table or join node."""
-    name, known, reserved, by_position = json.loads(node[MARK])
-    return BoundTable(name, tuple(known), tuple(reserved), by_position)
+    query = tree.replace_all(tables_read.mapped(query, bind_table), Node, mark)
+    return query.replace(is_strict=version.strict and not version.is_bound)
 
 
 def member_paths(bound: BoundTable) -> list[str]:
@@ -90,24 +91,23 @@ def with_members(tables: Iterable[BoundTable], resolved: Sequence[str]) -> tuple
     return tuple(replace(one, reserved=(*one.reserved, *resolved)) for one in tables)
 
 
-def known_columns(node: tree.Node, columns: Iterable[str]) -> list[str]:
+def known_columns(bound: BoundTable, columns: Iterable[str]) -> list[str]:
     """Selects the columns that a table or join had when the view or saved query was published.
 
-    They are returned in the order that they had at that time. ``node`` must come from
-    :func:`marked`.
+    They are returned in the order that they had at that time.
     """
-    order = {folded(paths.split(path)): index for index, path in enumerate(binding_of(node).paths)}
+    order = {folded(paths.split(path)): index for index, path in enumerate(bound.paths)}
     known = [name for name in columns if folded([name]) in order]
     return sorted(known, key=lambda name: order[folded([name])])
 
 
-def visible_columns(table: tree.Node, columns: Sequence[str]) -> list[str]:
+def visible_columns(bound: BoundTable, columns: Sequence[str]) -> list[str]:
     """The columns of a nested view that the outer view or saved query sees.
 
-    A new column is hidden if its name already has another meaning there. ``table`` is the nested
-    view's node, from :func:`marked`. Raises AlderError(UNKNOWN_COLUMN) if all columns are hidden.
+    A new column is hidden if its name already has another meaning there. Raises
+    AlderError(UNKNOWN_COLUMN) if all columns are hidden.
     """
-    bound, known = binding_of(table), known_columns(table, columns)
+    known = known_columns(bound, columns)
     exact = {paths.split(path)[0] for path in bound.paths}
     spellings = {name.lower() for name in exact}
     hidden = {name for name in columns if is_reserved([name], bound.reserved)} - {*known}
@@ -119,23 +119,24 @@ def visible_columns(table: tree.Node, columns: Sequence[str]) -> list[str]:
     return kept
 
 
-def marks(query: tree.Node) -> tuple[str, ...]:
-    """Returns the name bindings and the marks of dialects in a query; empty if there are none.
-
-    Cache keys must include them, because the query's SQL text does not show them.
-    """
-    found: list[str] = []
-    for part in tree.walk(query):
-        if part.get("type") in _TABLES or RULE in part or IS_POSTGRES in part:
-            is_postgres = part.get(IS_POSTGRES, False)
-            found.append(part.get(MARK) or part.get(RULE) or IS_POSTGRES * is_postgres)
-        if STRICT in part:
-            found.append(STRICT)
-    return tuple(found) if any(found) else ()
+def list_marks(query: Query) -> tuple[str, ...]:
+    """The name bindings and dialects of the definitions in a query, which its SQL does not show."""
+    marks, has_definition = [], False
+    for node in tree.walk(query):
+        if isinstance(node, BaseTable | DerivedTable | Join):
+            has_definition |= node.binding is not None
+            marks.append(json.dumps(astuple(node.binding)) if node.binding else "")
+        elif isinstance(node, Expression) and (node.rule or isinstance(node, Subquery)):
+            marks.append(node.rule)
+        elif isinstance(node, Query):
+            has_definition |= node.is_view or node.is_strict
+            marks += [] if node.is_postgres is None else ["is_postgres" * node.is_postgres]
+            marks += ["strict_names"] * node.is_strict
+    return tuple(marks) if has_definition and any(marks) else ()
 
 
 def bound_tables(
-    query: tree.Node, version: Version, output: Sequence[str], fields: Mapping[str, Sequence[Keys]]
+    query: Query, version: Version, output: Sequence[str], fields: Mapping[str, Sequence[Keys]]
 ) -> tuple[BoundTable, ...]:
     """Binds the names in a view's or saved query's SELECT to the current fields of its tables.
 
@@ -150,15 +151,14 @@ def bound_tables(
 class _Text:
     """Finds the names that the SELECT of a view or saved query uses for each of its tables."""
 
-    query: tree.Node
+    query: Query
     version: Version
     output: Sequence[str]
-    tables: Sequence[tree.Node]
+    tables: Sequence[BaseTable]
     """The nodes that read a collection or view."""
 
     def bound(self, name: str, fields: Mapping[str, Sequence[Keys]]) -> BoundTable:
-        # The constants in a PIVOT's IN list have a node as their type. They contain no names.
-        parts = [one for one in tree.walk(self.query) if not isinstance(one.get("type"), dict)]
+        parts = tree.walk(self.query)
         aliases, expanded = self._aliases(name, parts), self._expanded(parts)
         used = _candidates(_names(parts), aliases, expanded)
         existing = dict.fromkeys(
@@ -189,53 +189,49 @@ class _Text:
             reserved |= {f"{one}.{ANY_KEY}" if one else ANY_KEY for one in parents}
         return BoundTable(name, tuple(known), tuple(sorted(reserved)), by_position)
 
-    def _aliases(self, name: str, parts: Sequence[tree.Node]) -> set[str]:
+    def _aliases(self, name: str, parts: Sequence[Node]) -> set[str]:
         """Returns the qualifiers by which the SELECT may refer to the fields of the table ``name``.
 
         They include the aliases of subqueries, which may pass the fields on with ``*``.
         """
         others = {id(one) for one in self.tables if _table_key(one, self.version) != name}
-        tables = [one for one in parts if "column_name_alias" in one and id(one) not in others]
-        return {_alias(one) for one in tables} | {"_doc", "unnamed_subquery"}
+        kinds = BaseTable, DerivedTable, TableFunction, Pivot
+        tables = [part for part in parts if isinstance(part, kinds) and id(part) not in others]
+        return {_alias(table) for table in tables} | {"_doc", "unnamed_subquery"}
 
-    def _expanded(self, parts: Sequence[tree.Node]) -> set[Keys]:
+    def _expanded(self, parts: Sequence[Node]) -> set[Keys]:
         """Returns the paths of the objects that the SELECT reads completely, as with ``actor.*``.
 
         The empty path () stands for the whole row.
         """
         found: set[Keys] = set()
-        rows = {_alias(one) for one in self.tables}
+        rows = {_alias(table) for table in self.tables}
         for part in parts:
-            if part.get("type") == "STAR":
-                found |= {(), (part["relation_name"],)} if part["relation_name"] else {()}
-            elif str(part.get("function_name")).lower() == "unnest":
-                found.update(_names(tree.arguments(part)))
+            if isinstance(part, Star):
+                found |= {(), (part.relation,)} if part.relation else {()}
+            elif isinstance(part, Call) and part.name == "unnest":
+                found.update(_names(part.arguments))
             elif (
-                part.get("type") == "PIVOT"
+                isinstance(part, Pivot)
                 or _is_natural(part)
                 or _uses_positions(part, ordinals=False)
-                or (part.get("type") == "COLUMN_REF" and part["column_names"][-1].lower() in rows)
+                or (isinstance(part, ColumnRef) and part.names[-1].lower() in rows)
             ):
                 found.add(())
         return found
 
-    def _capturable(self, name: str, parts: Sequence[tree.Node]) -> list[Keys]:
+    def _capturable(self, name: str, parts: Sequence[Node]) -> list[Keys]:
         """Returns the names in the SELECT that a new field of the table ``name`` could shadow.
 
         If the table is alone in the outermost FROM, unqualified names in subqueries are left out,
         because they resolve to the subquery's own tables first.
         """
-        table = self.query.get("from_table")
+        table = self.query.source if isinstance(self.query, Select) else None
         own = [one for one in self.tables if _table_key(one, self.version) == name]
         if len(own) != 1 or own[0] is not table:
             return _names(parts)
-        inner = {
-            id(one)
-            for part in parts
-            for key in ("subquery", "query_node")
-            if key in part
-            for one in tree.walk(part[key])
-        }
+        queries = [part.query for part in parts if isinstance(part, Subquery | DerivedTable | Cte)]
+        inner = set(map(id, tree.walk(*queries)))
         visible = {_alias(own[0]), *CLOCK_COLUMNS}
         return [
             *_names(one for one in parts if id(one) not in inner),
@@ -243,7 +239,7 @@ class _Text:
         ]
 
     def _awaited(
-        self, parts: Sequence[tree.Node], aliases: set[str], existing: Iterable[Keys]
+        self, parts: Sequence[Node], aliases: set[str], existing: Iterable[Keys]
     ) -> list[Keys]:
         """Returns the paths that the SELECT refers to although the table does not have them yet.
 
@@ -268,64 +264,63 @@ class _Text:
                 found += [path[: end + 1] for end in range(count, len(path))]
         return list(dict.fromkeys(found))
 
-    def _joins_derived(self, parts: Sequence[tree.Node]) -> bool:
+    def _joins_derived(self, parts: Sequence[Node]) -> bool:
         """True if the SELECT has a NATURAL JOIN with a subquery or CTE.
 
         Any new field could then become an additional join key.
         """
-        stored = {id(one) for one in self.tables if not one["column_name_alias"]}
+        stored = {id(one) for one in self.tables if not one.column_aliases}
         joined = [one for part in parts if _is_natural(part) for one in _joined(part)]
         return any(id(one) not in stored for one in joined)
 
 
-def _table_key(table: tree.Node, version: Version) -> str:
+def _table_key(table: BaseTable, version: Version) -> str:
     """Returns the name under which ``version.reads`` lists the table that a node refers to."""
-    name = TableName.decode(table["table_name"])
+    name = TableName.decode(table.name)
     return TableName(version.spelled(name.name), name.version).encode()
 
 
-def _alias(table: tree.Node) -> str:
-    return str(table["alias"] or TableName.decode(table.get("table_name", "")).name).lower()
+def _alias(table: TableRef) -> str:
+    name = TableName.decode(table.name).name if isinstance(table, BaseTable) else ""
+    return (table.alias or name).lower()
 
 
-def _names(parts: Iterable[tree.Node]) -> list[Keys]:
+def _names(parts: Iterable[Node]) -> list[Keys]:
     """Returns every column name that these nodes refer to, each split at its dots."""
     found: list[Keys] = []
     for part in parts:
-        base, chain = steps(part)
-        if base.get("type") == "COLUMN_REF":
-            keys = [*map(key_of, chain), None]
-            found.append((*base["column_names"], *map(str, keys[: keys.index(None)])))
-        elif tree.function_name(part) == SEARCH:
-            found += _searched_fields(part)
-        elif part.get("type") == "FUNCTION":
-            found.append(tuple(part["qualified_name"]["path"][:-1]))  # As in name.lower().
-        elif part.get("type") == "STAR":
-            words = [part["relation_name"], *part["exclude_list"]]
-            words += [one["column"] for one in part["qualified_exclude_list"]]
-            words += [one["key"] for one in part["replace_list"]]
-            words += [one["key"]["column"] for one in part["rename_list"]]
-            found += [(word,) for word in words if word]
-        elif part.get("type") in {"JOIN", "PIVOT"}:
-            found += [(word,) for word in part.get("using_columns") or part.get("groups") or ()]
+        match part:
+            case ColumnRef() | Operator():
+                base, keys = steps(part)
+                found += [(*base.names, *leading_keys(keys))] if isinstance(base, ColumnRef) else []
+            case Function():  # The qualifier may be a column, as in name.lower().
+                found += _searched_fields(part) if part.name == SEARCH else [part.qualifier]
+            case Star():
+                words = [part.relation, *(names[-1] for names in part.excluded)]
+                words += [entry.name for entry in part.replacements]
+                words += [names[-1] for names, _ in part.renames]
+                found += [(word,) for word in words if word]
+            case Join(using=names) | Pivot(groups=names):
+                found += [(name,) for name in names]
     # A quoted name such as "who.id" may mean a nested field.
     found += [(*keys[:-1], *keys[-1].split(".")) for keys in found if keys and "." in keys[-1]]
     return [keys for keys in found if keys]
 
 
-def _searched_fields(call: tree.Node) -> list[Keys]:
+def _searched_fields(call: Expression) -> list[Keys]:
     literals = filter(None, map(tree.literal, tree.walk(call)))
     searches = (search_query.parse(text) for kind, text in literals if kind == "STRING")
     fields = [term.field for one in searches for term in search_query.terms(one) if term.field]
     return [*fields, *((".".join(keys),) for keys in fields)]
 
 
-def _defined(parts: Iterable[tree.Node]) -> Iterator[str]:
+def _defined(parts: Iterable[Node]) -> Iterator[str]:
     """The aliases that these nodes define."""
     for part in parts:
-        yield _alias(part) if "table_name" in part else part.get("alias", "")
-        yield from part.get("column_name_alias", ())
-        yield from part.get("aliases", ())
+        if isinstance(part, Expression | TableRef | PivotEntry):
+            yield _alias(part) if isinstance(part, BaseTable) else part.alias
+        if isinstance(part, TableRef | Cte):
+            yield from part.column_aliases
 
 
 def _unqualified(names: Iterable[Keys], aliases: set[str]) -> set[Keys]:
@@ -346,37 +341,33 @@ def _candidates(names: Iterable[Keys], aliases: set[str], expanded: set[Keys]) -
     return {folded(keys[: end + 1]) for keys in bare for end in range(len(keys))}
 
 
-def _is_natural(node: tree.Node) -> bool:
-    return node.get("ref_type") == "NATURAL"
+def _is_natural(node: Node) -> TypeGuard[Join]:
+    return isinstance(node, Join) and node.form == "NATURAL"
 
 
-def _joined(table: tree.Node) -> list[tree.Node]:
+def _joined(table: TableRef) -> list[TableRef]:
     """The tables that a tree of joins combines."""
-    if table["type"] != "JOIN":
-        return [table]
-    return [*_joined(table["left"]), *_joined(table["right"])]
+    return [*_joined(table.left), *_joined(table.right)] if isinstance(table, Join) else [table]
 
 
-def _uses_positions(node: tree.Node, ordinals: bool = True) -> bool:
+def _uses_positions(node: Node, ordinals: bool = True) -> bool:
     """True if a node refers to columns by position instead of by name.
 
     Examples are ``#2`` and a list of column aliases. ``ORDER BY 2`` is included only if
     ``ordinals`` is true.
     """
-    if node.get("type") == "POSITIONAL_REFERENCE" or node.get("aliases"):
-        return True
-    if node.get("column_name_alias"):
-        return tree.kind(node) != "TABLE_FUNCTION"
-    terms = [*node.get("group_expressions", ()), *node.get("distinct_on_targets", ())]
-    terms += [one["expression"] for one in node.get("orders", ())]
-    return ordinals and any(map(tree.literal, terms))
+    if isinstance(node, TableRef | Cte):
+        return bool(node.column_aliases) and not isinstance(node, TableFunction)
+    terms = [node.expression] if isinstance(node, Order) else []
+    if isinstance(node, Select):
+        terms = [*node.groups, *(node.distinct or ())]
+    return isinstance(node, Position) or (ordinals and any(map(tree.literal, terms)))
 
 
-def _shifts_columns(node: tree.Node) -> bool:
+def _shifts_columns(node: Node) -> bool:
     """True if a new field would shift other columns of a SELECT, as in ``SELECT *, a``."""
-    if node.get("type") != "SELECT_NODE":
+    if not isinstance(node, Select):
         return False
-    items = [[part.get("type") for part in tree.walk(one)] for one in node["select_list"]]
-    if node["from_table"]["type"] == "JOIN":
-        return any("STAR" in one or "POSITIONAL_REFERENCE" in one for one in items)
-    return any("STAR" in one for one in items[:-1])
+    if isinstance(node.source, Join):
+        return any(tree.contains(item, Star, Position) for item in node.items)
+    return any(tree.contains(item, Star) for item in node.items[:-1])

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from aggregator.functions.text_statistics import Statistic, Statistics
-from aggregator.statement import tree
 from aggregator.statement.ambiguities import Ambiguities, Ambiguity
 from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.names import Field, Names
@@ -20,6 +19,7 @@ from alder.catalog import paths
 from alder.catalog.field_types import ROW_COLUMN
 from alder_common.catalog import members
 from alder_common.sql.spellings import Spellings
+from alder_common.syntax.nodes import ColumnRef, Expression
 
 WARNINGS_MAX: Final = 10
 EMPTY_STRUCT: Final = f"STRUCT({ROW_COLUMN} BOOLEAN)"
@@ -64,6 +64,7 @@ class Bindings:
         self.statistics = statistics
         self.missing_statistics: list[Statistic] = []
         self.ambiguities = Ambiguities()
+        self.has_word_tests = False
         self.references: list[Reference] = []
         self.collections = collections
         self.prefix = "__c"
@@ -176,11 +177,11 @@ class Bindings:
         """The field that a generated column name stands for; None for any other name."""
         return self._fields.get(name)
 
-    def field_at(self, node: tree.Node) -> tuple[Reference, Field] | None:
+    def field_at(self, node: Expression) -> tuple[Reference, Field] | None:
         """Returns the table reference and field of a resolved column; None for other nodes."""
-        if node.get("type") != "COLUMN_REF" or len(node["column_names"]) != 2:
+        if not isinstance(node, ColumnRef) or len(node.names) != 2:
             return None
-        alias, name = node["column_names"]
+        alias, name = node.names
         for reference in self.references:
             if reference.alias == alias and name in self._fields:
                 return reference, self._fields[name]

@@ -6,21 +6,32 @@ that a new DuckDB version adds is allowed unless its name matches a refused patt
 runs with external access disabled.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
 from typing import Final
 
 from aggregator.functions.allowed import CHANGING_ROWS, FUNNEL, OWN, VOLATILE
 from aggregator.functions.engine_functions import engine_functions
-from aggregator.statement import tree
 from aggregator.statement.parameters import as_instant, timestamp_literal
-from aggregator.statement.postgres_text import RULE
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.table_name import is_default_schema
 from alder.common_errors import forbidden, unsupported
 from alder.errors import AlderError
 from alder.sql.refused_functions import is_refused
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    BaseTable,
+    Call,
+    ColumnRef,
+    Expression,
+    Function,
+    Node,
+    Query,
+    Select,
+    TableFunction,
+    Window,
+)
 
 TABLE_FUNCTIONS: Final = frozenset({"unnest", "range", "generate_series", "json_each", "json_tree"})
 CLOCK: Final[Mapping[str, str]] = {
@@ -61,46 +72,43 @@ class Catalog:
         )
         return cls(scalars | {"unnest", "count_star"} | OWN, aggregates | {FUNNEL})
 
-    def check(self, node: tree.Node) -> None:
+    def check(self, nodes: Iterable[Node]) -> None:
         """Raises AlderError(FORBIDDEN) for a function or table that is not allowed."""
-        for part in tree.walk(node):
-            match part.get("type"):
-                case "TABLE_FUNCTION":
-                    _check_table_function(part["function"])
-                case "BASE_TABLE":
-                    _check_table(part)
-                case "FUNCTION" | "MACRO":
-                    self._check_function(part)
-            if part.get("class") == "WINDOW":
-                self._check_function(part)
-            if part.get("export_state"):
-                raise forbidden("EXPORT_STATE is not available to queries; remove it")
+        for node in nodes:
+            if isinstance(node, Call):
+                self._check_function(node)
+            elif isinstance(node, TableFunction):
+                _check_table_function(node.call)
+            elif isinstance(node, BaseTable) and not is_default_schema(node.qualifier):
+                path = ".".join([*node.qualifier, node.name])
+                raise forbidden(
+                    f"{path} is not a collection; the only schema is main, and may be left out"
+                )
 
-    def _check_function(self, part: tree.Node) -> None:
-        name = str(part["function_name"]).lower()
-        path = part.get("qualified_name", {}).get("path", [name])
-        if len(path) > 1 and path[0].lower() in _SCHEMAS:
-            raise forbidden(f"call {name} by its plain name, not by {'.'.join(path)}")
-        if part.get("is_operator") and "." in name:
-            # DuckDB prints the schema of OPERATOR("...".+) without quotes, which would allow SQL
-            # injection.
+    def _check_function(self, call: Call) -> None:
+        name, is_operator = call.name, isinstance(call, Function) and call.is_operator
+        if call.qualifier and call.qualifier[0].lower() in _SCHEMAS:
+            path = ".".join([*call.qualifier, name])
+            raise forbidden(f"call {name} by its plain name, not by {path}")
+        if is_operator and "." in name:
             raise forbidden("an operator can't be qualified with a schema; remove the schema name")
-        if name in self.scalars or part.get("is_operator") or name in TABLE_FUNCTIONS:
-            return
-        if is_refused(name):
-            raise _forbidden(name)
-        if RULE not in part:
-            raise unsupported(f"there is no function {name} here; check the spelling")
+        if not (name in self.scalars or is_operator or name in TABLE_FUNCTIONS):
+            if is_refused(name):
+                raise _forbidden(name)
+            if not call.rule:
+                raise unsupported(f"there is no function {name} here; check the spelling")
+        if isinstance(call, Function) and call.export_state:
+            raise forbidden("EXPORT_STATE is not available to queries; remove it")
 
 
-def with_fixed_clock(node: tree.Node, now_us: int, zoned: bool = False) -> tree.Node:
+def with_fixed_clock(node: Query, now_us: int, zoned: bool = False) -> Query:
     """Replaces now(), today() and similar calls with literals, so that all leaves use one time.
 
     Like the timestamps in a collection, now() is a TIMESTAMP in UTC, or a TIMESTAMPTZ if the
     statement is ``zoned``.
     """
 
-    def clock(name: str) -> tree.Node:
+    def clock(name: str) -> Expression:
         if not zoned:
             return timestamp_literal(now_us, CLOCK[name])
         now = as_instant(timestamp_literal(now_us))
@@ -108,77 +116,57 @@ def with_fixed_clock(node: tree.Node, now_us: int, zoned: bool = False) -> tree.
             return now
         return tree.cast(tree.cast(now, "TIMESTAMP"), CLOCK[name])
 
-    def replace(part: tree.Node) -> tree.Node:
-        name, part = _clock_call(part), tree.mapped(part, replace)
-        if not name:
-            return part
-        if name == "age":
-            found = tree.function(
-                name, tree.cast(clock("today"), "TIMESTAMP"), *tree.arguments(part)
-            )
-        elif name == "ago":
-            found = tree.operator("-", clock("now"), tree.cast(tree.arguments(part)[0], "INTERVAL"))
-        else:
-            found = clock(name)
-        return tree.named(found, part["alias"])
+    def fix_clock(part: Expression) -> Expression:
+        match _clock_call(part), tree.arguments(part):
+            case "", _:
+                return part
+            case "age", [since]:
+                found = tree.function("age", tree.cast(clock("today"), "TIMESTAMP"), since)
+            case "ago", [length]:
+                found = tree.operator("-", clock("now"), tree.cast(length, "INTERVAL"))
+            case name, _:
+                found = clock(name)
+        return tree.named(found, part.alias)
 
-    return replace(node) if reads_clock(node) else node
+    return tree.replace_all(node, Expression, fix_clock)
 
 
-def reads_clock(node: tree.Node) -> bool:
-    """True if the result depends on the current time."""
-    return any(map(_clock_call, tree.walk(node)))
+def reads_clock(nodes: Iterable[Node]) -> bool:
+    """True if one of these nodes reads the current time."""
+    return any(map(_clock_call, nodes))
 
 
-def _clock_call(node: tree.Node) -> str:
+def _clock_call(node: Node) -> str:
     """The name of the function if a node itself reads the current time; else ""."""
-    if node.get("type") == "COLUMN_REF" and len(node["column_names"]) == 1:
-        name = str(node["column_names"][0]).lower()
-        return name if name in CLOCK_COLUMNS else ""
-    name = tree.function_name(node)
-    if name in CLOCK:
-        return "" if node["arguments"] else name
-    return name if name in {"age", "ago"} and len(node["arguments"]) == 1 else ""
+    match node:
+        case ColumnRef([name]) if name.lower() in CLOCK_COLUMNS:
+            return name.lower()
+        case Function(name, []) if name in CLOCK:
+            return name
+        case Function("age" | "ago" as name, [_]):
+            return name
+    return ""
 
 
-def is_volatile(node: tree.Node) -> bool:
+def is_volatile(node: Node) -> bool:
     """True if an expression calls random() or similar, so only the aggregator may evaluate it."""
     return tree.calls(node, VOLATILE)
 
 
-def is_scan(node: tree.Node) -> bool:
+def is_scan(node: Select) -> bool:
     """True if each row of a SELECT's result comes from one row of its FROM clause."""
-    if node["group_expressions"] or node["group_sets"] or node["having"] or node["qualify"]:
-        return False
-    if node["aggregate_handling"] != "STANDARD_HANDLING":
-        return False
-    if tree.modifier(node, "DISTINCT_MODIFIER") is not None:
+    if node.groups or node.group_sets or node.groups_by_all or node.having or node.qualify:
         return False
     aggregates = Catalog.of_engine().aggregates
-    for part in tree.walk(node):
-        name = tree.function_name(part)
-        if part.get("class") == "WINDOW" or name in CHANGING_ROWS or name in aggregates:
-            return False
-    return True
+    return node.distinct is None and not any(
+        isinstance(call, Window) or call.name in CHANGING_ROWS or call.name in aggregates
+        for call in tree.find_all(Call, node)
+    )
 
 
-def _check_table_function(call: tree.Node) -> None:
-    name = str(call["function_name"]).lower()
-    path = call.get("qualified_name", {}).get("path", [name])
-    if name not in TABLE_FUNCTIONS or len(path) > 1:
-        raise _forbidden(name)
-
-
-def _check_table(part: tree.Node) -> None:
-    path = part["qualified_name"]["path"]
-    if not is_default_schema(path[:-1]):
-        raise forbidden(
-            f"{'.'.join(path)} is not a collection; the only schema is main, and may be left out"
-        )
-    if part["at_clause"] is not None:
-        raise unsupported(
-            "AT (…) after a collection is not supported; use AS OF to read an earlier state"
-        )
+def _check_table_function(call: Expression) -> None:
+    if not isinstance(call, Function) or call.name not in TABLE_FUNCTIONS or call.qualifier:
+        raise _forbidden(tree.function_name(call))
 
 
 def _forbidden(name: str) -> AlderError:

@@ -4,25 +4,26 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 
-from aggregator.statement import tree
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.table_name import AsOf, TableName
 from alder.catalog.model import Collection
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder_common.rpc.caller import IDENTITY
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import BaseTable, Node, Query, RecursiveUnion, TableRef
 
 
-def tables(query: tree.Node) -> list[str]:
+def tables(query: Query) -> list[str]:
     """The distinct table names in a query's FROM clauses, without CTEs, in order of appearance."""
-    return list(dict.fromkeys(table["table_name"] for table in nodes(query)))
+    return list(dict.fromkeys(table.name for table in nodes(query)))
 
 
-def nodes(query: tree.Node) -> list[tree.Node]:
+def nodes(query: Query) -> list[BaseTable]:
     """The nodes that read a collection or view."""
-    found: list[tree.Node] = []
+    found: list[BaseTable] = []
 
-    def keep(table: tree.Node) -> tree.Node:
+    def keep(table: BaseTable) -> TableRef:
         found.append(table)
         return table
 
@@ -48,21 +49,42 @@ def unknown_collection(name: str, catalog: Iterable[str]) -> AlderError:
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
 
 
-def mapped(query: tree.Node, change: Callable[[tree.Node], tree.Node]) -> tree.Node:
+def mapped(query: Query, change: Callable[[BaseTable], TableRef]) -> Query:
     """Applies ``change`` to each table in a FROM clause that is not a CTE."""
-    return _mapped(query, frozenset(), change)
+
+    def visit(node: Node, ctes: frozenset[str]) -> Node:
+        if isinstance(node, BaseTable):
+            return node if not node.qualifier and _is_cte(node.name, ctes) else change(node)
+        entries: dict[int, Node] = {}
+        for cte in node.ctes if isinstance(node, Query) else ():
+            _check_cte_name(cte.name)
+            entries[id(cte)] = tree.map_children(cte, partial(visit, ctes=ctes))
+            ctes |= {cte.name.lower()}
+
+        def visit_child(child: Node) -> Node:
+            if isinstance(node, RecursiveUnion) and child is node.step:
+                return visit(child, ctes | {node.name.lower()})
+            return entries.get(id(child)) or visit(child, ctes)
+
+        return tree.map_children(node, visit_child)
+
+    return tree.replace_outermost(query, Query, partial(visit, ctes=frozenset()))
 
 
-def read_at(query: tree.Node, as_of: AsOf) -> tree.Node:
+def read_at(query: Query, as_of: AsOf) -> Query:
     """Adds the given AS OF to each table of the query that has no AS OF yet."""
 
-    def at(table: tree.Node) -> tree.Node:
-        name = TableName.decode(table["table_name"])
-        if name.as_of is not None:
-            return table
-        return tree.renamed_table(table, replace(name, as_of=as_of).encode())
+    def at(table: BaseTable) -> TableRef:
+        name = TableName.decode(table.name)
+        return table if name.as_of else table.replace(name=replace(name, as_of=as_of).encode())
 
     return mapped(query, at)
+
+
+def _check_cte_name(name: str) -> None:
+    if name.lower().isascii() and not name.isascii():
+        # DuckDB folds case only for ASCII, so it would look up one of its own tables instead.
+        raise unsupported(f"the CTE name {name} is not supported; use only ASCII characters")
 
 
 def _collection_of(table: TableName, catalog: Mapping[str, Collection]) -> Collection:
@@ -78,37 +100,6 @@ def _collection_of(table: TableName, catalog: Mapping[str, Collection]) -> Colle
             f"{found.name} is a collection, and only views have versions; write {found.name} AS "
             "OF POSITION '...' to read an earlier state"
         )
-    return found
-
-
-def _mapped(
-    node: tree.Node, ctes: frozenset[str], change: Callable[[tree.Node], tree.Node]
-) -> tree.Node:
-    if node.get("type") == "BASE_TABLE":
-        named = not node["schema_name"] and _is_cte(node["table_name"], ctes)
-        return node if named else change(node)
-    found = dict(node)
-    if "cte_map" in node:
-        entries = []
-        for entry in node["cte_map"]["map"]:
-            if entry["key"].lower().isascii() and not entry["key"].isascii():
-                # DuckDB folds case only for ASCII, so it would look up one of its own tables
-                # instead of this CTE.
-                raise unsupported(
-                    f"the CTE name {entry['key']} is not supported; use only ASCII characters"
-                )
-            value = entry["value"]
-            inner_query = _mapped(value["query_node"], ctes, change)
-            entries.append({**entry, "value": {**value, "query_node": inner_query}})
-            ctes = ctes | {entry["key"].lower()}
-        found["cte_map"] = {**node["cte_map"], "map": entries}
-    for key, value in node.items():
-        if key == "cte_map":
-            continue
-        inner = ctes
-        if key == "right" and node.get("type") == "RECURSIVE_CTE_NODE":
-            inner = ctes | {node["cte_name"].lower()}
-        found |= tree.mapped({key: value}, partial(_mapped, ctes=inner, change=change))
     return found
 
 

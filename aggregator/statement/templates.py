@@ -8,53 +8,95 @@ the size of a coercion. A template has no aggregate, window, subquery or volatil
 import re
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final, Self
 
 from aggregator.functions.allowed import VOLATILE
-from aggregator.statement import tree
+from alder_common.syntax import masking, tree
+from alder_common.syntax.nodes import Call, ColumnRef, Expression, Node, SqlText, Subquery, TypeName
+from alder_common.syntax.parsing import parse_expression
+from alder_common.syntax.printing import to_sql
 
-TEMPLATE: Final = "TEMPLATE"
 _TEMPLATES_MAX: Final = 512
-_ARGUMENT: Final = re.compile(r"\ba\d\b")
+_ARGUMENT: Final = re.compile(r"\ba\d+\b")
 _REPEATED_SIZE_MAX: Final = 320
 """A template repeats an argument of about this many characters. A larger one is evaluated once."""
 _NODE_SIZE: Final = 6
 _ONCE: Final = "__lv"
-_Paths = dict[str | int, "_Paths"]
-"""The keys that lead from the root of a tree to the arguments in it."""
 
 
-def filled(sql: str, *arguments: tree.Node) -> tree.Node:
-    """The expression in which ``a0``, ``a1`` and so on stand for the arguments.
+class Template(Expression, frozen=True):
+    """The expression ``sql``, in which ``a0``, ``a1`` and so on stand for the arguments."""
 
-    Nested templates would grow exponentially if each repeated its arguments, and a repeated
-    ``random()`` would give different values. So such arguments are bound by a lambda.
-    """
-    uses = _uses(sql)
-    if any(uses.count(f"a{at}") > 1 and not _can_repeat(one) for at, one in enumerate(arguments)):
-        if len(arguments) == 1:
-            packed, body = "a0", _ARGUMENT.sub(_ONCE, sql)
-        else:
-            packed = f"row({', '.join(f'a{at}' for at in range(len(arguments)))})"
-            body = _ARGUMENT.sub(lambda one: f"{_ONCE}[{int(one[0][1]) + 1}]", sql)
-        sql = f"list_transform([{packed}], lambda {_ONCE}: {body})[1]"
-    return _node(sql, *arguments)
+    sql: str
+    arguments: tuple[Expression, ...]
+
+    @classmethod
+    def fill(cls, sql: str, *arguments: Expression) -> Self:
+        """Builds the node. An argument that must not be repeated is bound by a lambda.
+
+        Nested templates would grow exponentially if each repeated its arguments, and a repeated
+        ``random()`` would give different values.
+        """
+        uses = _uses(sql)
+        repeated = (argument for at, argument in enumerate(arguments) if uses.count(f"a{at}") > 1)
+        if not all(map(_can_repeat, repeated)):
+            if len(arguments) == 1:
+                packed, body = "a0", _ARGUMENT.sub(_ONCE, sql)
+            else:
+                packed = f"row({', '.join(f'a{at}' for at in range(len(arguments)))})"
+                body = _ARGUMENT.sub(lambda name: f"{_ONCE}[{int(name[0][1:]) + 1}]", sql)
+            sql = f"list_transform([{packed}], lambda {_ONCE}: {body})[1]"
+        return cls(sql, arguments)
+
+    def lower(self) -> Node:
+        pieces, positions = split_template(self.sql)
+        return SqlText(pieces, tuple([self.arguments[position] for position in positions]))
 
 
-def refilled(node: tree.Node) -> tree.Node:
-    """A node whose children were replaced. A template must again avoid repeating large ones."""
-    if node.get("type") != TEMPLATE or node.get("is_cast"):
+class _Cast(Template, frozen=True):
+    """Its type may have a field named ``a0``, which is no argument."""
+
+
+def filled(sql: str, *arguments: Expression) -> Expression:
+    """The expression in which ``a0``, ``a1`` and so on stand for the arguments."""
+    return Template.fill(sql, *arguments)
+
+
+def refilled(node: Template) -> Template:
+    """Fills a template again after its arguments were replaced, perhaps by larger ones."""
+    if isinstance(node, _Cast):
         return node
-    return node | tree.named(filled(node["sql"], *node["children"]), node["alias"])
+    return tree.named(node.fill(node.sql, *node.arguments), node.alias)
 
 
-def cast(node: tree.Node, sql_type: str, attempt: bool = False) -> tree.Node:
+def cast(node: Expression, sql_type: str, attempt: bool = False) -> Expression:
     """A CAST to a type that DuckDB or the schema named; with ``attempt``, a TRY_CAST."""
-    return {**_node(f"{'try_' * attempt}cast(a0 AS {sql_type})", node), "is_cast": True}
+    return _Cast(f"{'try_' * attempt}cast(a0 AS {sql_type})", (node,))
 
 
-def _node(sql: str, *arguments: tree.Node) -> tree.Node:
-    return {"class": TEMPLATE, "type": TEMPLATE, "alias": "", "sql": sql, "children": [*arguments]}
+def substitute(sql: str, column: Callable[[str], Expression]) -> Expression:
+    """Parses an expression into plain nodes, with ``column(name)`` in place of each name."""
+    parsed = parse_expression(sql)
+    return tree.replace_outermost(parsed, ColumnRef, lambda name: column(name.names[0]))
+
+
+@lru_cache(_TEMPLATES_MAX)
+def parse(sql: str) -> Expression:
+    """The tree of a template, or of one of DuckDB's macros."""
+    return parse_expression(sql)
+
+
+@lru_cache(_TEMPLATES_MAX)
+def split_template(sql: str) -> tuple[tuple[str, ...], tuple[int, ...]]:
+    """The printed text between the arguments of a template, and their positions in order."""
+
+    def mark(column: ColumnRef) -> Expression:
+        if not _ARGUMENT.fullmatch(column.names[0]):
+            return column
+        return SqlText((f"{masking.SECRET}{column.names[0][1:]}{masking.SECRET}",))
+
+    parts = to_sql(tree.replace_outermost(parse(sql), ColumnRef, mark)).split(masking.SECRET)
+    return tuple(parts[::2]), tuple(map(int, parts[1::2]))
 
 
 @lru_cache(_TEMPLATES_MAX)
@@ -62,58 +104,27 @@ def _uses(sql: str) -> list[str]:
     return _ARGUMENT.findall(sql)
 
 
-def _can_repeat(node: tree.Node) -> bool:
-    size, waiting = 0, [(node, 1)]
+def _can_repeat(argument: Expression) -> bool:
+    size, waiting = 0, list[tuple[Node, int]]([(argument, 1)])
     while waiting and size <= _REPEATED_SIZE_MAX:
-        part, times = waiting.pop()
-        if part.get("type") == "SUBQUERY" or tree.function_name(part) in VOLATILE:
+        node, times = waiting.pop()
+        if isinstance(node, Subquery) or tree.function_name(node) in VOLATILE:
             return False
-        sql = part["sql"] if part.get("type") == TEMPLATE else ""
-        size += times * (len(sql) or _NODE_SIZE)
-        waiting += [(child, times * (len(_uses(sql)) or 1)) for child in tree.children(part)]
+        if isinstance(node, Template):
+            size, times = size + times * len(node.sql), times * (len(_uses(node.sql)) or 1)
+        elif isinstance(node, Expression) and type(node).lower is not Node.lower:
+            waiting.append((node.lower(), times))
+            continue
+        else:
+            size += times * _printed_size(node)
+        waiting += [(child, times) for child in tree.children(node)]
     return size <= _REPEATED_SIZE_MAX
 
 
-class Templates:
-    """Parses each template once, and writes filled templates out. Not thread-safe."""
-
-    def __init__(self, parse: Callable[[str], tree.Node]) -> None:
-        """``parse`` returns the tree of a SELECT."""
-
-        @lru_cache(_TEMPLATES_MAX)
-        def parsed(sql: str) -> tuple[tree.Node, _Paths | None]:
-            node = parse(f"SELECT {sql}")["select_list"][0]
-            return node, _paths(node)
-
-        self._parsed = parsed
-
-    def parsed(self, sql: str) -> tree.Node:
-        """The tree of an expression."""
-        return self._parsed(sql)[0]
-
-    def written_out(self, node: tree.Node) -> tree.Node:
-        """The tree in which each template is replaced by its expression."""
-        if node.get("type") != TEMPLATE:
-            return tree.mapped(node, self.written_out)
-        body, paths = self._parsed(node["sql"])
-        arguments = [self.written_out(one) for one in node["children"]]
-        return tree.named(body if paths is None else _filled(body, paths, arguments), node["alias"])
-
-
-def _paths(value: object) -> _Paths | None:
-    if isinstance(value, dict) and _ARGUMENT.fullmatch(value.get("column_names", [""])[0]):
-        return {}
-    if not isinstance(value, dict | list):
-        return None
-    entries = value.items() if isinstance(value, dict) else enumerate(value)
-    return {key: found for key, one in entries if (found := _paths(one)) is not None} or None
-
-
-def _filled(part: Any, paths: _Paths, arguments: list[tree.Node]) -> Any:
-    """Copies only the nodes and lists above an argument; the others are shared."""
-    if not paths:
-        return arguments[int(part["column_names"][0][1])]
-    made = part.copy()
-    for key, inner in paths.items():
-        made[key] = _filled(part[key], inner, arguments)
-    return made
+def _printed_size(node: Node) -> int:
+    """Roughly the characters that a node adds to its children."""
+    if isinstance(node, SqlText):
+        return sum(map(len, node.pieces))
+    if isinstance(node, Call):
+        return _NODE_SIZE * (3 + len(node.arguments))
+    return _NODE_SIZE * (1 + isinstance(node, TypeName))

@@ -12,19 +12,18 @@ columns of the reader's query either.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from aggregator.statement import barriers, published, tables_read, tree
-from aggregator.statement.postgres_text import IS_POSTGRES
-from aggregator.statement.syntax import NODES_MAX, Statement
+from aggregator.statement import barriers, published, tables_read
+from aggregator.statement.barriers import Barrier
 from aggregator.statement.table_name import TableName
 from alder.catalog.definitions import Definition, Version, no_version
 from alder.catalog.model import Snapshot
 from alder.common_errors import over_limit, unsupported
-
-Parse = Callable[[str], Statement]
-"""Parses and checks the text of a view."""
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import BaseTable, Cte, DerivedTable, Query, Select, Star, TableRef
+from alder_common.syntax.parsing import NODES_MAX, Statement
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,13 +114,13 @@ def tables_of(version: Version, names: Iterable[str]) -> list[TableName]:
     return [replace(one, name=version.spelled(one.name)) for one in map(TableName.decode, names)]
 
 
-def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
+def expanded(statement: Statement, views: Views, parsed: Mapping[str, Query]) -> Statement:
     """The statement in which each view is replaced by its SELECT.
 
-    Raises AlderError(LIMIT) if the statement becomes too large, and the errors of the callback
-    ``parse``.
+    ``parsed`` has the tree for the text of each view. Raises AlderError(LIMIT) if the statement
+    becomes too large.
     """
-    expansion = _Expansion(views, parse)
+    expansion = _Expansion(views, parsed)
     expansion.add(statement.node, None)
     if any(view.barrier for view in views.values()):
         queries = [statement.node, *(part.node for part in expansion.parts)]
@@ -130,7 +129,7 @@ def expanded(statement: Statement, views: Views, parse: Parse) -> Statement:
     texts = [statement.sql, *map(_text, expansion.parts)]
     sql = "\0".join(texts)
     node = expansion.expanded(statement.node, _prefix(sql))
-    if sum(1 for _ in tree.walk(node)) > NODES_MAX:
+    if len(tree.walk(node)) > NODES_MAX:
         raise over_limit(
             f"the statement and its views have more than {NODES_MAX} syntax nodes; use fewer views"
         )
@@ -142,7 +141,7 @@ class _Part:
     """One view to expand: its version, the AS OF that it is read with, and its SELECT."""
 
     pinned: Pinned
-    node: tree.Node
+    node: Query
 
 
 @dataclass(slots=True)
@@ -150,7 +149,7 @@ class _Expansion:
     """Collects the views that a statement reads, directly or not, with inner views first."""
 
     views: Views
-    parse: Parse
+    parsed: Mapping[str, Query]
     _parts: dict[str, _Part] = field(default_factory=dict)
     _uses: Counter[str] = field(default_factory=Counter)
 
@@ -158,17 +157,17 @@ class _Expansion:
     def parts(self) -> Iterable[_Part]:
         return self._parts.values()
 
-    def add(self, query: tree.Node, within: Pinned | None) -> None:
+    def add(self, query: Query, within: Pinned | None) -> None:
         """Adds the views that a query reads."""
 
-        def note(table: tree.Node) -> tree.Node:
+        def note(table: BaseTable) -> TableRef:
             view, name = self._meant(table, within)
             if view is not None:
                 key = _key(view, name)
                 self._uses[key] += 1
                 if key not in self._parts:
-                    node = published.marked(self.parse(view.version.sql).node, view.version)
-                    node = {IS_POSTGRES: False, **node, published.OF_VIEW: True}
+                    node = published.marked(self.parsed[view.version.sql], view.version)
+                    node = node.replace(is_postgres=bool(node.is_postgres), is_view=True)
                     node = node if name.as_of is None else tables_read.read_at(node, name.as_of)
                     self.add(node, view)
                     self._parts[key] = _Part(view, node)
@@ -176,7 +175,7 @@ class _Expansion:
 
         tables_read.mapped(query, note)
 
-    def expanded(self, query: tree.Node, prefix: str) -> tree.Node:
+    def expanded(self, query: Query, prefix: str) -> Query:
         """Replaces the views in the query with subqueries or CTEs."""
         hidden = _ctes([query, *(part.node for part in self.parts)])
         own = {
@@ -189,52 +188,48 @@ class _Expansion:
             for number, key in enumerate(self._parts)
             if self._uses[key] > 1 or hidden & own or self._parts[key].pinned.barrier
         }
-        made: dict[str, tree.Node] = {}
+        made: dict[str, Query] = {}
         for key, part in self._parts.items():
             made[key] = self._placed(part.node, part.pinned, names, made)
         entries = [_cte(name, self._parts[key], made[key]) for key, name in names.items()]
         node = self._placed(query, None, names, made)
-        return {**node, "cte_map": {"map": [*entries, *node["cte_map"]["map"]]}}
+        return node.replace(ctes=(*entries, *node.ctes))
 
     def _placed(
         self,
-        query: tree.Node,
+        query: Query,
         within: Pinned | None,
         names: Mapping[str, str],
-        made: Mapping[str, tree.Node],
-    ) -> tree.Node:
-        def place(table: tree.Node) -> tree.Node:
+        made: Mapping[str, Query],
+    ) -> Query:
+        def place(table: BaseTable) -> TableRef:
             view, name = self._meant(table, within)
             if view is None:
-                return tree.renamed_table(table, name.encode())
-            key = _key(view, name)
-            alias = table["alias"] or name.name
-            if published.MARK in table and table["column_name_alias"]:
+                return table.replace(name=name.encode())
+            key, alias, aliases = _key(view, name), table.alias or name.name, table.column_aliases
+            if table.binding and aliases:
                 # The aliases apply after the binding has put the view's columns in order.
-                rows = tree.select([tree.star()], place({**table, "column_name_alias": []}))
-                aliases = table["column_name_alias"]
-                return {**tree.subquery_table(rows, alias), "column_name_alias": aliases}
+                rows = Select([Star()], place(table.replace(column_aliases=())))
+                return DerivedTable(rows, alias=alias, column_aliases=aliases)
             if key in names:
-                return {**tree.renamed_table(table, names[key]), "schema_name": "", "alias": alias}
-            aliases = [
-                *table["column_name_alias"],
-                *view.version.columns[len(table["column_name_alias"]) :],
-            ]
-            subquery = tree.subquery_table(made[key], alias)
-            kept: tree.Node = {
-                key: table[key] for key in ("sample", published.MARK) if key in table
-            }
-            return {**subquery, **kept, "column_name_alias": aliases}
+                return table.replace(name=names[key], qualifier=(), alias=alias)
+            return DerivedTable(
+                made[key],
+                alias=alias,
+                column_aliases=(*aliases, *view.version.columns[len(aliases) :]),
+                sample=table.sample,
+                binding=table.binding,
+            )
 
         return tables_read.mapped(query, place)
 
-    def _meant(self, table: tree.Node, within: Pinned | None) -> tuple[Pinned | None, TableName]:
+    def _meant(self, table: BaseTable, within: Pinned | None) -> tuple[Pinned | None, TableName]:
         """Returns the view that a table node refers to (None for a collection), and the table name.
 
         ``within`` is the view that contains the node, if any. The table name then gets the spelling
         that it had in the catalog when that view was published.
         """
-        name = TableName.decode(table["table_name"])
+        name = TableName.decode(table.name)
         if within is not None:
             name = replace(name, name=within.version.spelled(name.name))
         return self.views.get(bare(name)), name
@@ -272,26 +267,12 @@ def _prefix(text: str) -> str:
     return prefix
 
 
-def _ctes(queries: Iterable[tree.Node]) -> set[str]:
+def _ctes(queries: Iterable[Query]) -> set[str]:
     """The names of all CTEs in these queries, in lower case."""
-    return {
-        entry["key"].lower()
-        for query in queries
-        for part in tree.walk(query)
-        if "cte_map" in part
-        for entry in part["cte_map"]["map"]
-    }
+    return {cte.name.lower() for cte in tree.find_all(Cte, *queries)}
 
 
-def _cte(name: str, part: _Part, query: tree.Node) -> tree.Node:
+def _cte(name: str, part: _Part, query: Query) -> Cte:
     """An entry of a WITH."""
-    return {
-        "key": name,
-        "value": {
-            "aliases": list(part.pinned.version.columns),
-            "materialized": "CTE_MATERIALIZE_DEFAULT",
-            "key_targets": [],
-            "payload_aggregates": [],
-            "query_node": barriers.marked(query) if part.pinned.barrier else query,
-        },
-    }
+    view = part.pinned
+    return Cte(name, Barrier(query) if view.barrier else query, tuple(view.version.columns))

@@ -16,7 +16,7 @@ from aggregator.execution.model import AggregatorSettings, Prepared, Run
 from aggregator.execution.queries import Queries
 from aggregator.protection.admission import Gate
 from aggregator.protection.query_quotas import time_limit_s
-from aggregator.statement.security import reads_clock
+from aggregator.statement import published
 from aggregator.subscriptions import changes
 from aggregator.subscriptions.evaluation import Evaluation, NotIncremental, State, off_loop
 from aggregator.subscriptions.position import Position
@@ -75,10 +75,14 @@ class Resources:
 
 
 def statement_id(run: Run, allowed: Authorized) -> str:
-    """A hash that is equal for two callers only if they get the same results and errors."""
+    """A hash that is equal for two callers only if they get the same results and errors.
+
+    It is part of the positions that subscribers store. If it changes, they get a new snapshot.
+    """
     parsed, request = allowed.statement, run.request
     parameters = [one.SerializeToString(deterministic=True) for one in request.parameters]
-    views = parsed.marks, sorted(parsed.barriers), parsed.reader, run.lent_by
+    marks = published.list_marks(parsed.statement.node)
+    views = marks, sorted(parsed.barriers), tuple(value for _, value in parsed.reader), run.lent_by
     text = repr((parsed.statement.sql, parsed.tables, views, parameters, run.zone))
     return hashlib.sha256(text.encode()).hexdigest()
 
@@ -94,7 +98,7 @@ class Evaluator:
         self._first = run
         self._allowed = allowed
         self._id = statement_id(run, allowed)
-        self._reads_clock = reads_clock(allowed.statement.statement.node)
+        self._reads_clock = allowed.statement.reads_clock
         self._incremental = not self._reads_clock
         self.took_s = 0.0
 

@@ -11,7 +11,6 @@ from aggregator.execution.authorize import Authorized
 from aggregator.execution.model import Run
 from aggregator.protection.admission import Gate
 from aggregator.statement.privileges import needs_own_privileges
-from aggregator.statement.syntax import check_size
 from aggregator.subscriptions import changes
 from aggregator.subscriptions.evaluation import off_loop
 from aggregator.subscriptions.evaluator import Outdated, Resources
@@ -23,6 +22,7 @@ from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
 from alder_common.rpc.caller import IDENTITY, RECHECKS
+from alder_common.syntax.parsing import check_size
 
 __all__ = ["Batch", "Resources", "Subscriptions"]
 CATCH_UP_S: Final = 10.0

@@ -9,9 +9,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from aggregator.statement import tree
+from aggregator.statement import instants
 from aggregator.statement.templates import filled
-from aggregator.values import coercions, comparisons, nested, time_zones, types, wide_numbers
+from aggregator.values import coercions, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.signatures import Argument, Choice, choose, is_generic, overloads
 from aggregator.values.types import Kind, Type
@@ -19,6 +19,8 @@ from aggregator.values.value import Value
 from alder.catalog.field_types import NULL_TYPE
 from alder.errors import AlderError, Reason
 from alder_common.sql import text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
 
 _CARRIERS: Final = re.compile(
     r"(json_|variant_|struct_|map|union_|enum_).*|.*_to_json|to_json|from_json.*|alias|cardinality"
@@ -45,7 +47,7 @@ class Call:
 
     name: str
     arguments: Sequence[Value]
-    build: Callable[[Sequence[Value]], tree.Node]
+    build: Callable[[Sequence[Value]], Expression]
     describe: Callable[[], str]
     labels: Sequence[str] = ()
     distinct: bool = False
@@ -144,7 +146,7 @@ def _takes_nanoseconds(call: Call) -> bool:
 def _time_argument(context: Context, text: str, moment: str) -> Value:
     if context.zone and text_times.has_offset(text):
         return time_zones.instant_literal(text, moment)
-    return Value(tree.cast(comparisons.time_literal(text, moment), "TIMESTAMP"), types.TIMESTAMP)
+    return Value(tree.cast(instants.time_literal(text, moment), "TIMESTAMP"), types.TIMESTAMP)
 
 
 def _passed(context: Context, call: Call, value: Value, parameter: Type) -> Value:
@@ -210,10 +212,10 @@ def _number_or_time(
     return Value(node, as_number.type, as_interval=as_time.node if call.name == "-" else None)
 
 
-def unless_null(result: tree.Node, evidence: tree.Node, message: str) -> tree.Node:
+def unless_null(result: Expression, evidence: Expression, message: str) -> Expression:
     """The result. The query fails with ``message`` where it is NULL and ``evidence`` is not."""
     # A cast fails instead of error(), which is volatile and so not allowed in a window's keys.
     fails = "CAST(CASE WHEN a1 IS NOT NULL THEN a2 END AS BOOLEAN)"
     # DuckDB would drop a CASE whose branches are all the literal NULL, and the cast with it.
     template = f"coalesce(a0, CASE WHEN {fails} THEN a0 END)"
-    return filled(template, result, evidence, tree.constant("STRING", f"Alder: {message}"))
+    return filled(template, result, evidence, tree.string(f"Alder: {message}"))

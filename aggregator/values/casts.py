@@ -1,25 +1,25 @@
 """Casts that the user wrote. Unlike a coercion, a CAST fails for a value that does not fit."""
 
-from aggregator.statement import templates, tree
+from aggregator.statement import templates
 from aggregator.values import coercions, nested, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder_common.sql import text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast, Expression, TypeName
 
 
-def type_of(context: Context, cast: tree.Node) -> Type:
+def type_of(context: Context, written: TypeName) -> Type:
     """The type that a CAST names."""
-    written = cast["type_expr"]
-    known = types.named_type(str(written.get("type_name")).upper())
-    is_complete = not written.get("children") and known.sql != "DECIMAL"
+    known = types.named_type(written.name.upper())
+    is_complete = not written.parameters and known.sql != "DECIMAL"
     if is_complete and known.kind not in {Kind.OTHER, Kind.STRUCT}:
         return known
-    empty = tree.constant("NULL_LITERAL", "")
-    return context.engine_type({**cast, "alias": "", "child": empty, "try_cast": False})
+    return context.engine_type(Cast(tree.NULL, written))
 
 
-def cast(context: Context, value: Value, target: Type, attempt: bool) -> tree.Node:
+def cast(context: Context, value: Value, target: Type, attempt: bool) -> Expression:
     """``CAST(value AS target)``, or TRY_CAST if ``attempt`` is true. ``target.sql`` must be set."""
     if value.literal is not None or target.is_dynamic:
         return templates.cast(value.node, target.sql, attempt)

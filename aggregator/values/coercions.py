@@ -10,9 +10,10 @@ from dataclasses import replace
 from math import isfinite
 from typing import Final
 
-from aggregator.statement import instants, tree
-from aggregator.statement.security import is_volatile
-from aggregator.statement.templates import filled
+from aggregator.functions.allowed import VOLATILE
+from aggregator.statement import instants
+from aggregator.statement.instants import TextTime
+from aggregator.statement.templates import Template, filled
 from aggregator.values import time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, named_type, position_of
@@ -20,6 +21,8 @@ from aggregator.values.value import Value
 from alder.catalog.paths import matching
 from alder_common.catalog.members import LIST
 from alder_common.sql import text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression, Function, Node, Subquery
 
 _NUMBER: Final = re.compile(r"\s*([+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?)\s*\Z", re.ASCII)
 NUMBER_OF_TEXT: Final = (
@@ -50,9 +53,9 @@ def spelled_number(text: str) -> str | None:
     return found[1] if found is not None and isfinite(float(found[1])) else None
 
 
-def null(sql_type: str) -> tree.Node:
+def null(sql_type: str) -> Expression:
     """A NULL of a type that has no parameters."""
-    return tree.cast(tree.constant("NULL_LITERAL", ""), sql_type)
+    return tree.cast(tree.NULL, sql_type)
 
 
 def is_flexible(value: Value) -> bool:
@@ -74,21 +77,21 @@ def ordered(value: Value) -> Value:
     return value if value.type.ordered.is_dynamic else typed(value)
 
 
-def from_typed(node: tree.Node, known: Type) -> Value:
+def from_typed(node: Expression, known: Type) -> Value:
     """The inverse of :func:`typed`, for a value of the type ``known``."""
     whole = _to_json(node) if known.sql == "JSON" else tree.cast(node, known.sql)
     return Value(whole, known, typed=node if can_repeat(node) else None)
 
 
-def can_repeat(*nodes: tree.Node) -> bool:
+def can_repeat(*nodes: Node) -> bool:
     """True if expressions may be evaluated once for each member or type of a value."""
-    parts = (part for node in nodes for part in tree.walk(node))
-    return not any(part.get("type") == "SUBQUERY" for part in parts) and not any(
-        map(is_volatile, nodes)
+    return not any(
+        isinstance(part, Subquery) or tree.function_name(part) in VOLATILE
+        for part in tree.walk(*nodes)
     )
 
 
-def presence(value: Value) -> tree.Node:
+def presence(value: Value) -> Expression:
     """The cheapest expression that is NULL where the value is NULL."""
     if value.elements and value.type.tags == {LIST} and (elements := value.elements()):
         return elements.source.node
@@ -106,7 +109,7 @@ def sent_string(value: Value) -> Value | None:
     return Value(tree.first_of(found), string) if found else None
 
 
-def sent_rest(value: Value) -> tree.Node | None:
+def sent_rest(value: Value) -> Expression | None:
     """The JSON of a mixed value where it is no number, string or time; None if it never is."""
     if interval := value.parts.get("INTERVAL"):
         return tree.first_of([*filter(None, [value.parts.get("JSON")]), _to_json(interval)])
@@ -115,12 +118,12 @@ def sent_rest(value: Value) -> tree.Node | None:
     return filled(_JSON_REST, json(value))
 
 
-def parts_of(value: Value, kind: Kind) -> dict[str, tree.Node]:
+def parts_of(value: Value, kind: Kind) -> dict[str, Expression]:
     """The stored columns of a value that are of one kind, by SQL type."""
     return {sql: part for sql, part in value.parts.items() if named_type(sql).kind is kind}
 
 
-def json(value: Value) -> tree.Node:
+def json(value: Value) -> Expression:
     """The value as JSON."""
     if value.type.sql == "JSON":
         return value.node
@@ -136,16 +139,16 @@ def json(value: Value) -> tree.Node:
     return tree.cast(value.node, "JSON") if value.type.is_dynamic else _to_json(value.node)
 
 
-def without_zeros(number: tree.Node) -> tree.Node:
+def without_zeros(number: Expression) -> Expression:
     """The JSON of a decimal without trailing zeros, so that a whole one is an integer."""
     return filled(WITHOUT_ZEROS, number)
 
 
-def _to_json(node: tree.Node) -> tree.Node:
+def _to_json(node: Expression) -> Expression:
     return tree.function("to_json", node)
 
 
-def text(value: Value) -> tree.Node:
+def text(value: Value) -> Expression:
     """The value as a string. A JSON string loses its quotes."""
     if value.kind is Kind.TEXT:
         return value.node
@@ -164,7 +167,7 @@ def _parsed(
     kind: Kind,
     sql_type: str,
     template: Callable[[frozenset[types.Origin]], str],
-) -> tree.Node:
+) -> Expression:
     """Casts the parts of one kind, and parses strings with the template for their origins."""
     if value.kind is Kind.OBJECT:
         return null(sql_type)
@@ -185,17 +188,17 @@ def _parsed(
     return tree.first_of(found or [null(sql_type)])
 
 
-def number(value: Value) -> tree.Node:
+def number(value: Value) -> Expression:
     """The value as a DOUBLE, if it is a number or parses as one."""
     return _parsed(value, Kind.NUMBER, "DOUBLE", lambda _: NUMBER_OF_TEXT)
 
 
-def exact_integer(value: Value) -> tree.Node:
+def exact_integer(value: Value) -> Expression:
     """The value as a HUGEINT, if it is an integer. Large integers lose no digits."""
     return filled(_INTEGER_OF_TEXT, text(value))
 
 
-def integer(value: Value, sql_type: str = "BIGINT") -> tree.Node:
+def integer(value: Value, sql_type: str = "BIGINT") -> Expression:
     """The value as an integer of this type, if it is a whole number."""
     if not (is_flexible(value) or value.type.coerced):
         return value.node
@@ -233,16 +236,16 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
         return text_times.timestamp_sql("a0", spellings, local)
 
     node, known = _parsed(value, Kind.TIME, sql_type, template), named_type(sql_type)
-    if value.kind is Kind.TEXT and not exact:
-        # The mark lets the planner derive a range of strings from a range of times.
-        node = {**node, "is_time": True}
+    if value.kind is Kind.TEXT and not exact and isinstance(node, Template):
+        # This lets the planner derive a range of strings from a range of times.
+        node = TextTime(node.sql, node.arguments)
     if not is_zoned:
         return Value(node, known)
     is_finite = not (exact or parts_of(value, Kind.TIME))
     return Value(instants.from_utc(node, sql_type, is_finite), time_zones.zoned_type(known))
 
 
-def boolean(value: Value) -> tree.Node:
+def boolean(value: Value) -> Expression:
     """A dynamic value as a BOOLEAN, if it is one or parses as one."""
     if not value.type.is_dynamic or value.type.scalar == "BOOLEAN":
         return typed(value).node
@@ -260,13 +263,12 @@ def as_list(value: Value) -> Value:
 def packed(members: Mapping[str, Value], whole: Value | None = None) -> Value:
     """A struct or tuple of these members. It is NULL where ``whole`` is NULL."""
     is_tuple = any(map(position_of, members))
-    node = tree.function("row" if is_tuple else "struct_pack")
-    node["arguments"] = [
-        {"name": "" if is_tuple else name, "expression": one.node} for name, one in members.items()
-    ]
+    arguments = tuple(member.node for member in members.values())
+    labels = () if is_tuple else tree.labels_of(members)
+    node: Expression = Function("row" if is_tuple else "struct_pack", arguments, labels)
     fields = types.struct_of({name: one.type for name, one in members.items()})
     if whole is not None and tree.function_name(whole.node) not in {"row", "struct_pack"}:
-        node = tree.when(tree.operation("OPERATOR_IS_NOT_NULL", presence(whole)), node)
+        node = tree.when(tree.operation("IS NOT NULL", presence(whole)), node)
     return Value(node, fields, member=lambda key: members.get(matching(key, members) or key))
 
 

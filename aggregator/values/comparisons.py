@@ -10,7 +10,8 @@ from dataclasses import replace
 from datetime import date, timedelta
 from typing import Final
 
-from aggregator.statement import templates, tree
+from aggregator.statement import instants, placeholders, templates
+from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, nested, ordering, time_zones, types, wide_numbers
 from aggregator.values.coercions import spelled_number
@@ -18,14 +19,16 @@ from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder_common.sql import text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import And, Between, Expression
 
-EQUAL: Final = "COMPARE_EQUAL"
-AT_LEAST: Final = "COMPARE_GREATERTHANOREQUALTO"
-_AT_MOST: Final = "COMPARE_LESSTHANOREQUALTO"
-_LESS: Final = "COMPARE_LESSTHAN"
-_GREATER: Final = "COMPARE_GREATERTHAN"
+EQUAL: Final = "="
+AT_LEAST: Final = ">="
+_AT_MOST: Final = "<="
+_LESS: Final = "<"
+_GREATER: Final = ">"
 _MIRRORED: Final = {_LESS: _GREATER, _GREATER: _LESS, _AT_MOST: AT_LEAST, AT_LEAST: _AT_MOST}
-_NULL_SAFE: Final = frozenset({"COMPARE_DISTINCT_FROM", "COMPARE_NOT_DISTINCT_FROM"})
+_NULL_SAFE: Final = frozenset({"IS DISTINCT FROM", "IS NOT DISTINCT FROM"})
 _CONTAINERS: Final = frozenset({Kind.STRUCT, Kind.OBJECT})
 _EQUAL_JSON: Final = (
     f"CASE WHEN {ordering.IS_JSON_FLOAT} THEN "
@@ -35,7 +38,6 @@ _IS_JSON_NUMBER: Final = "json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE')"
 _JSON_NUMBER: Final = f"CASE WHEN {_IS_JSON_NUMBER} THEN a0 END"
 _JSON_DOUBLE: Final = f"CASE WHEN {_IS_JSON_NUMBER} THEN try_cast(a0 ->> '$' AS DOUBLE) END"
 _USUAL_TYPES: Final = {Kind.INTERVAL: "INTERVAL", Kind.TIME_OF_DAY: "TIME"}
-_MICROSECONDS: Final = len("2026-03-01T08:00:00.000000")
 
 
 def is_equality(operator: str) -> bool:
@@ -43,18 +45,20 @@ def is_equality(operator: str) -> bool:
     return operator not in _MIRRORED
 
 
-def compared(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
-    """``left operator right``, where the operator is DuckDB's name of a comparison."""
+def compared(context: Context, operator: str, left: Value, right: Value) -> Expression:
+    """``left operator right``, where the operator is a sign such as ``<=``."""
     if left.literal is not None and right.literal is not None:
         return tree.comparison(operator, left.node, right.node)
-    if left.literal is not None:
+    if left.is_string_literal:
         return compared(context, _MIRRORED.get(operator, operator), right, left)
     left, right = _typed([left, right], is_equality(operator))
+    if isinstance(right.node, Placeholder) and right.is_string_literal:
+        return tree.comparison(operator, left.node, right.node)
     if operator in _NULL_SAFE and right.literal is not None:
         equal = _with_literal(context, EQUAL, left, right.literal)
         if equal == tree.comparison(EQUAL, left.node, right.node):
             return tree.comparison(operator, left.node, right.node)
-        return tree.comparison(operator, equal, tree.constant("BOOLEAN", "true"))
+        return tree.comparison(operator, equal, tree.TRUE)
     if right.literal is not None:
         return _with_literal(context, operator, left, right.literal)
     if left.kind is right.kind is Kind.MIXED and not is_equality(operator):
@@ -66,10 +70,10 @@ def _typed(values: Sequence[Value], equality: bool) -> Sequence[Value]:
     """Values from stored lists in their own types, if all values are then of one kind."""
     if not any(one.type.scalar for one in values):
         return values
-    known = [one.type for one in values if one.literal is None]
+    known = [one.type for one in values if not one.is_string_literal]
     by_order = not equality and len(known) > 1
     kinds = {(one.ordered if by_order else one.typed).kind for one in known} - {Kind.NULL}
-    if Kind.BOOLEAN in kinds and any(one.literal is not None for one in values):
+    if Kind.BOOLEAN in kinds and any(one.is_string_literal for one in values):
         return values
     return (
         [coercions.typed(one) for one in values]
@@ -80,7 +84,7 @@ def _typed(values: Sequence[Value], equality: bool) -> Sequence[Value]:
 
 def by_keys(
     context: Context, operator: str, left: Value, right: Value, as_one: bool = True
-) -> tree.Node:
+) -> Expression:
     """Compares expressions of each side, so that DuckDB can join by them.
 
     ``as_one``: the result must be a single comparison, as in an ASOF join.
@@ -97,22 +101,28 @@ def by_keys(
     return tree.comparison(operator, *time_zones.operands(context, left, right))
 
 
-def between(context: Context, node: tree.Node, value: Value, bounds: Sequence[Value]) -> tree.Node:
+def between(context: Context, value: Value, bounds: Sequence[Value]) -> Expression:
     """``value BETWEEN lower AND upper``. It stays a BETWEEN if nothing is coerced."""
     value, *bounds = _typed([value, *bounds], False)
     pairs = list(zip((AT_LEAST, _AT_MOST), bounds, strict=True))
     made = [compared(context, operator, value, bound) for operator, bound in pairs]
     plain = [tree.comparison(operator, value.node, bound.node) for operator, bound in pairs]
-    if made == plain and not wide_numbers.meet_floats(context, [value, *bounds]):
-        return {**node, "input": value.node, "lower": bounds[0].node, "upper": bounds[1].node}
-    return tree.operation("CONJUNCTION_AND", *made)
+    # A time in a string becomes a cast, which is no longer the plain bound.
+    is_cast = any(
+        isinstance(one.node, Placeholder) and one.node.kind == "TIME_STRING" for one in bounds
+    )
+    if made == plain and not (is_cast or wide_numbers.meet_floats(context, [value, *bounds])):
+        return Between(value.node, bounds[0].node, bounds[1].node)
+    return And(tuple(made))
 
 
-def among(context: Context, value: Value, others: Sequence[Value]) -> tree.Node:
+def among(context: Context, value: Value, others: Sequence[Value]) -> Expression:
     """``value IN (others)``."""
     value, *others = _typed([value, *others], True)
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
+    if literals and any(isinstance(option, Placeholder) for option in options):
+        raise placeholders.value_needed()
     if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
         return _among_literals(context, value, literals, options)
     are_numbers = all(one.kind is Kind.NUMBER for one in others)
@@ -205,7 +215,7 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
     return found
 
 
-def _equal_text(value: Value) -> tree.Node:
+def _equal_text(value: Value) -> Expression:
     """The text of a number or a dynamic value, which is the same for equal numbers."""
     if value.parts:
         parts = (Value(one, types.named_type(sql)) for sql, one in value.parts.items())
@@ -217,7 +227,7 @@ def _equal_text(value: Value) -> tree.Node:
     return ordering.number_text(value.type.sql, value.node) or coercions.text(value)
 
 
-def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> tree.Node:
+def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> Expression:
     """Orders numbers with numbers, lists and objects by their elements, and the rest as strings."""
     if target := wide_numbers.comparison_type(context, left.type, right.type):
         found = [wide_numbers.compared(context, operator, left, right, target)]
@@ -241,8 +251,8 @@ def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> t
 
 
 def _among_literals(
-    context: Context, value: Value, texts: Sequence[str], options: list[tree.Node]
-) -> tree.Node:
+    context: Context, value: Value, texts: Sequence[str], options: list[Expression]
+) -> Expression:
     numbers = [_number(one) for one in map(spelled_number, texts) if one is not None]
     if (value.kind is Kind.NUMBER or value.type.numeric) and numbers:
         return among(context, value, numbers)
@@ -252,14 +262,14 @@ def _among_literals(
         return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
     _warn_of_epoch(context, value, texts)
     texts = time_zones.literals_for(context, value, texts)
-    options = [tree.constant("STRING", one) for one in texts]
+    options = [tree.string(one) for one in texts]
     found = []
     if numbers and value.kind is Kind.MIXED:
         found += [among(context, one, numbers) for one in _sent_numbers(value, numbers)]
     times = {one: key for one in texts if (key := text_times.key_of(one))}
     string = coercions.text(value)
     if times and (template := _time_key(context, value, list(times))):
-        keys = [tree.constant("STRING", one) for one in times.values()]
+        keys = [tree.string(one) for one in times.values()]
         found.append(tree.one_of(filled(template, string), keys))
     return tree.first_of([*found, tree.one_of(string, options)])
 
@@ -277,12 +287,12 @@ def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
     return text_times.key_sql("a0", spellings, local)
 
 
-def _with_literal(context: Context, operator: str, value: Value, text: str) -> tree.Node:
+def _with_literal(context: Context, operator: str, value: Value, text: str) -> Expression:
     _warn_of_epoch(context, value, [text])
     if not is_equality(operator):
         _warn_of_words(context, value, text)
     [text] = time_zones.literals_for(context, value, [text])
-    literal = tree.constant("STRING", text)
+    literal = tree.string(text)
     number, moment = spelled_number(text), text_times.key_of(text)
     if value.as_interval is not None and number is None:
         return tree.comparison(operator, value.as_interval, literal)
@@ -293,14 +303,14 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
             text_times.has_offset(text) or context.sql_type(value) in types.WITH_ZONE
         ):
             return by_keys(context, operator, value, time_zones.instant_literal(text, moment))
-        return tree.comparison(operator, value.node, time_literal(text, moment))
+        return tree.comparison(operator, value.node, instants.time_literal(text, moment))
     if value.type.explicit and _is_json(text):
         return tree.comparison(operator, tree.cast(value.node, "VARCHAR"), literal)
     if not (coercions.is_flexible(value) or value.kind is Kind.NUMBER):
         return tree.comparison(operator, value.node, literal)
     if value.type.explicit:
         value = Value(value.node, types.JSON)
-    found: list[tree.Node] = []
+    found: list[Expression] = []
     if number is None and (interval := value.parts.get("INTERVAL")):
         length = tree.cast(literal, "INTERVAL", attempt=True)
         found.append(tree.comparison(operator, interval, length))
@@ -313,7 +323,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> t
     if not (moment and template):
         return tree.first_of([*found, as_text])
     as_time = filled(template, string)
-    found.append(tree.comparison(operator, as_time, tree.constant("STRING", moment)))
+    found.append(tree.comparison(operator, as_time, tree.string(moment)))
     exact = tree.first_of([*found, as_text])
     origins = value.type.string_origins | {text_times.spellings_of_text(text)}
     if value.kind is Kind.TEXT and text_times.begins_with_date(context.spellings(origins)):
@@ -359,17 +369,17 @@ def _is_json(text: str) -> bool:
     return True
 
 
-def _days_around(operator: str, string: tree.Node, moment: str) -> list[tree.Node]:
+def _days_around(operator: str, string: Expression, moment: str) -> list[Expression]:
     """Conditions that indexes can serve, and that hold for matching times with any offset."""
     if not "0002" < moment < "9999":
         return []
     day = date.fromisoformat(moment[:10])
     found = []
     if operator in {EQUAL, _GREATER, AT_LEAST}:
-        first = tree.constant("STRING", str(day - timedelta(days=1)))
+        first = tree.string(str(day - timedelta(days=1)))
         found.append(tree.comparison(AT_LEAST, string, first))
     if operator in {EQUAL, _LESS, _AT_MOST}:
-        after = tree.constant("STRING", str(day + timedelta(days=2)))
+        after = tree.string(str(day + timedelta(days=2)))
         found.append(tree.comparison(_LESS, string, after))
     return found
 
@@ -388,19 +398,6 @@ def _number(text: str) -> Value:
     return Value(number_literal(text), types.NUMBER)
 
 
-def number_literal(text: str) -> tree.Node:
+def number_literal(text: str) -> Expression:
     """The literal for a result of :func:`spelled_number`."""
     return tree.constant("INTEGER" if text.lstrip("+-").isdigit() else "NUMERIC", text.lstrip("+"))
-
-
-def time_literal(text: str, moment: str) -> tree.Node:
-    """A literal in UTC for a time whose canonical form is ``moment``.
-
-    A plain date stays a string, so that DuckDB gives it the type of the other side.
-    """
-    if text == moment[:10]:
-        return tree.constant("STRING", text)
-    has_nanoseconds = moment[_MICROSECONDS:] != "000Z"
-    written = moment[:-1] if has_nanoseconds else moment[:_MICROSECONDS].removesuffix(".000000")
-    literal = tree.constant("STRING", written.replace("T", " "))
-    return tree.cast(literal, "TIMESTAMP_NS" if has_nanoseconds else "TIMESTAMP")

@@ -4,29 +4,28 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import reduce
-from typing import Final
 
-from aggregator.statement import budget, tree
+from aggregator.statement.access import MemberRead
 from aggregator.statement.bounded_functions import with_bounds
+from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.scope import Bindings
-from aggregator.statement.syntax import NODES_MAX, Parser
 from aggregator.values.types import NULL, OTHER, Origin, Type, engine_type, list_of
 from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import quote
 from alder_common.sql.text_times import Spellings, merged
-
-GROWN_NODES_MAX: Final = 20 * NODES_MAX
-"""The limit for the size of a statement after aliases, views and coercions are written out."""
+from alder_common.syntax import budget, tree
+from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Subquery
+from alder_common.syntax.printing import to_sql
 
 
 class Context:
-    """Templates, the spellings of stored strings, and DuckDB's types, for one statement."""
+    """The spellings of stored strings, and DuckDB's types, for one statement."""
 
-    def __init__(self, parser: Parser, bindings: Bindings) -> None:
-        self.zone = parser.zone
+    def __init__(self, evaluator: Evaluator, bindings: Bindings) -> None:
+        self.zone = evaluator.zone
         """If set, stored times are TIMESTAMPTZ. PostgreSQL's dialect sets it even in UTC."""
         self.is_postgres = False
-        self.parser = parser
+        self.evaluator = evaluator
         self._bindings = bindings
         self._definitions: dict[str, Value] = {}
         self._variables = 0
@@ -36,7 +35,7 @@ class Context:
     def in_dialect(self, is_postgres: bool) -> Iterator[None]:
         """Sets the dialect while the query of a statement or view is bound."""
         before = self.is_postgres, self.zone
-        self.is_postgres, self.zone = is_postgres, self.parser.zone or "UTC" * is_postgres
+        self.is_postgres, self.zone = is_postgres, self.evaluator.zone or "UTC" * is_postgres
         try:
             yield
         finally:
@@ -65,21 +64,24 @@ class Context:
         """Adds a warning to the statement's result."""
         self._bindings.warn(message)
 
+    def note_word_test(self) -> None:
+        """Records that the statement searches for words."""
+        self._bindings.has_word_tests = True
+
     def label(self, value: Value) -> str:
         """The field path or alias of a value that is a column, for messages; else ""."""
-        return self._bindings.user_names().get(value.node.get("column_names", [""])[-1], "")
+        return self._bindings.user_names().get(tree.last_name(value.node), "")
 
     def spend(self, nodes: int) -> None:
         """Counts work. Raises AlderError(LIMIT) if the statement has grown too large."""
         budget.spend(nodes)
         self._spent += nodes
-        if self._spent > GROWN_NODES_MAX:
+        if self._spent > budget.WRITTEN_NODES_MAX:
             raise budget.too_large()
 
-    def measure(self, node: tree.Node) -> None:
+    def measure(self, node: Expression) -> None:
         """Counts the nodes of an expression that is about to be repeated."""
-        for _ in tree.walk(node):
-            self.spend(1)
+        self.spend(len(tree.walk(node)))
 
     def define(self, name: str, value: Value) -> None:
         """Records that the generated column ``name`` has the type of ``value``."""
@@ -117,18 +119,24 @@ class Context:
             return elements.source
         return replace(transformed(elements.source, variable, body), elements=lambda: elements)
 
-    def engine_type(self, node: tree.Node) -> Type:
+    def engine_type(self, node: Expression) -> Type:
         """Asks DuckDB for the type of an expression. OTHER if DuckDB rejects the expression."""
         columns: dict[str, str] = {}
 
-        def over_columns(part: tree.Node, bound: frozenset[str]) -> tree.Node:
-            if part.get("type") == "LAMBDA":
-                inner = bound | tree.last_names(part["lhs"])
-                return {**part, "expr": over_columns(part["expr"], inner)}
-            names = part.get("column_names") or [part.get("typed_as", "")]
-            name = ".".join(names) if ".".join(names) in self._definitions else names[-1]
+        def over_columns(part: Expression, bound: frozenset[str]) -> Expression:
+            if isinstance(part, Lambda):
+                return part.replace(
+                    body=over_columns(part.body, bound | tree.last_names(part.head))
+                )
+            match part:
+                case ColumnRef(names):
+                    name = ".".join(names) if ".".join(names) in self._definitions else names[-1]
+                case Subquery(typed_as=name) | MemberRead(name=name):
+                    pass
+                case _:
+                    name = ""
             if not name or name in bound:
-                return tree.mapped(part, lambda child: over_columns(child, bound))
+                return tree.map_operands(part, lambda child: over_columns(child, bound))
             if name not in columns:
                 stored = self._bindings.field_of(name)
                 columns[name] = stored.sql_type if stored else self._defined_type(name)
@@ -136,14 +144,14 @@ class Context:
 
         self.measure(node)
         # DuckDB evaluates constant arguments while it binds a call.
-        probe = with_bounds(over_columns(node, frozenset()), self.parser)
-        sql = self.parser.expression_text(probe)
+        probe = with_bounds(over_columns(node, frozenset()))
+        sql = to_sql(probe)
         known = {quote(name): sql_type for name, sql_type in sorted(columns.items()) if sql_type}
         if known:
             # The GROUP BY lets the expression mix aggregates with columns.
             nulls = ", ".join(f"NULL::{sql_type} AS {name}" for name, sql_type in known.items())
             sql += f" FROM (SELECT {nulls}) GROUP BY {', '.join(known)}"
-        found = self.parser.type_of(f"SELECT {sql}")
+        found = self.evaluator.type_of(f"SELECT {sql}")
         return OTHER if found is None else engine_type(found)
 
     def sql_type(self, value: Value) -> str:
@@ -162,11 +170,11 @@ class Context:
 
 def transformed(listed: Value, variable: Value, body: Value) -> Value:
     """``list_transform(listed, lambda variable: body)``."""
-    function = tree.lambda_of(variable.node["column_names"][0], body.node)
+    function = tree.lambda_of(tree.last_name(variable.node), body.node)
     return Value(tree.function("list_transform", listed.node, function), list_of(body.type))
 
 
 def element_example(listed: Value) -> Value:
     """A value that has the type of a list's elements."""
-    first = tree.operation("ARRAY_EXTRACT", listed.node, tree.constant("INTEGER", "1"))
+    first = tree.operation("INDEX", listed.node, tree.integer(1))
     return Value(first, listed.type.element or NULL)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from aggregator.statement import instants, tree
+from aggregator.statement import instants
 from aggregator.statement.templates import filled
 from aggregator.values import (
     coercions,
@@ -28,6 +28,8 @@ from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
 from alder_common.sql import text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
 
 _RULES: Final = Rules(nested_calls.RULES)
 _PLACEHOLDER: Final = re.compile(r"%%|\{\{|%[-+ #0-9.]*l*(\w)|\{[^{}]*?(\w?)\}")
@@ -187,7 +189,7 @@ def _has_no_schema(value: Value) -> bool:
     return text_times.ANY in known.origins or known.schema is not None
 
 
-def _unless_only_strings(call: Call, result: tree.Node, any_value: tree.Node) -> tree.Node:
+def _unless_only_strings(call: Call, result: Expression, any_value: Expression) -> Expression:
     """Fails if there were values but no number, since the user then meant to order strings."""
     message = (
         f"{call.describe()} orders JSON values as numbers, and found none; to order strings or "
@@ -334,7 +336,7 @@ def _aggregates_list(context: Context, call: Call) -> Value:
     with context.variables([element_example(elements.source)]) as (variable,):
         element = elements.read(variable.node)
 
-        def build(values: Sequence[Value]) -> tree.Node:
+        def build(values: Sequence[Value]) -> Expression:
             first, *rest = values
             if first.node is element.node:
                 return call.build([listed, name, *rest])

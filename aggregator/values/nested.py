@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial, reduce
 from typing import Final
 
-from aggregator.statement import templates, tree
+from aggregator.statement import templates
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, number_columns, time_zones, types, wide_numbers
 from aggregator.values.context import Context
@@ -21,6 +21,8 @@ from alder.catalog.field_types import NULL_TYPE
 from alder.catalog.paths import matching
 from alder.common_errors import invalid
 from alder_common.catalog.members import OTHER
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression, OperatorKind
 
 _MEMBER: Final = "nullif(json_extract(a0, a1), 'null'::JSON)"
 _ELEMENT: Final = (
@@ -37,7 +39,7 @@ _STRING_KEY: Final = (
 )
 """A string that is no key itself may be a key's JSON text, which released programs pass."""
 _PATH_STEPS_MAX: Final = 64
-_NULL: Final = Value(tree.constant("NULL_LITERAL", ""), types.NULL)
+_NULL: Final = Value(tree.NULL, types.NULL)
 
 
 def member(context: Context, value: Value, key: str) -> Value:
@@ -51,28 +53,28 @@ def member(context: Context, value: Value, key: str) -> Value:
         key, _ = schema.member(key)
         return replace(_extracted(value, key, None), type=value.type.member(key))
     if is_map_of_members(value):
-        return element(context, value, Value(tree.constant("STRING", key), types.TEXT, literal=key))
+        return element(context, value, Value(tree.string(key), types.TEXT, literal=key))
     fields = value.type.fields()
     name = matching(key, fields)
     if value.type.made:
-        node = tree.operation("STRUCT_EXTRACT", value.node, tree.constant("STRING", key))
+        node = tree.operation("MEMBER", value.node, tree.string(key))
         return Value(node, types.EXPLICIT_JSON)
     if value.type.is_dynamic:
         return _extracted(value, name or key, fields.get(name or key))
     if value.kind is Kind.NULL:
         return value
     if position := position_of(key):
-        node = tree.operation("ARRAY_EXTRACT", value.node, tree.constant("INTEGER", str(position)))
+        node = tree.operation("INDEX", value.node, tree.integer(position))
     else:
-        step = "STRUCT_EXTRACT" if value.type.sql.startswith("UNION") else "ARRAY_EXTRACT"
-        node = tree.operation(step, value.node, tree.constant("STRING", key))
+        step: OperatorKind = "MEMBER" if value.type.sql.startswith("UNION") else "INDEX"
+        node = tree.operation(step, value.node, tree.string(key))
     if value.kind is Kind.STRUCT and name is not None:
         return Value(node, fields[name])
     return Value(node, context.engine_type(node).made_from([value.type]))
 
 
 def _extracted(value: Value, key: str, known: Type | None) -> Value:
-    pointer = tree.constant("STRING", paths.json_pointer([key]))
+    pointer = tree.string(paths.json_pointer([key]))
     document = coercions.json(value)
     if known is None or known.kind is Kind.OBJECT:
         return Value(filled(_MEMBER, document, pointer), known or types.JSON)
@@ -98,7 +100,7 @@ def element(context: Context, value: Value, index: Value) -> Value:
         return value
     if value.type.made:
         node = tree.operation(
-            "ARRAY_EXTRACT",
+            "INDEX",
             value.node,
             coercions.integer(index) if index.type.is_dynamic else index.node,
         )
@@ -124,7 +126,7 @@ def element(context: Context, value: Value, index: Value) -> Value:
         )
     listed = coercions.as_list(value)
     elements = Elements.of(listed, coercions.can_repeat(index.node))
-    node = tree.operation("ARRAY_EXTRACT", elements.source.node, index.node)
+    node = tree.operation("INDEX", elements.source.node, index.node)
     if value.kind is Kind.TEXT:
         return Value(node, types.TEXT)
     if is_map_of_members(value):
@@ -135,7 +137,7 @@ def element(context: Context, value: Value, index: Value) -> Value:
     if stored.parts or not value.type.is_dynamic:
         return stored
     # A leaf would extract the JSON of all elements, although only one is needed.
-    return replace(stored, node=tree.operation("ARRAY_EXTRACT", listed.node, index.node))
+    return replace(stored, node=tree.operation("INDEX", listed.node, index.node))
 
 
 def is_map_of_members(value: Value) -> bool:
@@ -168,13 +170,11 @@ def sliced(context: Context, value: Value, bounds: Sequence[Value]) -> Value:
     """``value[begin:end:step]``."""
     nodes = [coercions.integer(one) for one in bounds]
     if value.type.typed.kind is Kind.TEXT and not value.type.is_absent:
-        return Value(tree.operation("ARRAY_SLICE", coercions.text(value), *nodes), types.TEXT)
+        return Value(tree.operation("SLICE", coercions.text(value), *nodes), types.TEXT)
     if _may_be_string(value):
         value = Value(filled(_NO_STRING, coercions.json(value)), replace(value.type, sql="JSON"))
     elements = Elements.of(coercions.as_list(value), coercions.can_repeat(*nodes))
-    return context.listed(
-        elements.over(tree.operation("ARRAY_SLICE", elements.source.node, *nodes))
-    )
+    return context.listed(elements.over(tree.operation("SLICE", elements.source.node, *nodes)))
 
 
 def listed_members(context: Context, value: Value, path: str) -> Value:
@@ -188,7 +188,7 @@ def listed_members(context: Context, value: Value, path: str) -> Value:
         raise invalid(f"[]{path} is not a path inside a list; write it as in items[].sku")
     elements = Elements.of(coercions.as_list(value))
 
-    def read(node: tree.Node) -> Value:
+    def read(node: Expression) -> Value:
         found = reduce(partial(member, context), keys, elements.read(node))
         return listed_members(context, found, inside) if step else found
 
@@ -229,7 +229,7 @@ def with_members(
     )
 
 
-def unified(context: Context, values: Sequence[Value]) -> tuple[list[tree.Node], Type]:
+def unified(context: Context, values: Sequence[Value]) -> tuple[list[Expression], Type]:
     """Converts values of which any may be the result, such as the branches of a CASE, to one type.
 
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
@@ -270,7 +270,7 @@ def _widening(value: Value) -> Value:
 
 
 def one_of(
-    context: Context, values: Sequence[Value], build: Callable[[list[tree.Node]], tree.Node]
+    context: Context, values: Sequence[Value], build: Callable[[list[Expression]], Expression]
 ) -> Value:
     """The result of CASE or COALESCE, which ``build`` makes from values of one type."""
     nodes, common = unified(context, values)

@@ -5,7 +5,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from aggregator.statement import tree
 from aggregator.statement.templates import filled
 from aggregator.values import (
     coercions,
@@ -21,6 +20,7 @@ from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
 from alder.catalog.paths import matching
 from alder_common.catalog import members
+from alder_common.syntax import tree
 
 RULES: Final = Rules()
 

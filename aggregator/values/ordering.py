@@ -9,7 +9,6 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
-from aggregator.statement import tree
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
@@ -17,6 +16,8 @@ from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
 from alder_common.catalog.members import LIST, OBJECT
 from alder_common.sql import text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression, Order
 
 _NO_NUMBER: Final = f"CASE WHEN {coercions.NUMBER_OF_TEXT} IS NULL THEN a0 END"
 _TOKENS: Final = (
@@ -76,13 +77,13 @@ def time_key(context: Context, origins: frozenset[Origin]) -> str:
     return text_times.key_sql("a0", spellings, time_zones.local_condition(context, origins))
 
 
-def text_key(context: Context, string: tree.Node, origins: frozenset[Origin]) -> tree.Node:
+def text_key(context: Context, string: Expression, origins: frozenset[Origin]) -> Expression:
     """The sort key of a string, among strings with these origins."""
     key = time_key(context, origins)
     return filled(f"coalesce({key}, a0)", string) if key else string
 
 
-def number_text(sql_type: str, node: tree.Node) -> tree.Node | None:
+def number_text(sql_type: str, node: Expression) -> Expression | None:
     """The text of a float or decimal, which is the same for equal numbers; None for other types."""
     if sql_type == "DOUBLE":
         return filled(EQUAL_DOUBLE, node)
@@ -91,17 +92,17 @@ def number_text(sql_type: str, node: tree.Node) -> tree.Node | None:
     return tree.cast(coercions.without_zeros(tree.function("to_json", node)), "VARCHAR")
 
 
-def interval_text(node: tree.Node) -> tree.Node:
+def interval_text(node: Expression) -> Expression:
     """The text of an interval in days and hours, which is the same for equal intervals."""
     return filled(_CANONICAL_INTERVAL, node)
 
 
-def tokens(json: tree.Node) -> tree.Node:
+def tokens(json: Expression) -> Expression:
     """The sort key of a JSON list, object or boolean."""
     return filled(_TOKENS, json)
 
 
-def rest_key(value: Value, rest: tree.Node) -> tree.Node:
+def rest_key(value: Value, rest: Expression) -> Expression:
     """The sort key of ``rest``, which is the value's :func:`coercions.sent_rest`."""
     if interval := value.parts.get("INTERVAL"):
         rest = tree.first_of([filled(f"{_INTERVAL_US}::VARCHAR::JSON", interval), rest])
@@ -114,7 +115,7 @@ def _string_of(value: Value) -> Value | None:
     return string and Value(filled(_NO_NUMBER, string.node), string.type)
 
 
-def _ranks(context: Context, value: Value) -> list[tree.Node | None]:
+def _ranks(context: Context, value: Value) -> list[Expression | None]:
     """The keys of a mixed value as a number, a string and the rest. At most one is not NULL."""
     string, rest = _string_of(value), coercions.sent_rest(value)
     target = wide_numbers.own_type(context, value.type)
@@ -155,20 +156,19 @@ def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
     return Value(tree.when(_is_present(value), row), types.OTHER)
 
 
-def _is_present(value: Value) -> tree.Node:
-    parts = [tree.operation("OPERATOR_IS_NOT_NULL", one) for one in value.parts.values()]
-    return tree.disjunction(parts or [tree.operation("OPERATOR_IS_NOT_NULL", value.node)])
+def _is_present(value: Value) -> Expression:
+    parts = [tree.operation("IS NOT NULL", one) for one in value.parts.values()]
+    return tree.disjunction(parts or [tree.operation("IS NOT NULL", value.node)])
 
 
-def orders(context: Context, order: tree.Node, value: Value) -> list[tree.Node]:
+def orders(context: Context, order: Order, value: Value) -> list[Order]:
     """The terms that replace one term of an ORDER BY, whose expression is ``value``."""
     if value.type.ordered.kind is not Kind.MIXED:
-        return [{**order, "expression": sort_key(context, value).node}]
-    ranks = filter(None, _ranks(context, value))
-    found = [{**order, "null_order": "NULLS LAST", "expression": one} for one in ranks]
-    if order["null_order"] == "NULLS FIRST":
-        found.insert(0, {**order, "type": "ASCENDING", "expression": _is_present(value)})
-    return found
+        return [order.replace(expression=sort_key(context, value).node)]
+    terms = [Order(rank, order.direction, "LAST") for rank in _ranks(context, value) if rank]
+    if order.nulls == "FIRST":
+        terms.insert(0, Order(_is_present(value), "ASC", "FIRST"))
+    return terms
 
 
 def packed(
@@ -262,7 +262,7 @@ def distinct_key(context: Context, value: Value) -> Value:
     return group_key(context, value)
 
 
-def _canonical(value: Value) -> tree.Node:
+def _canonical(value: Value) -> Expression:
     parts = {value.type.scalar: value.typed} if value.typed else value.parts
     if not parts:
         template = _CANONICAL_DECIMAL if value.type.decimals else _CANONICAL_JSON
@@ -270,7 +270,7 @@ def _canonical(value: Value) -> tree.Node:
     found = [
         tree.cast(text, "JSON")
         if (text := number_text(sql, one))
-        else tree.function("json_extract", one, tree.constant("STRING", "$"))
+        else tree.function("json_extract", one, tree.string("$"))
         if sql == "JSON"
         else tree.function("to_json", interval_text(one) if sql == "INTERVAL" else one)
         for sql, one in parts.items()

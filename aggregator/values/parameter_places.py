@@ -10,15 +10,35 @@ from typing import Final
 
 from aggregator.functions.allowed import GEO, MATCH, SEARCH, WITHIN_POLYGON
 from aggregator.functions.engine_functions import engine_functions
-from aggregator.statement import memberships, tree
+from aggregator.statement import memberships
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import (
+    Between,
+    Case,
+    Cast,
+    Comparison,
+    Conjunction,
+    Cte,
+    Expression,
+    Function,
+    Join,
+    Limit,
+    Node,
+    NoTable,
+    Operator,
+    Parameter,
+    Query,
+    Select,
+    TableRef,
+    When,
+)
 
 POLYGON: Final = "POLYGON"
 """No SQL type: a text that has to spell a polygon."""
 _ALIKE: Final = frozenset({"+", "-", "*", "/", "//", "%", "greatest", "least", "nullif", "ifnull"})
 _PREFERRED: Final = ("VARCHAR", "DOUBLE", "BIGINT", "INTEGER", "TIMESTAMP", "DATE", "BOOLEAN")
 """Among the types that the forms of a function take at one place."""
-_CONDITIONS: Final = ("where_clause", "having", "qualify", "condition", "when_expr")
-Hint = str | tree.Node
+Hint = str | Expression
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,75 +49,80 @@ class Place:
     """
 
     name: str
-    hint: Hint
+    hint: str | Select
     exact: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class _Scope:
-    ctes: tuple[tree.Node, ...]
-    table: tree.Node
+    ctes: tuple[Cte, ...]
+    table: TableRef
 
-    def query(self, expression: tree.Node) -> tree.Node:
-        ctes = {entry["key"].lower(): entry for entry in self.ctes}
-        return {**tree.select([expression], self.table), "cte_map": {"map": [*ctes.values()]}}
+    def query(self, expression: Expression) -> Select:
+        ctes = {cte.name.lower(): cte for cte in self.ctes}
+        return Select([expression], self.table, ctes=tuple(ctes.values()))
 
 
-def places(query: tree.Node) -> list[Place]:
+def places(query: Query) -> list[Place]:
     """The places that say something; casts first, then those that need no query."""
-    found = _places(query, _Scope((), tree.empty_table()))
+    found = _places(query, _Scope((), NoTable()))
     return sorted(found, key=lambda place: (not place.exact, not isinstance(place.hint, str)))
 
 
-def _places(node: tree.Node, scope: _Scope) -> Iterator[Place]:
-    if "cte_map" in node:
-        for entry in node["cte_map"]["map"]:
-            yield from _places(entry["value"]["query_node"], scope)
-            scope = replace(scope, ctes=(*scope.ctes, entry))
-        node = {**node, "cte_map": None}
-        scope = replace(scope, table=node.get("from_table", scope.table))
-    if tree.is_kind(node, "CAST") and _is_parameter(node["child"]):
-        null = {**node, "child": tree.constant("NULL_LITERAL", "")}
-        yield Place(node["child"]["identifier"], tree.select([null], tree.empty_table()), True)
+def _places(node: Node, scope: _Scope) -> Iterator[Place]:
+    if isinstance(node, Query):
+        for cte in node.ctes:
+            yield from _places(cte.query, scope)
+            scope = replace(scope, ctes=(*scope.ctes, cte))
+        node = node.replace(ctes=())
+    if isinstance(node, Select):
+        scope = replace(scope, table=node.source)
+    if isinstance(node, Cast) and isinstance(node.child, Parameter):
+        yield Place(node.child.name, Select([node.replace(child=tree.NULL)]), True)
     for part, hint in _hints(node):
-        if part is not None and _is_parameter(part):
-            yield Place(part["identifier"], hint if isinstance(hint, str) else scope.query(hint))
+        if isinstance(part, Parameter):
+            yield Place(part.name, hint if isinstance(hint, str) else scope.query(hint))
     for child in tree.children(node):
         yield from _places(child, scope)
 
 
-def _hints(node: tree.Node) -> Iterator[tuple[tree.Node | None, Hint]]:
+def _hints(node: Node) -> Sequence[tuple[Expression | None, Hint]]:
     """Parts of a node, each with its type or with an expression of that type."""
-    yield from ((node.get(key), "BOOLEAN") for key in _CONDITIONS)
-    if memberships.list_of(node) is not None:
-        listed, value = tree.arguments(memberships.without_any(node))
-        yield value, tree.operation("ARRAY_EXTRACT", listed, tree.constant("INTEGER", "1"))
-        yield listed, tree.function(memberships.LIST, value)
-    elif node.get("type") == "LIMIT_MODIFIER":
-        yield from ((node[key], "BIGINT") for key in ("limit", "offset"))
-    elif node.get("type") in ("CONJUNCTION_AND", "CONJUNCTION_OR", "OPERATOR_NOT"):
-        yield from ((child, "BOOLEAN") for child in node["children"])
-    elif node.get("type") in ("COMPARE_IN", "COMPARE_NOT_IN", "OPERATOR_COALESCE"):
-        yield from _alike(node["children"])
-    elif node.get("type") == "COMPARE_BETWEEN":
-        yield from _alike([node["input"], node["lower"], node["upper"]])
-    elif node.get("class") == "COMPARISON":
-        yield from _alike([node["left"], node["right"]])
-    elif node.get("class") == "CASE":
-        yield from _alike([*(one["then_expr"] for one in node["case_checks"]), node["else_expr"]])
-    elif node.get("class") == "FUNCTION":
-        yield from _arguments(str(node["function_name"]).lower(), tree.arguments(node))
+    match node:
+        case Expression() if memberships.list_of(node):
+            listed, value = tree.arguments(memberships.without_any(node))
+            element = tree.operation("INDEX", listed, tree.integer(1))
+            return [(value, element), (listed, tree.function(memberships.LIST, value))]
+        case Select():
+            return [(clause, "BOOLEAN") for clause in (node.where, node.having, node.qualify)]
+        case Join() | When():
+            return [(node.condition, "BOOLEAN")]
+        case Limit():
+            return [(node.count, "BIGINT"), (node.offset, "BIGINT")]
+        case Conjunction(operands) | Operator("NOT", operands):
+            return [(operand, "BOOLEAN") for operand in operands]
+        case Operator("IN" | "NOT IN" | "COALESCE", operands):
+            return _alike(operands)
+        case Between():
+            return _alike([node.value, node.low, node.high])
+        case Comparison():
+            return _alike([node.left, node.right])
+        case Case():
+            return _alike([*(branch.result for branch in node.branches), node.otherwise])
+        case Function():
+            return _arguments(node.name, node.arguments)
+    return []
 
 
-def _alike(parts: Sequence[tree.Node]) -> list[tuple[tree.Node, Hint]]:
+def _alike(parts: Sequence[Expression]) -> list[tuple[Expression, Hint]]:
     """Parts that have one type."""
-    typed = (one for one in parts if tree.literal(one) != ("NULL_LITERAL", ""))
-    known = next((one for one in typed if not _is_parameter(one)), None)
+    typed = (one for one in parts if tree.literal(one) != ("NULL", ""))
+    known = next((one for one in typed if not isinstance(one, Parameter)), None)
     return [] if known is None else [(one, known) for one in parts]
 
 
-def _arguments(name: str, arguments: Sequence[tree.Node]) -> list[tuple[tree.Node, Hint]]:
-    if not any(map(_is_parameter, arguments)):
+def _arguments(name: str, arguments: Sequence[Expression]) -> list[tuple[Expression, Hint]]:
+    if not any(isinstance(argument, Parameter) for argument in arguments):
         return []
     if name in _ALIKE:
         return _alike(arguments)
@@ -116,7 +141,3 @@ def _arguments(name: str, arguments: Sequence[tree.Node]) -> list[tuple[tree.Nod
         for place, argument in enumerate(arguments)
         if any(form[place] == sql_type for form in forms)
     ]
-
-
-def _is_parameter(node: tree.Node) -> bool:
-    return node.get("class") == "PARAMETER"

@@ -4,7 +4,6 @@ import re
 from dataclasses import replace
 from typing import Final
 
-from aggregator.statement import tree
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, time_zones, types
 from aggregator.values.calls import Call, by_signature
@@ -13,6 +12,7 @@ from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder_common.sql import text_times
 from alder_common.sql.spellings import may_begin_with_digit
+from alder_common.syntax import tree
 
 _WITH_PART: Final = re.compile("date_?(part|diff|sub)")
 _CLOCK_PART: Final = re.compile(

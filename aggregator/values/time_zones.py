@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from aggregator.statement import instants, tree
+from aggregator.statement import instants
+from aggregator.statement.instants import Instant
 from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.templates import filled
 from aggregator.values import types
@@ -18,6 +19,8 @@ from aggregator.values.types import Kind, Origin, Type, named_type
 from aggregator.values.value import Value
 from alder_common.sql import text_times
 from alder_common.sql.spellings import layout_of
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
 
 _DATE_LENGTH: Final = len("2026-03-01")
 _SECONDS_LENGTH: Final = len("2026-03-01T08:00:00")
@@ -59,23 +62,21 @@ def from_utc(value: Value) -> Value:
 
 def unconverted(value: Value) -> Value:
     """The timestamp in UTC that a value was converted from; any other value as it is."""
-    if not instants.is_conversion(value.node):
+    if not isinstance(value.node, Instant):
         return value
     return Value(instants.unconverted(value.node), stored_type(value.type))
 
 
-def in_utc(local: tree.Node) -> tree.Node:
+def in_utc(local: Expression) -> Expression:
     """The TIMESTAMP in UTC for a date, a local time or an instant."""
-    return tree.function(
-        "timezone", tree.constant("STRING", "UTC"), tree.cast(local, "TIMESTAMPTZ")
-    )
+    return tree.function("timezone", tree.string("UTC"), tree.cast(local, "TIMESTAMPTZ"))
 
 
-def operands(context: Context, left: Value, right: Value) -> tuple[tree.Node, tree.Node]:
+def operands(context: Context, left: Value, right: Value) -> tuple[Expression, Expression]:
     """The sides of a comparison. Where possible both are in UTC, so that indexes can serve it."""
     if not context.zone or Kind.TIME not in (left.kind, right.kind):
         return left.node, right.node
-    if all(instants.is_conversion(one.node) for one in (left, right)):
+    if all(isinstance(one.node, Instant) for one in (left, right)):
         return instants.unconverted(left.node), instants.unconverted(right.node)
     if _is_bound_of(context, right, left):
         return instants.unconverted(left.node), in_utc(right.node)
@@ -88,7 +89,7 @@ def operands(context: Context, left: Value, right: Value) -> tuple[tree.Node, tr
 def _is_bound_of(context: Context, bound: Value, value: Value) -> bool:
     """True if a constant time is compared with converted timestamps."""
     return (
-        instants.is_conversion(value.node)
+        isinstance(value.node, Instant)
         and value.type.sql == types.TIMESTAMPTZ.sql
         and tree.last_names(bound.node) <= CLOCK_COLUMNS
         and context.sql_type(bound) in _IN_MICROSECONDS
@@ -146,7 +147,7 @@ def _is_instant(context: Context, value: Value) -> bool:
 def instant_literal(text: str, moment: str) -> Value:
     """The TIMESTAMPTZ for a string whose canonical form is ``moment``."""
     sql = "TIMESTAMPTZ" if moment.endswith("000Z") else "TIMESTAMPTZ_NS"
-    written = tree.constant("STRING", moment if text_times.has_offset(text) else moment[:-1])
+    written = tree.string(moment if text_times.has_offset(text) else moment[:-1])
     return Value(tree.cast(written, sql), named_type(sql) if "NS" in sql else types.TIMESTAMPTZ)
 
 
@@ -204,7 +205,7 @@ def in_one_column(context: Context, values: Sequence[Value]) -> Sequence[Value]:
         [text] = _in_utc(context, [value.literal])
         origins = frozenset({text_times.spellings_of_text(text)})
         known = replace(value.type, origins=origins)
-        return Value(tree.constant("STRING", text), known, literal=text)
+        return Value(tree.string(text), known, literal=text)
 
     return [with_offset(one) for one in values]
 
@@ -216,8 +217,8 @@ def _in_utc(context: Context, texts: Sequence[str]) -> list[str]:
     if not local:
         return list(texts)
     # One call for all, because a list may have thousands of times.
-    joined = tree.constant("STRING", ",".join(key[:_SECONDS_LENGTH] for key in local.values()))
-    seconds = str(context.parser.constant_text(filled(_UTC_TEXTS, joined))).split(",")
+    joined = tree.string(",".join(key[:_SECONDS_LENGTH] for key in local.values()))
+    seconds = str(context.evaluator.constant_text(filled(_UTC_TEXTS, joined))).split(",")
     found = {
         text: f"{utc}{key[_SECONDS_LENGTH:-1].rstrip('0').rstrip('.')}Z"
         for (text, key), utc in zip(local.items(), seconds, strict=True)

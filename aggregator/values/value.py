@@ -3,13 +3,14 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from aggregator.statement import tree
+from aggregator.statement.placeholders import Placeholder
 from aggregator.values.types import NULL, Kind, Type
+from alder_common.syntax.nodes import Expression
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Value:
-    """An expression as DuckDB's syntax tree, its type, and cheaper ways to read it.
+    """An expression as a syntax tree, its type, and cheaper ways to read it.
 
     ``parts``: a path with values of several types has a stored column for each type. These are the
     columns by SQL type; at most one of them is not NULL in a row. ``member``: returns a member of
@@ -24,15 +25,15 @@ class Value:
     ``present``: an expression that is NULL where the value is NULL.
     """
 
-    node: tree.Node
+    node: Expression
     type: Type
-    parts: Mapping[str, tree.Node] = field(default_factory=dict)
+    parts: Mapping[str, Expression] = field(default_factory=dict)
     member: "Callable[[str], Value | None] | None" = None
     literal: str | None = None
-    as_interval: tree.Node | None = None
-    typed: tree.Node | None = None
+    as_interval: Expression | None = None
+    typed: Expression | None = None
     elements: "Callable[[], Elements | None] | None" = None
-    present: tree.Node | None = None
+    present: Expression | None = None
     ratio: "tuple[Value, int] | None" = None
     source: "Value | None" = None
 
@@ -41,7 +42,14 @@ class Value:
         """The kind of the value's type."""
         return self.type.kind
 
-    def moved(self, move: Callable[[tree.Node], tree.Node]) -> "Value":
+    @property
+    def is_string_literal(self) -> bool:
+        """True for a string literal, and for a placeholder that stands for one."""
+        return self.literal is not None or (
+            isinstance(self.node, Placeholder) and self.node.is_string
+        )
+
+    def moved(self, move: Callable[[Expression], Expression]) -> "Value":
         """The same value in another scope. ``move`` returns how that scope reads an expression."""
         inner = self.member
 
@@ -74,7 +82,7 @@ class Elements:
     """
 
     source: Value
-    read: Callable[[tree.Node], Value]
+    read: Callable[[Expression], Value]
 
     @classmethod
     def of(cls, listed: Value, stored: bool = True) -> "Elements":
@@ -82,6 +90,6 @@ class Elements:
         found = listed.elements() if stored and listed.elements else None
         return found or cls(listed, lambda node: Value(node, listed.type.element or NULL))
 
-    def over(self, node: tree.Node) -> "Elements":
+    def over(self, node: Expression) -> "Elements":
         """The elements of a list that has some of the elements of ``source``."""
         return Elements(Value(node, self.source.type), self.read)

@@ -12,7 +12,8 @@ from dataclasses import replace
 from decimal import Decimal
 from typing import Final
 
-from aggregator.statement import memberships, templates, tree
+from aggregator.statement import memberships, templates
+from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import filled
 from aggregator.values import coercions, types
 from aggregator.values.context import Context
@@ -22,6 +23,8 @@ from alder.common_errors import over_limit
 from alder_common.catalog.members import ELEMENTS, OTHER
 from alder_common.sql import text_times
 from alder_common.sql.integer_widths import WIDE_MIN
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import And, Cast, Expression, Or
 
 _DIGITS_IN_DOUBLE: Final = 15
 _DECIMAL: Final = re.compile(r"DECIMAL\((\d+),(\d+)\)")
@@ -57,18 +60,23 @@ _OF_KEY: Final = (
 )
 
 
-def constant(node: tree.Node) -> Decimal | None:
+def constant(node: Expression) -> Decimal | None:
     """The exact value of a number literal or a float parameter; None for other expressions."""
-    is_cast = node.get("type") == "OPERATOR_CAST" and node["type_expr"].get("type_name") == "DOUBLE"
-    kind, text = tree.literal(node["child"] if is_cast else node) or ("", "")
+    is_cast = isinstance(node, Cast) and node.type.name == "DOUBLE"
+    kind, text = tree.literal(node.child if isinstance(node, Cast) and is_cast else node) or (
+        "",
+        "",
+    )
     number = coercions.spelled_number(text) if is_cast or kind in {"INTEGER", "NUMERIC"} else None
     if number is None:
         return None
     return Decimal(float(number) if is_cast or "e" in number.lower() else number)
 
 
-def is_small(node: tree.Node) -> bool:
+def is_small(node: Expression) -> bool:
     """True for a constant, or a list of constants, that no wide integer is rounded to."""
+    if isinstance(node, Placeholder):
+        return node.kind in {"INTEGER", "NUMERIC"}
     if memberships.is_list(node):
         return all(map(is_small, tree.arguments(node)))
     kind, text = tree.literal(node) or ("", "")
@@ -181,7 +189,7 @@ def meet_floats(context: Context, values: Sequence[Value]) -> bool:
     return sum(not is_float(context, one) for one in large) > 1
 
 
-def terms(value: Value, target: Type) -> list[tree.Node]:
+def terms(value: Value, target: Type) -> list[Expression]:
     """The terms of a number's key, which are all NULL if the value is no number."""
     each = (_terms(one, target.sql == _DECIMAL_KEY.sql) for one in _parts(value))
     return [tree.first_of(list(nodes)) for nodes in zip(*each, strict=True)]
@@ -194,7 +202,7 @@ def _parts(value: Value) -> list[Value]:
     return [one for one in parts if one.kind in {Kind.NUMBER, Kind.TEXT}] or [value]
 
 
-def _terms(value: Value, with_fraction: bool) -> list[tree.Node]:
+def _terms(value: Value, with_fraction: bool) -> list[Expression]:
     is_exact = value.kind is Kind.NUMBER and value.type.sql not in _FLOATS
     double = coercions.number(value)
     if value.kind is Kind.NUMBER:
@@ -236,7 +244,7 @@ def key(context: Context, value: Value, target: Type) -> Value:
 
 def extreme(
     context: Context, value: Value, aggregate: Callable[[Value], Value], greatest: bool
-) -> tree.Node:
+) -> Expression:
     """The least or greatest number among mixed values. ``aggregate`` is ``min`` or ``max``."""
     target = own_type(context, value.type)
     if not target:
@@ -251,7 +259,7 @@ def extreme(
     return _of_key(tree.function("greatest" if greatest else "least", *keys), target)
 
 
-def _of_key(node: tree.Node, target: Type) -> tree.Node:
+def _of_key(node: Expression, target: Type) -> Expression:
     """The number that a key stands for, as a VARIANT."""
     if target.sql != _DECIMAL_KEY.sql:
         return filled(_OF_KEY, node)
@@ -259,7 +267,9 @@ def _of_key(node: tree.Node, target: Type) -> tree.Node:
     return filled(f"CASE WHEN {is_long} THEN a0['f']::VARIANT ELSE {_OF_KEY} END", node)
 
 
-def compared(context: Context, operator: str, left: Value, right: Value, target: Type) -> tree.Node:
+def compared(
+    context: Context, operator: str, left: Value, right: Value, target: Type
+) -> Expression:
     """Compares keys term by term, so that DuckDB can join by the first and often stop there."""
     if not coercions.can_repeat(left.node, right.node):
         return tree.comparison(operator, *(key(context, one, target).node for one in (left, right)))
@@ -267,17 +277,17 @@ def compared(context: Context, operator: str, left: Value, right: Value, target:
     context.measure(right.node)
     *first, last = zip(terms(left, target), terms(right, target), strict=True)
     found = tree.comparison(operator, *last)
-    strict = operator.removesuffix("OREQUALTO")
+    strict = {"<=": "<", ">=": ">"}.get(operator, operator)
     for pair in reversed(first):
-        if operator not in {"COMPARE_EQUAL", "COMPARE_NOT_DISTINCT_FROM"}:
-            found = tree.operation("CONJUNCTION_OR", tree.comparison(strict, *pair), found)
-        if operator not in {"COMPARE_NOTEQUAL", "COMPARE_DISTINCT_FROM"}:
-            weak = strict + "OREQUALTO" * strict.endswith("THAN")
-            found = tree.operation("CONJUNCTION_AND", tree.comparison(weak, *pair), found)
+        if operator not in {"=", "IS NOT DISTINCT FROM"}:
+            found = Or((tree.comparison(strict, *pair), found))
+        if operator not in {"<>", "IS DISTINCT FROM"}:
+            weak = strict + "=" * (strict in {"<", ">"})
+            found = And((tree.comparison(weak, *pair), found))
     return found
 
 
-def among(context: Context, value: Value, options: Sequence[Value]) -> tree.Node | None:
+def among(context: Context, value: Value, options: Sequence[Value]) -> Expression | None:
     """``value IN (options)`` for options that are numbers; None if each must be compared alone."""
     small = [one.node for one in options if is_small(one.node)]
     others = [one for one in options if not is_small(one.node)]
@@ -286,7 +296,7 @@ def among(context: Context, value: Value, options: Sequence[Value]) -> tree.Node
     if not others:
         return tree.one_of(coercions.number(value), small)
     wide = [constant(one.node) for one in others]
-    integers = [tree.constant("INTEGER", str(int(one))) for one in wide if one and one == int(one)]
+    integers = [tree.integer(int(one)) for one in wide if one and one == int(one)]
     if len(integers) < len(wide) or not coercions.can_repeat(value.node):
         return None
     value = sized(context, value)
@@ -340,9 +350,7 @@ def converted(context: Context, value: Value, target: Type) -> Value | None:
     double, integer, *_ = terms(value, known)
     text = filled(f"CASE WHEN {_IS_NARROW} THEN a0::VARCHAR ELSE a1::VARCHAR END", double, integer)
     cast = Value(templates.cast(text, target.sql, attempt=True), target)
-    return Value(
-        tree.when(compared(context, "COMPARE_EQUAL", value, cast, known), cast.node), target
-    )
+    return Value(tree.when(compared(context, "=", value, cast, known), cast.node), target)
 
 
 def as_numbers(context: Context, value: Value) -> Value:

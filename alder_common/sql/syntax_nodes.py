@@ -1,4 +1,7 @@
-"""Reads DuckDB's syntax trees in JSON, for all tiers."""
+"""Reads DuckDB's syntax trees in JSON, for programs written against release 0.2.0.
+
+Alder itself uses :mod:`alder_common.syntax`.
+"""
 
 from collections.abc import Iterator
 from typing import Any

@@ -68,8 +68,6 @@ _ACCENTS: Final = _ranges(ACCENTS)
 _BREAKS: Final = _SEPARATORS + _UNSPACED
 _WORD: Final = f"[^{_BREAKS}{_ACCENTS}][^{_BREAKS}]*|[{_UNSPACED}][{_MARKS}{_ACCENTS}]*"
 _IGNORED: Final = f"[{_ACCENTS}]*"
-_LABEL: Final = re.compile(r"\(\?:\\Q([^\\]+)\\E\)\{0\}")
-"""The start of a pattern. It matches nothing, and holds the phrase for :func:`of_pattern`."""
 _PADDING: Final = "  "
 _PREFIX: Final = "*"
 _EXPANSION_MAX: Final = 3
@@ -205,7 +203,11 @@ def phrase_pattern(words: Sequence[str], prefix: bool) -> str:
 
 
 def pattern(words: Sequence[str], prefix: bool) -> str:
-    """The regular expression for a whole text that contains a phrase."""
+    """The regular expression for a whole text that contains a phrase.
+
+    Its start matches nothing. It shows the phrase to readers, and the keys of stored partials
+    depend on it.
+    """
     return rf"(?:\Q{written(words, prefix)}\E){{0}}(?s).*{phrase_pattern(words, prefix)}.*"
 
 
@@ -232,15 +234,6 @@ def _letter(letter: str) -> str:
 
 def _is_unspaced(word: str) -> bool:
     return not word.isascii() and re.match(f"[{_UNSPACED}]", word) is not None
-
-
-def of_pattern(text: str) -> tuple[tuple[str, ...], bool] | None:
-    """The inverse of :func:`pattern`. Returns None for any other regular expression."""
-    label = _LABEL.match(text)
-    if label is None:
-        return None
-    words, prefix = tuple(query_words(label[1])), label[1].endswith(_PREFIX)
-    return (words, prefix) if words and pattern(words, prefix) == text else None
 
 
 def written(words: Sequence[str], prefix: bool) -> str:

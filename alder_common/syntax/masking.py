@@ -12,14 +12,15 @@ from typing import Final
 
 from alder.sql.tokens import Kind, tokens
 
-_PREFIX: Final = f"~{secrets.token_hex(16)}"
-_MASK: Final = re.compile(f"{_PREFIX}([0-9a-f]{{4}})")
+SECRET: Final = f"~{secrets.token_hex(16)}"
+"""No text of a user contains this, so it can mark a position in SQL."""
+_MASK: Final = re.compile(f"{SECRET}([0-9a-f]{{4}})")
 _SPACE: Final = re.compile(r"[\u00a0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]")
 
 
 def mask_spaces(sql: str) -> str:
     """Masks the Unicode spaces in the string literals and quoted names of a statement."""
-    if not ("/*" in sql or "\\'" in sql) or _SPACE.search(sql) is None:
+    if not ("/*" in sql or "\\'" in sql) or not has_unicode_space(sql):
         return sql
     made, done = [], 0
     for token in tokens(sql):
@@ -35,4 +36,9 @@ def unmask(text: str) -> str:
 
 
 def _mask(character: str) -> str:
-    return f"{_PREFIX}{ord(character):04x}"
+    return f"{SECRET}{ord(character):04x}"
+
+
+def has_unicode_space(sql: str) -> bool:
+    """True if a text has a character that DuckDB may replace with an ASCII space."""
+    return not sql.isascii() and _SPACE.search(sql) is not None

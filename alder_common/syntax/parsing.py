@@ -34,12 +34,13 @@ _OPENING: Final = threading.Lock()
 class Statement:
     """A parsed SELECT: its tree and its parameter names (``1``, ``2``, … for ``?``).
 
-    ``literals``: each literal of the tree, with its offset in bytes in the text that was parsed.
+    ``literals``: each literal of the tree, with its offset in bytes in ``parsed_sql``.
     """
 
     sql: str
     node: Query
     parameters: frozenset[str]
+    parsed_sql: str = ""
     literals: Sequence[tuple[Constant, int | None]] = ()
 
 
@@ -57,7 +58,7 @@ def parse_statement(sql: str, *, verbatim: bool = False) -> Statement:
             raise AlderError(Reason.SYNTAX, queries.message)
         if len(queries) != 1:
             raise AlderError(Reason.INVALID_ARGUMENT, "expected one statement; send one at a time")
-        return Statement(sql, queries[0], frozenset(decoder.parameters), decoder.literals)
+        return Statement(sql, queries[0], frozenset(decoder.parameters))
     check_size(sql)
     if "\0" in sql and any("\0" in one.text for one in tokens(sql) if one.kind is Kind.SIGN):
         raise AlderError(Reason.SYNTAX, "the statement contains a NUL character; remove it")
@@ -71,7 +72,7 @@ def parse_statement(sql: str, *, verbatim: bool = False) -> Statement:
         raise _not_one_statement(len(queries))
     _check_nodes(decoder.size)
     literals = decoder.literals if masked == sql else ()
-    return Statement(sql, queries[0], frozenset(decoder.parameters), literals)
+    return Statement(sql, queries[0], frozenset(decoder.parameters), sql, literals)
 
 
 def parse_select(sql: str) -> Select:

@@ -20,6 +20,8 @@ _NODE_BYTES: Final = 200
 """What a node adds to the size of a statement: DuckDB needs far more for it than its text."""
 _TEXT_BYTES: Final = 16
 """The same for each character of a template."""
+_STEP_BYTES: Final = 32
+"""Printing this much costs one step of the budget."""
 _OPERATOR: Final = re.compile(r"[-+*/<>=~!@#%^&|`?]+")
 _KEYWORD_TYPES: Final = frozenset(
     {"array", "bigint", "binary", "bit", "boolean", "char", "dec", "decimal", "double", "enum"}
@@ -44,7 +46,7 @@ def to_sql(node: Node) -> str:
         sql = printer.text(node)
     except RecursionError as error:
         raise parsing.too_deep() from error
-    spend(printer.size // _NODE_BYTES)
+    spend(printer.size // _STEP_BYTES)
     return sql
 
 

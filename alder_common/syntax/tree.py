@@ -15,9 +15,11 @@ from alder_common.syntax.budget import COPY_STEPS, WRITTEN_NODES_MAX, spend, too
 from alder_common.syntax.nodes import (
     And,
     BaseTable,
+    Call,
     Case,
     Cast,
     ColumnRef,
+    Comparison,
     Constant,
     DerivedTable,
     Expression,
@@ -50,7 +52,8 @@ class _ChildFields(dict[type[Node], tuple[str, ...]]):
     """For each class, the fields that hold nodes."""
 
     def __missing__(self, kind: type[Node]) -> tuple[str, ...]:
-        self[kind] = tuple(field.name for field in structs.fields(kind) if _has_nodes(field.type))
+        names = [field.name for field in structs.fields(kind) if _has_nodes(field.type)]
+        self[kind] = tuple(sorted(names, key=lambda name: name != "ctes"))  # WITH comes first.
         return self[kind]
 
 
@@ -76,7 +79,7 @@ def children(node: Node) -> list[Node]:
 def walk(*roots: Node) -> list[Node]:
     """The nodes and all nodes below them, each before its children. Raises AlderError(LIMIT)."""
     found: list[Node] = []
-    waiting, count = [*roots], 0
+    waiting, count = [*roots[::-1]], 0
     # This is the planner's hottest loop, so it repeats `children` instead of calling it.
     while waiting:
         node = waiting.pop()
@@ -96,6 +99,11 @@ def walk(*roots: Node) -> list[Node]:
 def find_all(kind: type[K], *roots: Node) -> list[K]:
     """The nodes of one class in these trees."""
     return [node for node in walk(*roots) if isinstance(node, kind)]
+
+
+def contains(root: Node, *kinds: type[Node]) -> bool:
+    """True if the tree has a node of one of these classes."""
+    return any(issubclass(kind, kinds) for kind in set(map(type, walk(root))))
 
 
 def map_children(node: N, change: Callable[[Node], Node]) -> N:
@@ -164,6 +172,16 @@ def function_name(node: Node | None) -> str:
 def calls(node: Node, functions: Container[str]) -> bool:
     """True if the tree contains a call of one of these functions, without a window."""
     return any(call.name in functions for call in find_all(Function, node))
+
+
+def arguments(node: Node | None) -> tuple[Expression, ...]:
+    """The arguments of a call; empty for any other node."""
+    return node.arguments if isinstance(node, Call) else ()
+
+
+def operands(node: Node | None, *kinds: OperatorKind) -> tuple[Expression, ...]:
+    """The operands of one of these operators; empty for any other node."""
+    return node.operands if isinstance(node, Operator) and node.kind in kinds else ()
 
 
 def column_names(node: Node) -> list[tuple[str, ...]]:
@@ -272,6 +290,11 @@ def operation(kind: OperatorKind, *operands: Expression) -> Expression:
 def operator(sign: str, left: Expression, right: Expression) -> Expression:
     """A binary operator that is a function, such as ``left + right``."""
     return Function(sign, (left, right), is_operator=True)
+
+
+def comparison(sign: str, left: Expression, right: Expression) -> Expression:
+    """A comparison, such as ``left <= right``."""
+    return Comparison(sign, left, right)
 
 
 def one_of(value: Expression, options: Sequence[Expression]) -> Expression:

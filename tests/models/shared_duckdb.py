@@ -17,7 +17,7 @@ from alder.sql import duckdb_engine
 
 _USERS = (
     "aggregator.planning.finishing_sql",
-    "aggregator.statement.syntax",
+    "aggregator.statement.evaluator",
     "alder_common.engine.duckdb_pool",
     "tailer.decode.engine",
 )

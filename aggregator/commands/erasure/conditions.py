@@ -10,10 +10,11 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from aggregator.statement import tree
 from alder.catalog import paths
 from alder.v1.erasure_pb2 import TextCondition
 from alder_common.records.erasures import text_matches
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import And, Comparison, Conjunction, Expression, Or
 
 _PATTERN_CHARACTERS_MAX: Final = 20_000
 """RE2 refuses patterns that are much longer."""
@@ -22,15 +23,15 @@ _INTEGER: Final = re.compile(r"-?[0-9]+")
 _WILDCARDS: Final = {"%": ".*", "_": r"[^\x80-\xbf][\x80-\xbf]*"}
 
 
-def text_condition(node: tree.Node, depth: int = 0) -> TextCondition:
+def text_condition(node: Expression, depth: int = 0) -> TextCondition:
     """The condition for the text of a record that can't be decoded. Other parts count as false.
 
     ``field = value`` and ``field IN (...)`` look for ``"field": value``. ``_doc LIKE`` tests the
     whole text.
     """
-    if depth < _DEPTH_MAX and node["type"] in {"CONJUNCTION_AND", "CONJUNCTION_OR"}:
-        parts = [text_condition(one, depth + 1) for one in node["children"]]
-        is_and = node["type"] == "CONJUNCTION_AND"
+    if depth < _DEPTH_MAX and isinstance(node, Conjunction):
+        parts = [text_condition(one, depth + 1) for one in node.operands]
+        is_and = isinstance(node, And)
         return TextCondition(all_of=parts) if is_and else TextCondition(any_of=parts)
     if tree.function_name(node) == "~~":
         names, values = _compared(tree.arguments(node))
@@ -50,32 +51,30 @@ def text_condition(node: tree.Node, depth: int = 0) -> TextCondition:
     return _any_of(rf"(?i:{_in_json(names[-1])})\s*:\s*", forms)
 
 
-def named_keys(node: tree.Node, alias: str, key_path: str) -> list[str]:
+def named_keys(node: Expression, alias: str, key_path: str) -> list[str]:
     """The keys whose rows meet the condition, whatever their other values."""
-    if node["type"] == "CONJUNCTION_OR":
-        return [key for one in node["children"] for key in named_keys(one, alias, key_path)]
+    if isinstance(node, Or):
+        return [key for one in node.operands for key in named_keys(one, alias, key_path)]
     names, values = _equalities(node)
     key = paths.split(key_path)
     return values if names in (key, ["_id"], [alias, *key], [alias, "_id"]) else []
 
 
-def names_only_keys(node: tree.Node, alias: str, key_path: str) -> bool:
+def names_only_keys(node: Expression, alias: str, key_path: str) -> bool:
     """True if the condition holds only for the keys that :func:`named_keys` returns."""
-    if node["type"] == "CONJUNCTION_OR":
-        return all(names_only_keys(one, alias, key_path) for one in node["children"])
-    count = len(node["children"]) - 1 if node["type"] == "COMPARE_IN" else 1
+    if isinstance(node, Or):
+        return all(names_only_keys(one, alias, key_path) for one in node.operands)
+    count = len(tree.operands(node, "IN")[1:]) or 1
     return len(named_keys(node, alias, key_path)) == count
 
 
 def document_matches(
-    node: tree.Node, alias: str, texts: pa.Array, documents: Sequence[object], depth: int = 0
+    node: Expression, alias: str, texts: pa.Array, documents: Sequence[object], depth: int = 0
 ) -> NDArray[np.bool_]:
     """Like :func:`text_condition` for parsed records, in which a field must be at its own path."""
-    if depth < _DEPTH_MAX and node["type"] in {"CONJUNCTION_AND", "CONJUNCTION_OR"}:
-        parts = (
-            document_matches(one, alias, texts, documents, depth + 1) for one in node["children"]
-        )
-        return reduce(np.logical_and if node["type"] == "CONJUNCTION_AND" else np.logical_or, parts)
+    if depth < _DEPTH_MAX and isinstance(node, Conjunction):
+        parts = (document_matches(one, alias, texts, documents, depth + 1) for one in node.operands)
+        return reduce(np.logical_and if isinstance(node, And) else np.logical_or, parts)
     names, values = _equalities(node)
     if not names:
         return text_matches(text_condition(node, _DEPTH_MAX), texts)
@@ -91,19 +90,17 @@ def member(document: object, name: str) -> object:
     return document.get(name if name in document else paths.matching(name, document))
 
 
-def _equalities(node: tree.Node) -> tuple[list[str], list[str]]:
-    if node["type"] == "COMPARE_EQUAL":
-        return max(
-            _compared([node["left"], node["right"]]), _compared([node["right"], node["left"]])
-        )
-    return _compared(node["children"]) if node["type"] == "COMPARE_IN" else ([], [])
+def _equalities(node: Expression) -> tuple[list[str], list[str]]:
+    if isinstance(node, Comparison) and node.operator == "=":
+        return max(_compared([node.left, node.right]), _compared([node.right, node.left]))
+    return _compared(operands) if (operands := tree.operands(node, "IN")) else ([], [])
 
 
-def _compared(operands: Sequence[tree.Node]) -> tuple[list[str], list[str]]:
+def _compared(operands: Sequence[Expression]) -> tuple[list[str], list[str]]:
     """The name of the first operand if it is a column, and the strings and integers after it."""
     literals = filter(None, map(tree.literal, operands[1:]))
     values = [text for kind, text in literals if kind in {"STRING", "INTEGER"}]
-    return operands[0].get("column_names", []), values
+    return [*tree.names_of(operands[0])], values
 
 
 def _any_of(prefix: str, forms: Sequence[str]) -> TextCondition:

@@ -18,7 +18,6 @@ from aggregator.commands.erasure import conditions
 from aggregator.commands.log_reading import records_before
 from aggregator.commands.model import Server
 from aggregator.execution.model import Run
-from aggregator.statement import tree
 from alder.catalog import paths
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey, PositionVector
@@ -26,6 +25,8 @@ from alder.conversion.log_records import VALUE
 from alder.v1.erasure_pb2 import EraseRequest, FindRecordsRequest, FindRecordsResponse, KeySearch
 from alder_common.records import patch_modes
 from alder_common.records.erasures import Offsets, RecordSet, text_matches
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
 
 AskLeaves = Callable[[FindRecordsRequest], Awaitable[Sequence[FindRecordsResponse]]]
 
@@ -37,7 +38,7 @@ class Originals:
     run: Run
     server: Server
     collection: Collection
-    condition: tree.Node
+    condition: Expression
     alias: str
     _matches: list[tuple[PartitionKey, Offsets]] = field(default_factory=list)
     _conditional: list[tuple[PartitionKey, Offsets]] = field(default_factory=list)
@@ -54,11 +55,7 @@ class Originals:
             for (source, partition), end in at.offsets.items():
                 if source == LOG_SOURCE:
                     await self._read_log(partition, end)
-        names = {
-            name.lower()
-            for one in tree.walk(self.condition)
-            for name in one.get("column_names", ())
-        }
+        names = {name.lower() for parts in tree.column_names(self.condition) for name in parts}
         key_names = {"_id", *(one.lower() for one in paths.split(collection.key_path))}
         tests_keys = bool(names & key_names) and not self._names_only_keys()
         self._has_untested_tombstones = bool(names & {*paths.RECORD_FIELDS})

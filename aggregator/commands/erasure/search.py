@@ -20,8 +20,7 @@ from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import LeafCall, gather
 from aggregator.gather.routing import Route
 from aggregator.reads.plan import State
-from aggregator.statement import tree
-from aggregator.statement.security import is_volatile
+from aggregator.values.coercions import can_repeat
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict, over_limit, unavailable, unsupported
@@ -29,6 +28,8 @@ from alder.v1 import catalog_pb2, log_pb2
 from alder.v1.erasure_pb2 import EraseRequest, FindRecordsRequest, FindRecordsResponse
 from alder_common.records.erasures import RecordSet
 from alder_common.rpc.uploads import as_stream
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import BaseTable, Select
 
 KEYS_MAX: Final = 100_000
 """A shard accepts no rows while it resolves the keys of an erasure."""
@@ -50,10 +51,9 @@ class Search:
         """Finds the records to erase. ``sql`` selects the locations of the matching rows."""
         collection = self.collection
         query = await self.server.queries.literal_tree(replace(self.run, sql=sql))
-        condition, alias = query["where_clause"], query["from_table"]["alias"]
-        self.is_repeatable = not any(
-            node.get("class") == "SUBQUERY" or is_volatile(node) for node in tree.walk(condition)
-        )
+        assert isinstance(query, Select)
+        condition, alias = query.where or tree.TRUE, query.source.alias
+        self.is_repeatable = can_repeat(condition)
         matched, at = await self._stored_rows(sql)
         originals = Originals(self.run, self.server, collection, condition, alias)
         if collection.keyed:
@@ -107,13 +107,13 @@ class Search:
             raise conflict(f"the log is paused; run `alder source {collection.name} resume` first")
         # With a run of its own, the query keeps no segments alive, and stays out of the logs.
         run = replace(self.run, may_read_stored=True, writes_to=collection.name)
-        run.node = await query_of(run, server, collection, sql, collection.keyed)
+        run.node = query = await query_of(run, server, collection, sql, collection.keyed)
         rows = await matching_rows(run, server, collection, sql)
         self.read = read_end(run)
         if collection.keyed:
             self.keys = rows["_id"].unique()[: KEYS_MAX + 1].to_pylist()
         assert run.prepared is not None
-        at = run.prepared.at.positions[run.node["from_table"]["table_name"]]
+        at = run.prepared.at.positions[tree.find_all(BaseTable, query.source)[0].name]
         return RecordSet.of(
             (key, own["_offset"].to_numpy()) for key, _, own in by_partition(rows)
         ), at

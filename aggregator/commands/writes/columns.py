@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 
 import pyarrow as pa
 
-from aggregator.statement import tree
 from aggregator.statement.names import SYSTEM_TYPES, Names
 from aggregator.values.types import INTEGERS, Kind, named_type
 from alder.catalog import paths
@@ -17,6 +16,7 @@ from alder.catalog.field_types import arrow_type, declared_tags
 from alder.common_errors import invalid
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder_common.catalog.schema import Schema
+from alder_common.syntax.nodes import Expression, Parameter, Query, Select, Values
 
 _PLAIN_TYPE: Final = re.compile(r"[A-Z_]+( WITH TIME ZONE|\(\d+,\d+\))?(\[\])?")
 _ELEMENTS: Final = (
@@ -151,24 +151,24 @@ def check_distinct(names: Sequence[str]) -> None:
         raise invalid(f"two columns are named {twice}; give them different names")
 
 
-def rows_of(query: tree.Node) -> list[list[tree.Node]]:
+def rows_of(query: Query) -> list[Sequence[Expression]]:
     """The expressions of a VALUES list; none for any other query."""
-    rows: list[list[tree.Node]] = query.get("from_table", {}).get("values", [])
-    return rows
+    source = query.source if isinstance(query, Select) else None
+    return [row.values for row in source.rows] if isinstance(source, Values) else []
 
 
 def parameter_types(
-    rows: Sequence[Sequence[tree.Node]], targets: Sequence[Target]
+    rows: Sequence[Sequence[Expression]], targets: Sequence[Target]
 ) -> dict[str, str]:
     """The type of the field for each of these values that is a parameter.
 
     A driver converts its value to that type, so undeclared numbers are requested as decimals.
     """
     return {
-        node["identifier"]: sql_type if is_declared else sql_type.replace("BIGINT", "DECIMAL")
+        node.name: sql_type if is_declared else sql_type.replace("BIGINT", "DECIMAL")
         for row in rows
         for node, (sql_type, is_declared, _) in zip(row, targets, strict=True)
-        if node["class"] == "PARAMETER" and sql_type
+        if isinstance(node, Parameter) and sql_type
     }
 
 

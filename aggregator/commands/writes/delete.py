@@ -22,7 +22,6 @@ from aggregator.commands.writes.attempts import until_stored
 from aggregator.commands.writes.insert import source_rows
 from aggregator.execution.model import Run
 from aggregator.functions.allowed import CHANGING_ROWS
-from aggregator.statement import tree
 from aggregator.statement.table_name import STORED, AsOf, TableName
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -34,6 +33,8 @@ from alder.conversion.documents import MESSAGE_RECORDS_MAX
 from alder.sql.tokens import Token
 from alder_common.records.row_deletions import OFFSETS_MAX, RowDeletion
 from alder_common.sql.token_reader import TokenReader
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Node, Select, Star, Subquery
 
 ROWS_MAX: Final = 10_000_000
 """Leaves hold 32 bytes in memory for each deleted row."""
@@ -108,7 +109,7 @@ def by_partition(rows: pa.Table) -> Iterator[tuple[PartitionKey, int, pa.Table]]
 
 async def query_of(
     run: Run, server: Server, collection: Collection, sql: str, with_keys: bool
-) -> tree.Node:
+) -> Select:
     """Checks a query from :func:`selection`, and may add the column ``_id`` at its end."""
     if collection.settings.ordinal_bits:
         raise unsupported(
@@ -118,15 +119,16 @@ async def query_of(
     if run.request.as_of:
         raise unsupported("only current rows can be changed; run RESET as_of")
     query = (await server.queries.statement(sql)).statement.node
-    if any(map(_multiplies_rows, query["select_list"])):
+    assert isinstance(query, Select)
+    if any(map(_multiplies_rows, query.items)):
         raise unsupported(
             "a new value can't be *, COLUMNS or a function that returns rows; use a subquery"
         )
     if run.may_read_stored:
         stored = TableName(collection.name, as_of=AsOf(STORED, "")).encode()
-        query = {**query, "from_table": tree.renamed_table(query["from_table"], stored)}
-    items = [*query["select_list"], *[tree.column("_id")] * with_keys]
-    return {**query, "select_list": items, "modifiers": [tree.limit(ROWS_MAX + 1)]}
+        query = query.replace(source=tree.table(stored, query.source.alias))
+    items = [*query.items, *[tree.column("_id")] * with_keys]
+    return query.replace(items=items, distinct=None, orders=(), limit=tree.limit(ROWS_MAX + 1))
 
 
 async def matching_rows(run: Run, server: Server, collection: Collection, sql: str) -> pa.Table:
@@ -144,10 +146,10 @@ async def matching_rows(run: Run, server: Server, collection: Collection, sql: s
     return found.rows
 
 
-def _multiplies_rows(node: tree.Node) -> bool:
-    if node.get("type") == "SUBQUERY":
+def _multiplies_rows(node: Node) -> bool:
+    if isinstance(node, Subquery):
         return False
-    is_set = tree.function_name(node) in CHANGING_ROWS or node.get("class") == "STAR"
+    is_set = tree.function_name(node) in CHANGING_ROWS or isinstance(node, Star)
     return is_set or any(map(_multiplies_rows, tree.children(node)))
 
 

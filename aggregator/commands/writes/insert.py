@@ -18,7 +18,7 @@ from aggregator.commands.writes.attempts import until_stored
 from aggregator.commands.writes.kept_types import NOT_IN_JSON
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
-from aggregator.statement import parameters, tree
+from aggregator.statement import parameters
 from alder.auth.model import Right
 from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
@@ -29,6 +29,8 @@ from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token, tokens
 from alder.v1.query_pb2 import ExecuteRequest
 from alder_common.catalog.schema import Schema
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Query, Row, Select, Values
 
 _FORM: Final = "INSERT INTO NAME [(COLUMNS) | BY NAME] VALUES (...) or SELECT ..."
 _QUERY_STARTS: Final = frozenset({"SELECT", "WITH", "VALUES", "FROM", "("})
@@ -58,16 +60,17 @@ class Insert:
         return await until_stored(run, server, self.name, attempt, self.name in parsed.tables)
 
     async def _attempt(
-        self, run: Run, server: Server, query: tree.Node, collection: Collection
+        self, run: Run, server: Server, query: Query, collection: Collection
     ) -> Stored:
         fields, written = await fields_of(run, server, collection), None
         values = columns.rows_of(query)
-        if values and not (self.by_name or query["modifiers"]):
+        if values and not (self.by_name or query.has_modifiers):
             keys = fields.keys_of(self.listed, len(values[0]))
             given = values, fields.of_keys(keys), run.request.parameters
-            written = await server.queries.with_parser(lambda _: literals.as_written(*given))
-            table = {**query["from_table"], "values": written.rows}
-            run_instead(run, query, {**query, "from_table": table})
+            written = await server.queries.in_planner(lambda: literals.as_written(*given))
+            assert isinstance(query, Select)
+            table = Values(tuple(Row(tuple(row)) for row in written.rows), alias=query.source.alias)
+            run_instead(run, query, query.replace(source=table))
         source = await source_rows(run, server, self.sql)
         if written:
             keys, targets = [keys[place] for place in written.places], written.targets
@@ -88,7 +91,7 @@ class Insert:
         return columns.parameter_types(values, fields.of_keys(keys))
 
 
-def run_instead(run: Run, query: tree.Node, rewritten: tree.Node) -> None:
+def run_instead(run: Run, query: Query, rewritten: Query) -> None:
     """Makes a statement run a rewritten query, which may have replaced some parameters."""
     run.node = rewritten
     if given := run.request.parameters:

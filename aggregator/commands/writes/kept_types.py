@@ -9,12 +9,13 @@ from typing import Any, Final
 
 import pyarrow as pa
 
-from aggregator.statement import tree
 from aggregator.statement.names import STORED_AS
 from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST
 from alder.conversion.sent_types import BASE64
 from alder_common.catalog.schema import Schema
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
 
 NOT_IN_JSON: Final = re.compile(r"date|time|interval|decimal|binary")
 _AMBIGUOUS: Final = frozenset({"float", "list<float>", "json"})
@@ -48,7 +49,7 @@ class KeptTypes:
                 varying += [(tag, path) for tag in sorted(typed)]
         return cls(same, varying)
 
-    def columns(self) -> list[tree.Node]:
+    def columns(self) -> list[Expression]:
         """The expressions from whose values :meth:`of_rows` tells the types."""
         return [
             tree.named(tree.column(STORED_AS, tag, path), f"stored {at}")

@@ -13,14 +13,24 @@ from typing import Final, NamedTuple
 import orjson
 
 from aggregator.commands.writes.columns import VALID_JSON, Target
-from aggregator.statement import parameters, tree
-from aggregator.statement.memberships import LIST
+from aggregator.statement import memberships, parameters
 from alder.common_errors import over_limit
 from alder.v1.query_pb2 import Parameter
+from alder_common.syntax import nodes, tree
+from alder_common.syntax.nodes import (
+    Call,
+    Cast,
+    Comparison,
+    Constant,
+    Expression,
+    Function,
+    Node,
+    Operator,
+    TypeName,
+)
 
-Rows = Sequence[Sequence[tree.Node]]
+Rows = Sequence[Sequence[Expression]]
 _NULL: Final = "null"
-_NULL_NODE: Final = tree.constant("NULL_LITERAL", "")
 _FORMS_MAX: Final = 100
 DIGITS_MAX: Final = 38
 
@@ -42,10 +52,10 @@ class Written(NamedTuple):
 def as_written(rows: Rows, targets: Sequence[Target], given: Sequence[Parameter]) -> Written:
     """Rewrites rows of expressions. A column becomes several if its values may differ in type."""
     values = parameters.by_name(given)
-    columns: list[list[tree.Node]] = []
+    columns: list[list[Expression]] = []
     written = Written([], [], [])
     for place, (cells, target) in enumerate(zip(zip(*rows, strict=True), targets, strict=True)):
-        forms: dict[Hashable, list[tree.Node]] = {}
+        forms: dict[Hashable, list[Expression]] = {}
         for row, cell in enumerate(cells):
             form, node = _rewritten(_without_cast(cell, values), target, values)
             if form is None and (forms or row + 1 < len(cells)):
@@ -56,8 +66,8 @@ def as_written(rows: Rows, targets: Sequence[Target], given: Sequence[Parameter]
                         f"a column of VALUES may have at most {_FORMS_MAX} forms of expressions; "
                         "use several statements"
                     )
-                forms[form] = [_NULL_NODE] * len(cells)
-            forms[form][row] = tree.named(node, cell["alias"])
+                forms[form] = [tree.NULL] * len(cells)
+            forms[form][row] = tree.named(node, cell.alias)
         columns += forms.values()
         written.places.extend([place] * len(forms))
         written.targets.extend(
@@ -68,16 +78,16 @@ def as_written(rows: Rows, targets: Sequence[Target], given: Sequence[Parameter]
 
 
 def _rewritten(
-    node: tree.Node, target: Target, values: Mapping[str, Parameter]
-) -> tuple[Hashable, tree.Node]:
+    node: Expression, target: Target, values: Mapping[str, Parameter]
+) -> tuple[Hashable, Expression]:
     """The expression to compute, and a form that only expressions of its type have."""
-    given = values.get(node["identifier"]) if node["class"] == "PARAMETER" else None
+    given = values.get(node.name) if isinstance(node, nodes.Parameter) else None
     kind, text = _scalar(given) if given else tree.literal(node) or ("", "")
-    if kind == "NULL_LITERAL":
-        return None, _NULL_NODE
+    if kind == "NULL":
+        return None, tree.NULL
     if target.is_declared:
         if kind == "STRING" or (kind in {"INTEGER", "NUMERIC"} and target.sql_type != "BOOLEAN"):
-            return "text", tree.constant("STRING", text)
+            return "text", tree.string(text)
         return _form(node, values), node
     # Decimals stay decimals in a field that has them, and as parameters.
     keeps_decimals = target.sql_type.startswith("DECIMAL") or any(
@@ -86,20 +96,25 @@ def _rewritten(
     document = _json(node, values)
     if document is None or (keeps_decimals and _is_decimal(document)):
         return _form(node, values), node
-    return "JSON", tree.constant("STRING", document)
+    return "JSON", tree.string(document)
 
 
-def _form(node: tree.Node, values: Mapping[str, Parameter]) -> Hashable:
-    if node.get("class") == "PARAMETER" and (given := values.get(node["identifier"])):
+def _form(node: Node, values: Mapping[str, Parameter]) -> Hashable:
+    if isinstance(node, nodes.Parameter) and (given := values.get(node.name)):
         return _form_of_parameter(given)
-    if literal := tree.literal(node):
-        return _form_of_literal(*literal)
-    if node.get("class") == "CAST":
-        return tree.identity(node["type_expr"])
-    inside = tuple(_form(one, values) for one in tree.children(node))
-    is_list = tree.function_name(node) == LIST or node.get("type") == "ARRAY_CONSTRUCTOR"
-    own = (str(node.get(key)) for key in ("type", "function_name", "name", "column_names"))
-    return *own, frozenset(inside) if is_list else inside
+    if isinstance(node, Constant):
+        return _form_of_literal(node.kind, node.text)
+    if isinstance(node, Cast):
+        return node.type
+    inside = tuple(_form(child, values) for child in tree.children(node))
+    match node:
+        case Function(memberships.LIST) | Operator("ARRAY"):
+            return frozenset(inside)
+        case Call(name, _, labels):
+            return name, labels, inside
+        case Operator(kind) | Comparison(kind):
+            return kind, inside
+    return type(node), tree.names_of(node), inside
 
 
 def _form_of_parameter(parameter: Parameter) -> Hashable:
@@ -118,7 +133,7 @@ def _scalar(parameter: Parameter) -> tuple[str, str]:
     """The kind and text of the literal for a parameter; empty if it has no plain one."""
     match parameter.WhichOneof("value"):
         case "null_value":
-            return "NULL_LITERAL", ""
+            return "NULL", ""
         case "string_value":
             return "STRING", parameter.string_value
         case "bool_value":
@@ -133,13 +148,12 @@ def _scalar(parameter: Parameter) -> tuple[str, str]:
     return "", ""
 
 
-def _without_cast(node: tree.Node, values: Mapping[str, Parameter]) -> tree.Node:
+def _without_cast(node: Expression, values: Mapping[str, Parameter]) -> Expression:
     """Removes the cast to NUMERIC that a PostgreSQL parameter has, which would round it."""
-    if node["class"] == "CAST" and not node["type_expr"].get("children"):
-        child: tree.Node = node["child"]
-        given = values.get(child.get("identifier", ""))
-        if given and given.decimal_value and node["type_expr"]["type_name"].lower() == "decimal":
-            return child
+    match node:
+        case Cast(nodes.Parameter(name) as child, TypeName(type_name, ())):
+            if name in values and values[name].decimal_value and type_name.lower() == "decimal":
+                return child
     return node
 
 
@@ -149,25 +163,25 @@ def _is_decimal(text: str) -> bool:
     return all(one.isdecimal() and len(one) <= DIGITS_MAX for one in numbers)
 
 
-def _json(node: tree.Node, values: Mapping[str, Parameter], is_nested: bool = False) -> str | None:
+def _json(node: Expression, values: Mapping[str, Parameter], is_nested: bool = False) -> str | None:
     """The JSON of a literal or parameter, or of a list or object of them; otherwise None."""
-    if node["class"] == "PARAMETER":
-        given = values.get(node["identifier"])
+    if isinstance(node, nodes.Parameter):
+        given = values.get(node.name)
         return None if given is None else _of_parameter(given, is_nested)
     if literal := tree.literal(node):
         return _of_literal(*literal, is_nested)
-    if node["class"] == "CAST" and node["type_expr"].get("type_name", "").upper() == "JSON":
-        return _parsed(_json(node["child"], values))
-    name = tree.function_name(node)
-    if name == "struct_pack":
-        members = {one["name"]: _json(one["expression"], values, True) for one in node["arguments"]}
-        if None in members.values() or "" in members or len(members) < len(node["arguments"]):
+    if isinstance(node, Cast) and node.type.name.upper() == "JSON":
+        return _parsed(_json(node.child, values))
+    if isinstance(node, Function) and node.name == "struct_pack":
+        pairs = zip(node.labels, node.arguments, strict=False)
+        members = {label: _json(value, values, True) for label, value in pairs}
+        if None in members.values() or "" in members or len(members) < len(node.arguments):
             return None
-        pairs = (f"{json.dumps(key, ensure_ascii=False)}:{text}" for key, text in members.items())
-        return "{" + ",".join(pairs) + "}"
-    if name == LIST or node["type"] == "ARRAY_CONSTRUCTOR":
-        elements = tree.arguments(node) if name else node["children"]
-        return _list([_json(one, values, True) for one in elements])
+        texts = (f"{json.dumps(key, ensure_ascii=False)}:{text}" for key, text in members.items())
+        return "{" + ",".join(texts) + "}"
+    match node:
+        case Function(memberships.LIST, elements) | Operator("ARRAY", elements):
+            return _list([_json(element, values, True) for element in elements])
     return None
 
 
@@ -192,7 +206,7 @@ def _of_parameter(parameter: Parameter, is_nested: bool) -> str | None:
 
 def _of_literal(kind: str, text: str, is_nested: bool) -> str | None:
     match kind:
-        case "NULL_LITERAL":
+        case "NULL":
             return _NULL
         case "STRING":
             return json.dumps(text, ensure_ascii=False)

@@ -21,7 +21,6 @@ from aggregator.commands.writes.attempts import until_stored
 from aggregator.commands.writes.insert import converted, fields_of, run_instead
 from aggregator.commands.writes.kept_types import KeptTypes
 from aggregator.execution.model import Run
-from aggregator.statement import tree
 from aggregator.statement.names import SYSTEM_TYPES, Keys
 from alder.catalog import paths
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -30,6 +29,8 @@ from alder.conversion import log_records
 from alder.conversion.documents import Document, TypedDocument, batches
 from alder.sql.tokens import Token
 from alder_common.records.row_deletions import RowDeletion
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Select, Subquery
 
 _FORM: Final = "UPDATE NAME [ALIAS] SET FIELD = VALUE, ... [WHERE ...]"
 _PARSED_BYTES: Final = 256 << 10
@@ -45,7 +46,7 @@ class _Plan(NamedTuple):
     changed: Sequence[str]
     targets: Sequence[columns.Target]
     kept: KeptTypes
-    items: Sequence[tree.Node]
+    items: Sequence[Expression]
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +78,7 @@ class Update:
         fields, request = await fields_of(run, server, collection), run.request
         plan = await self._plan(run, server, collection, query, fields)
         while True:
-            run_instead(run, query, {**query, "select_list": plan.items})
+            run_instead(run, query, query.replace(items=[*plan.items]))
             rows = await delete.matching_rows(run, server, collection, self.sql)
             # The rows that the query has waited for may have other fields or types.
             assert run.prepared is not None
@@ -110,19 +111,21 @@ class Update:
         run: Run,
         server: Server,
         collection: Collection,
-        query: tree.Node,
+        query: Select,
         fields: columns.Fields,
     ) -> _Plan:
-        alias, count = query["from_table"]["alias"], len(self.listed)
+        alias, count = query.source.alias, len(self.listed)
         changed = [fields.path_of(one, alias) for one in self.listed]
         _check_updatable(collection, changed)
-        values, locations = query["select_list"][:count], query["select_list"][count:]
-        [values], _, targets = literals.as_written(
+        values, locations = query.items[:count], query.items[count:]
+        [written], _, targets = literals.as_written(
             [values], list(map(fields.at, changed)), run.request.parameters
         )
+        values = [*written]
         if casts := fields.casts_to_declared():
             parsed = await server.queries.statement(f"SELECT {', '.join(casts.values())}")
-            nodes = dict(zip(casts, parsed.statement.node["select_list"], strict=True))
+            assert isinstance(parsed.statement.node, Select)
+            nodes = dict(zip(casts, parsed.statement.node.items, strict=True))
             values = [_with_casts(one, alias, nodes) for one in values]
         kept = KeptTypes.of(fields.schema, changed)
         others = *locations, *map(tree.column, ("_doc", "_log_time")), *kept.columns()
@@ -132,20 +135,24 @@ class Update:
         """The type of the field for each parameter that is a whole new value."""
         fields = await fields_of(run, server, await server.queries.collection(self.name))
         query = (await server.queries.statement(self.sql)).statement.node
-        changed = [fields.path_of(one, query["from_table"]["alias"]) for one in self.listed]
-        items = query["select_list"][: len(changed)]
+        assert isinstance(query, Select)
+        changed = [fields.path_of(one, query.source.alias) for one in self.listed]
+        items = query.items[: len(changed)]
         return columns.parameter_types([items], list(map(fields.at, changed)))
 
 
-def _with_casts(node: tree.Node, alias: str, casts: Mapping[str, tree.Node]) -> tree.Node:
+def _with_casts(node: Expression, alias: str, casts: Mapping[str, Expression]) -> Expression:
     """Puts the table's own columns into their casts."""
-    if node.get("class") in {"SUBQUERY", "LAMBDA"}:
+    if isinstance(node, Subquery | Lambda):
         return node
-    *table, name = node.get("column_names") or [""]
+    *table, name = tree.names_of(node) or [""]
     key = paths.matching(name, casts)
     if key and [one.lower() for one in table] in ([], [alias.lower()]):
-        return tree.named({**casts[key], "child": tree.named(node, "")}, node["alias"])
-    return tree.mapped(node, lambda child: _with_casts(child, alias, casts))
+        return tree.named(
+            tree.replace_outermost(casts[key], ColumnRef, lambda _: tree.named(node, "")),
+            node.alias,
+        )
+    return tree.map_operands(node, lambda child: _with_casts(child, alias, casts))
 
 
 def _overlap(path: str, other: str) -> bool:

@@ -15,7 +15,7 @@ from shard_model import add, fragment_tools, opened, seal_now
 from aggregator.planning.planner import Planner
 from aggregator.reads.distribution import Distribution
 from aggregator.statement import security
-from aggregator.statement.syntax import Parser
+from aggregator.statement.evaluator import Evaluator
 from alder.catalog.positions import PositionVector
 from alder.v1 import leaf_pb2
 from alder_common.fragments.physical_plan import FragmentMode
@@ -64,15 +64,15 @@ def asked_shard(path: Path, **settings: Any) -> Iterator[AskedShard]:
 
 @cache
 def fragment_of(sql: str) -> leaf_pb2.Fragment:
-    parser, planner = _planning()
-    bound = bound_without_times(sql, FIELDS, parser)
+    evaluator, planner = _planning()
+    bound = bound_without_times(sql, FIELDS, evaluator)
     return planner.plan(bound, "", {"c": Distribution(sole=True)}).reads[0].fragment
 
 
 @cache
-def _planning() -> tuple[Parser, Planner]:
-    parser = Parser()
-    return parser, Planner(parser, security.Catalog.of_engine())
+def _planning() -> tuple[Evaluator, Planner]:
+    evaluator = Evaluator()
+    return evaluator, Planner(security.Catalog.of_engine())
 
 
 def calls_of(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> list[tuple]:

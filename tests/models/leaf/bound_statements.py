@@ -5,10 +5,11 @@ from aggregator.statement.assumptions import Assumptions, KnownSpellings
 from aggregator.statement.names import Names
 from alder_common.catalog.schema import Schema
 from alder_common.sql.spellings import DIGIT, NUMBER
+from alder_common.syntax.parsing import parse_statement
 
 
-def bound_without_times(sql, fields, parser):
+def bound_without_times(sql, fields, evaluator):
     """Binds a statement over the collection ``c``, none of whose string columns has a time."""
     known = KnownSpellings(1, dict.fromkeys(fields, frozenset({NUMBER, DIGIT})))
     names = {"c": Names(Schema(1, fields))}
-    return bind(parser.parse(sql).node, sql, names, parser, {}, Assumptions({"c": known}))
+    return bind(parse_statement(sql).node, sql, names, evaluator, {}, Assumptions({"c": known}))

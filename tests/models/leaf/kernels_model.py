@@ -20,7 +20,7 @@ from aggregator.reads.direct_finish import finished
 from aggregator.reads.distribution import Distribution
 from aggregator.reads.plan import Plan
 from aggregator.statement import security
-from aggregator.statement.syntax import Parser
+from aggregator.statement.evaluator import Evaluator
 from alder.catalog.positions import PositionVector
 from alder.conversion.arrow_ipc import join_chunks
 from alder.v1 import leaf_pb2
@@ -91,8 +91,8 @@ class Asker:
     def __init__(self, leaf: Leaf, shards: Sequence[int]) -> None:
         self._leaf = leaf
         self._shards = shards
-        self._parser = Parser()
-        self._planner = Planner(self._parser, security.Catalog.of_engine())
+        self._evaluator = Evaluator()
+        self._planner = Planner(security.Catalog.of_engine())
         self._engine = finishing.Engine(finishing.EngineSettings(threads=1))
         self._plans: dict[tuple[str, bool], Plan] = {}
 
@@ -102,7 +102,7 @@ class Asker:
         return self._plans[sql, sole]
 
     def _planned(self, sql: str, sole: bool) -> Plan:
-        bound = bound_without_times(sql, FIELDS, self._parser)
+        bound = bound_without_times(sql, FIELDS, self._evaluator)
         return self._planner.plan(bound, "a", {"c": Distribution(sole=sole)})
 
     async def ask(

@@ -9,7 +9,7 @@ from aggregator.planning.planner import Planner
 from aggregator.reads.distribution import Distribution
 from aggregator.reads.plan import Plan
 from aggregator.statement import security
-from aggregator.statement.syntax import Parser
+from aggregator.statement.evaluator import Evaluator
 from alder.conversion.arrow_ipc import join_chunks
 from alder.v1 import leaf_pb2
 from leaf.service import Leaf
@@ -21,11 +21,11 @@ class Asker:
     def __init__(self, leaf: Leaf, shards: int) -> None:
         self._leaf = leaf
         self._shards = shards
-        self._parser = Parser()
-        self._planner = Planner(self._parser, security.Catalog.of_engine())
+        self._evaluator = Evaluator()
+        self._planner = Planner(security.Catalog.of_engine())
 
     def plan(self, sql: str) -> Plan:
-        bound = bound_without_times(sql, FIELDS, self._parser)
+        bound = bound_without_times(sql, FIELDS, self._evaluator)
         return self._planner.plan(bound, "", {"c": Distribution(sole=True)})
 
     async def ask(self, plan: Plan, lookup: bool) -> tuple[pa.Table, bool]:

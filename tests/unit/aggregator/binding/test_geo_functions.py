@@ -13,10 +13,12 @@ from hypothesis import strategies as st
 from aggregator.binding.geo_functions import expanded
 from aggregator.functions import wkt
 from aggregator.functions.geo_shapes import RADIUS_M, box_around
-from aggregator.statement import access, tree
-from aggregator.statement.syntax import Parser
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import ColumnRef
+from alder_common.syntax.parsing import parse_expression
+from alder_common.syntax.printing import to_sql
 
 _RNG = random.Random(3)
 PLACES: list[Point] = [
@@ -123,17 +125,16 @@ def test_every_spelling_of_a_point(cluster: Cluster, point: str, table: str) -> 
 )
 def test_a_value_that_is_always_an_object_is_read_from_its_columns(members, coordinate) -> None:
     def typed(node):
-        if node["type"] == "COLUMN_REF":
+        if isinstance(node, ColumnRef):
             return node, "JSON"
-        if (key := access.key_of(node)) not in members:
+        if (key := tree.string_value(node.operands[1])) not in members:
             raise AlderError(Reason.UNKNOWN_COLUMN, "never stored")
         return tree.column(key), members[key]
 
-    parser = Parser()
-    call = parser.expression("geo_within_box(p, 1, 2, 3, 4)", tree.column)
-    condition = expanded(call, typed, parser)
+    call = parse_expression("geo_within_box(p, 1, 2, 3, 4)")
+    condition = expanded(call, typed)
     assert tree.last_names(condition) == members.keys()
-    texts = [parser.expression_text(one) for one in tree.conjuncts(condition)]
+    texts = [to_sql(one) for one in tree.conjuncts(condition)]
     assert f"({coordinate} BETWEEN 1.0 AND 3.0)" in texts
 
 

@@ -6,7 +6,6 @@ arguments of its types, and must change nothing outside its query.
 
 import itertools
 import os
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,8 +15,9 @@ from aggregator_model import Cluster
 
 from aggregator.engine.engine import Engine, EngineSettings
 from aggregator.statement.security import OWN, TABLE_FUNCTIONS, Catalog
-from aggregator.statement.syntax import Parser
 from alder.errors import AlderError, Reason
+from alder_common.syntax import tree
+from alder_common.syntax.parsing import parse_statement
 
 PLACES = (
     "SELECT {}",
@@ -84,21 +84,14 @@ def functions() -> list[tuple[str, str, list[str]]]:
 
 
 @pytest.fixture(scope="module")
-def parser() -> Iterator[Parser]:
-    made = Parser()
-    yield made
-    made.close()
-
-
-@pytest.fixture(scope="module")
 def catalog() -> Catalog:
     return Catalog.of_engine()
 
 
-def reason_of(parser: Parser, catalog: Catalog, sql: str) -> Reason | None:
+def reason_of(catalog: Catalog, sql: str) -> Reason | None:
     """Why a statement is refused before anything of it runs."""
     try:
-        catalog.check(parser.parse(sql).node)
+        catalog.check(tree.walk(parse_statement(sql).node))
     except AlderError as error:
         return error.reason
     return None
@@ -109,7 +102,7 @@ def quoted(name: str) -> str:
 
 
 @pytest.mark.slow
-def test_forbidden_functions_are_refused_in_every_context(parser: Parser, catalog: Catalog) -> None:
+def test_forbidden_functions_are_refused_in_every_context(catalog: Catalog) -> None:
     names = {name for name, kind, _ in functions() if kind not in TABLES}
     refused = sorted(
         name for name in names if name.lower() not in catalog.scalars | TABLE_FUNCTIONS
@@ -120,21 +113,21 @@ def test_forbidden_functions_are_refused_in_every_context(parser: Parser, catalo
         spellings = (f"{quoted(name)}(1)", f"{quoted(name.upper())}(1)", f"{quoted(name)}()")
         for place in (PLACES[0], PLACES[number % len(PLACES)]):
             for call in spellings:
-                found = reason_of(parser, catalog, place.format(call))
+                found = reason_of(catalog, place.format(call))
                 assert found is Reason.FORBIDDEN, place.format(call)
     for place in PLACES:
-        found = reason_of(parser, catalog, place.format("current_setting('threads')"))
+        found = reason_of(catalog, place.format("current_setting('threads')"))
         assert found is Reason.FORBIDDEN, place
 
 
-def test_schema_qualified_function_calls_are_refused(parser: Parser, catalog: Catalog) -> None:
+def test_schema_qualified_function_calls_are_refused(catalog: Catalog) -> None:
     for name, prefix in itertools.product(("lower", "getenv"), ("main.", "system.main.")):
-        found = reason_of(parser, catalog, f"SELECT {prefix}{name}('a')")
+        found = reason_of(catalog, f"SELECT {prefix}{name}('a')")
         assert found is Reason.FORBIDDEN, prefix + name
 
 
 @pytest.mark.slow
-def test_every_table_function_but_a_few_is_refused(parser: Parser, catalog: Catalog) -> None:
+def test_every_table_function_but_a_few_is_refused(catalog: Catalog) -> None:
     names = {name for name, kind, _ in functions() if kind in TABLES}
     assert len(names) > 80
     assert {"read_csv", "read_text", "glob", "query", "duckdb_settings"} <= names
@@ -145,7 +138,7 @@ def test_every_table_function_but_a_few_is_refused(parser: Parser, catalog: Cata
                 "SELECT (SELECT count(*) FROM {})",
                 "FROM ev, LATERAL {}",
             ):
-                found = reason_of(parser, catalog, sql.format(call))
+                found = reason_of(catalog, sql.format(call))
                 assert found is Reason.FORBIDDEN, sql.format(call)
 
 
@@ -173,9 +166,9 @@ def test_duckdb_views_and_files_cannot_be_read_as_collections() -> None:
 
 
 @pytest.mark.parametrize("kind", STATEMENTS)
-def test_every_other_kind_of_statement_is_refused_by_name(parser: Parser, kind: str) -> None:
+def test_every_other_kind_of_statement_is_refused_by_name(kind: str) -> None:
     with pytest.raises(AlderError) as caught:
-        parser.parse(STATEMENTS[kind])
+        parse_statement(STATEMENTS[kind])
     assert caught.value.reason in {Reason.UNSUPPORTED, Reason.SYNTAX}, caught.value
     advice = "each statement commits by itself" if "TRANSACTION" in kind else "write a SELECT"
     assert f"statements are not supported; {advice}" in caught.value.message or (

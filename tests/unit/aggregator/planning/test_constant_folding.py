@@ -11,9 +11,12 @@ import volume
 from aggregator_model import NOW_US, Cluster
 
 from aggregator.planning.constant_folding import FOLDED_MAX, Folding
-from aggregator.reads.index_terms import terms
+from aggregator.predicates.model import Columns, in_order
+from aggregator.predicates.where import analyze
+from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.names import Field
-from aggregator.statement.syntax import Parser
+from alder_common.syntax.parsing import parse_statement
+from alder_common.syntax.printing import to_sql
 
 FIELDS = {
     "n": Field("n", "BIGINT", ("int",)),
@@ -43,15 +46,19 @@ NOW = datetime(1970, 1, 1) + timedelta(microseconds=NOW_US)
 
 
 @pytest.fixture(scope="module")
-def parser():
-    made = Parser()
+def evaluator():
+    made = Evaluator()
     yield made
     made.close()
 
 
-def folded(parser, condition):
-    node = parser.parse(f"SELECT {condition}").node["select_list"][0]
-    return Folding(FIELDS.get, parser).folded(node)
+def folded(evaluator, condition):
+    node = parse_statement(f"SELECT {condition}").node
+    return Folding(FIELDS.get, evaluator).folded(node).items[0]
+
+
+def terms_of(node):
+    return in_order(analyze(node, Columns(FIELDS.get)).implied())
 
 
 @pytest.mark.parametrize(
@@ -74,20 +81,18 @@ def folded(parser, condition):
         (f"t > ({NOON} + INTERVAL 1 DAY)::TIMESTAMP_NS", []),
     ],
 )
-def test_terms_of_computed_values(parser, condition, expected):
-    found = terms([folded(parser, condition)], FIELDS.get)
+def test_terms_of_computed_values(evaluator, condition, expected):
+    found = terms_of(folded(evaluator, condition))
     assert [(one.operator, json.loads(one.values_json[0])) for one in found] == expected
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("column", VALUES)
-def test_the_same_rows_match(parser, column):
+def test_the_same_rows_match(evaluator, column):
     forms = [form.replace("?", sign) for sign in SIGNS for form in ("{0} ? {1}", "{1} ? {0}")]
     forms.append("{0} BETWEEN {1} AND {1}")
     tests = [form.format(column, value) for value in VALUES[column] for form in forms]
-    pairs = (
-        f"({one}) IS DISTINCT FROM ({parser.expression_text(folded(parser, one))})" for one in tests
-    )
+    pairs = (f"({one}) IS DISTINCT FROM ({to_sql(folded(evaluator, one))})" for one in tests)
     rows = f"""SELECT i AS n, i / 2 AS f, {NOON} + to_hours(12 * i) AS t, {NOON}::DATE + i::INT AS d
         FROM range(-6, 7) r(i)"""
     with duckdb.connect() as engine:
@@ -97,15 +102,15 @@ def test_the_same_rows_match(parser, column):
     assert not [one for one, differs in zip(tests, differ, strict=True) if differs]
 
 
-def test_only_a_few_values_of_a_statement_are_evaluated(parser):
-    node = folded(parser, " AND ".join(f"n > {one} + 1" for one in range(FOLDED_MAX + 5)))
-    assert len(terms(node["children"], FIELDS.get)) == FOLDED_MAX
+def test_only_a_few_values_of_a_statement_are_evaluated(evaluator):
+    node = folded(evaluator, " AND ".join(f"n > {one} + 1" for one in range(FOLDED_MAX + 5)))
+    assert len(terms_of(node)) == FOLDED_MAX
 
 
-def test_equal_values_are_folded_alike_beyond_the_limit(parser):
+def test_equal_values_are_folded_alike_beyond_the_limit(evaluator):
     key = " AND ".join(f"n > {one} + 1" for one in range(FOLDED_MAX + 5))
-    node = folded(parser, f"row({key}, {key})")
-    first, second = (parser.expression_text(one["expression"]) for one in node["arguments"])
+    node = folded(evaluator, f"row({key}, {key})")
+    first, second = map(to_sql, node.arguments)
     assert first == second
 
 

@@ -10,11 +10,11 @@ import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from aggregator.planning import statement_shapes
 from aggregator.planning.plan_cache import PlanCache
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import Plan, State
+from aggregator.statement import placeholders
 from alder.catalog.model import Collection, Shard
 from alder.errors import AlderError
 from alder.v1 import query_pb2
@@ -87,7 +87,7 @@ def asking() -> Iterator[Asking]:
 @contextmanager
 def without_templates() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(statement_shapes, "kinds", lambda values: None)
+        patch.setattr(placeholders, "describe_value", lambda value: None)
         yield
 
 

@@ -11,9 +11,9 @@ from running_queries import asker, numbered_cluster
 from waiting import WAIT_S_MAX, until
 
 from aggregator.planning.planner import Planner
-from aggregator.statement import tree
 from alder.errors import AlderError, Reason
 from alder.v1.query_pb2 import Parameter
+from alder_common.syntax import printing, tree
 
 
 def chain(template, count):
@@ -38,10 +38,10 @@ def cluster():
 @pytest.mark.slow
 @pytest.mark.parametrize("name", GROWING)
 @pytest.mark.parametrize(
-    ("limit", "value"), [("budget.STEPS_MAX", 20_000), ("tree.TEXT_BYTES_MAX", 100_000)]
+    ("limit", "value"), [("budget.STEPS_MAX", 20_000), ("printing.WRITTEN_BYTES_MAX", 100_000)]
 )
 def test_a_statement_that_grows_too_large_is_refused(cluster, monkeypatch, name, limit, value):
-    monkeypatch.setattr(f"aggregator.statement.{limit}", value)
+    monkeypatch.setattr(f"alder_common.syntax.{limit}", value)
     with pytest.raises(AlderError, match="too large once") as caught:
         cluster.ask(GROWING[name])
     assert caught.value.reason is Reason.LIMIT
@@ -49,7 +49,7 @@ def test_a_statement_that_grows_too_large_is_refused(cluster, monkeypatch, name,
 
 
 def test_a_repeated_parameter_counts_each_time(cluster, monkeypatch):
-    monkeypatch.setattr(tree, "TEXT_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr(printing, "WRITTEN_BYTES_MAX", 1 << 20)
     sql = f"select n from ev where n::varchar in ({chain('$1', 40)})"
     with pytest.raises(AlderError, match="too large once"):
         cluster.ask(sql, parameters=[Parameter(string_value="x" * 50_000)])
@@ -64,9 +64,9 @@ def test_a_slow_plan_is_listed_blocks_nobody_and_ends_with_its_query(cluster, mo
     def slow_plan(planner, bound, *others):
         end_s = time.monotonic() + WAIT_S_MAX
         try:
-            while bound.node["select_list"][0]["alias"] == "slow" and time.monotonic() < end_s:
+            while bound.node.items[0].alias == "slow" and time.monotonic() < end_s:
                 begun.set()
-                list(tree.walk(bound.node))
+                tree.walk(bound.node)
                 time.sleep(0.001)
         except BaseException:
             stopped.set()

@@ -6,9 +6,10 @@ import pytest
 
 from aggregator.planning.join_strategy import SMALL_ROWS, JoinLimits, Size, may_colocate
 from aggregator.reads.distribution import Distribution, slots_of
-from aggregator.statement import tree
 from aggregator.statement.names import Field
 from alder.catalog.model import Collection, Shard
+from alder.v1 import leaf_pb2
+from alder_common.syntax import tree
 
 FIELDS = {
     "s": Field("k", "VARCHAR", ("string",)),
@@ -81,9 +82,9 @@ def test_groups_of_the_sharding_column_are_on_one_leaf_except_null() -> None:
     assert own.over([key], []).groups_whole
     assert not own.over([("k0", tree.column("other"))], []).groups_whole
     assert not own.over([key], []).counts_once(tree.column("other"))
-    present = {"type": "OPERATOR_IS_NOT_NULL", "children": [tree.column("s")]}
+    present = leaf_pb2.Term(path="k", operator="not null")
     assert own.over([key], [present]).counts_once(tree.column("other"))
-    absent = {"type": "OPERATOR_IS_NULL", "children": [tree.column("s")]}
+    absent = leaf_pb2.Term(path="k", operator="null")
     assert not own.over([key], [absent]).counts_once(tree.column("other"))
 
 

@@ -1,12 +1,11 @@
 """Conditions become terms only where they mean the same on stored values."""
 
-from collections.abc import Iterator
-
 import pytest
 
-from aggregator.reads.index_terms import exact, terms
+from aggregator.predicates.model import Columns, in_order
+from aggregator.predicates.where import analyze, build_row_test
 from aggregator.statement.names import Field
-from aggregator.statement.syntax import Parser
+from alder_common.syntax.parsing import parse_statement
 
 FIELDS = {
     "s": Field("s", "VARCHAR", ("string",)),
@@ -17,13 +16,6 @@ FIELDS = {
     "i": Field("i", "BIGINT[]", ("list<int>",)),
     "o": Field("o", "VARCHAR", ("string",), overflow=True),
 }
-
-
-@pytest.fixture(scope="module")
-def parser() -> Iterator[Parser]:
-    made = Parser()
-    yield made
-    made.close()
 
 
 @pytest.mark.parametrize(
@@ -88,10 +80,9 @@ def parser() -> Iterator[Parser]:
         ("t BETWEEN '2024-01-01' AND now()", [("_time", ">=", ['"2024-01-01"'])]),
     ],
 )
-def test_terms_of_conditions(
-    parser: Parser, condition: str, expected: list[tuple[str, str, list[str]]]
-) -> None:
-    node = parser.parse(f"SELECT 1 FROM rows WHERE {condition}").node["where_clause"]
-    found = [(t.path, t.operator, list(t.values_json)) for t in terms([node], FIELDS.get)]
+def test_terms_of_conditions(condition: str, expected: list[tuple[str, str, list[str]]]) -> None:
+    node = parse_statement(f"SELECT 1 FROM rows WHERE {condition}").node.where
+    predicate = analyze(node, Columns(FIELDS.get))
+    found = [(t.path, t.operator, list(t.values_json)) for t in in_order(predicate.implied())]
     assert found == expected
-    assert "contains" not in {term.operator for term in exact(node, FIELDS.get)}
+    assert "contains" not in {term.operator for term in build_row_test(predicate)}

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 
 from aggregator.statement import tables_read
 from aggregator.statement.dialect import parsed, rewritten
-from aggregator.statement.syntax import Parser
 from aggregator.statement.table_name import POSITION, TIMESTAMP, AsOf, TableName
 from alder.errors import AlderError, Reason
 
@@ -19,11 +18,6 @@ T = AsOf(TIMESTAMP, "2026-01-01")
 EV = TableName("ev").encode()
 EV_P = TableName("ev", as_of=P).encode()
 EV_T = TableName("ev", as_of=T).encode()
-
-
-@pytest.fixture(scope="module")
-def parser() -> Parser:
-    return Parser()
 
 
 @pytest.mark.parametrize(
@@ -60,15 +54,15 @@ def parser() -> Parser:
         ("SELECT 1 AS OF TIMESTAMP '2026-01-01'", []),
     ],
 )
-def test_table_names_carry_version_and_as_of(parser: Parser, sql: str, expected: list[str]) -> None:
-    found = tables_read.tables(parsed(parser, sql).node)
+def test_table_names_carry_version_and_as_of(sql: str, expected: list[str]) -> None:
+    found = tables_read.tables(parsed(sql).node)
     assert sorted(found) == sorted(expected)
 
 
-def test_aliases_conditions_and_literals_are_unchanged(parser: Parser) -> None:
-    node = parsed(parser, "SELECT 'v@2' FROM ev AS OF POSITION 'log/0:12' AS e, a").node
-    assert node["from_table"]["left"]["alias"] == "e"
-    assert node["select_list"][0]["literal"]["text"] == "v@2"
+def test_aliases_conditions_and_literals_are_unchanged() -> None:
+    node = parsed("SELECT 'v@2' FROM ev AS OF POSITION 'log/0:12' AS e, a").node
+    assert node.source.left.alias == "e"
+    assert node.items[0].text == "v@2"
 
 
 @pytest.mark.parametrize(
@@ -91,24 +85,24 @@ def test_a_misplaced_as_of_is_refused_with_the_correct_syntax(sql: str) -> None:
 
 
 @pytest.mark.parametrize("moment", ["AS OF POSITION 'log/0:12'", "AS\nOF\n\n TIMESTAMP '2026'"])
-def test_lines_and_columns_in_messages_stay_right(parser: Parser, moment: str) -> None:
+def test_lines_and_columns_in_messages_stay_right(moment: str) -> None:
     written = f"SELECT *\nFROM ev {moment} e\nWHERE ] = 1"
     blank = re.sub(r"[^\n]", " ", moment)
     shown = f"SELECT *\nFROM ev {blank} e\nWHERE ] = 1"
     messages = []
     for sql in (written, shown):
         with pytest.raises(AlderError) as caught:
-            parsed(parser, sql)
+            parsed(sql)
         messages.append(str(caught.value))
     assert messages[0] == messages[1]
     same_line = written.replace("\n", " ")
     with pytest.raises(AlderError, match=f"line 1, column {same_line.index(']') + 1}"):
-        parsed(parser, same_line)
+        parsed(same_line)
 
 
-def test_a_cte_cannot_have_an_as_of(parser: Parser) -> None:
+def test_a_cte_cannot_have_an_as_of() -> None:
     with pytest.raises(AlderError, match="can't have a version or an AS OF"):
-        tables_read.tables(parsed(parser, "WITH c AS (FROM ev) FROM c AS OF TIMESTAMP '2026'").node)
+        tables_read.tables(parsed("WITH c AS (FROM ev) FROM c AS OF TIMESTAMP '2026'").node)
 
 
 names = st.text(alphabet="abc_1", min_size=1, max_size=5)

@@ -11,8 +11,9 @@ from aggregator.engine.engine import EngineSettings
 from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.service import AggregatorSettings
 from aggregator.statement.security import Catalog
-from aggregator.statement.syntax import Parser
 from alder.errors import AlderError, Reason
+from alder_common.syntax.parsing import parse_statement
+from alder_common.syntax.printing import to_sql
 
 DOCUMENTS = [{"n": n, "type": ["push", "fork"][n % 2], "actor": {"login": "a"}} for n in range(20)]
 
@@ -323,10 +324,9 @@ def test_all_macros_that_change_the_number_of_rows_are_known() -> None:
         "FROM a UNPIVOT (@ FOR @ IN (@ AS @)), range(1) @(@)",
     ],
 )
-def test_the_engine_prints_names_in_quotes(sql: str) -> None:
+def test_names_are_printed_in_quotes(sql: str) -> None:
     """Statements are checked as trees, but run as they are printed."""
-    name, parser = '"odd) ""name"', Parser()
-    printed = parser.to_sql(parser.parse(sql.replace("@", name)).node)
-    parser.close()
+    name = '"odd) ""name"'
+    printed = to_sql(parse_statement(sql.replace("@", name)).node)
     assert name in printed
     assert "odd" not in printed.replace(name, "")

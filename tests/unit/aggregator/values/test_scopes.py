@@ -207,7 +207,7 @@ def test_an_object_that_is_a_point_is_read_from_the_columns_of_its_members():
     ],
 )
 def test_aliases_that_double_a_statement_at_each_step_are_refused(cluster, step, monkeypatch):
-    monkeypatch.setattr("aggregator.values.context.GROWN_NODES_MAX", 20_000)
+    monkeypatch.setattr("alder_common.syntax.budget.WRITTEN_NODES_MAX", 20_000)
     items = [f"{step.format(f'a{number}')} AS a{number + 1}" for number in range(40)]
     with pytest.raises(AlderError) as caught:
         cluster.rows(f"SELECT seats AS a0, {', '.join(items)} FROM trips")

@@ -108,13 +108,5 @@ def test_json_is_searched_without_its_escapes(word: str) -> None:
 
 
 @given(ROWS, st.booleans())
-def test_patterns_and_written_words_are_read_back(row: list[str], prefix: bool) -> None:
-    assert text_search.of_pattern(text_search.pattern(row, prefix)) == (tuple(row), prefix)
+def test_written_words_are_read_back(row: list[str], prefix: bool) -> None:
     assert text_search.of_written(text_search.written(row, prefix)) == (tuple(row), prefix)
-
-
-@pytest.mark.parametrize(
-    "text", ["", "a", ".*", text_search.pattern(["a"], False) + "|b", "(^|x)a"]
-)
-def test_other_patterns_are_not_taken_for_words(text: str) -> None:
-    assert text_search.of_pattern(text) is None

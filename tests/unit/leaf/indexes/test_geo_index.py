@@ -19,14 +19,15 @@ from shard_model import add, fragment_tools, merge_now, seal_now, shard_at
 from aggregator.binding.binder import bind
 from aggregator.planning.planner import Planner
 from aggregator.statement import security
+from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.names import Names
-from aggregator.statement.syntax import Parser
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import CollectionSettings
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.sql.geo_points import Box
+from alder_common.syntax.parsing import parse_statement
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.indexes import sorted_values
 from leaf.indexes.base import Candidates, Column, Scalar
@@ -171,13 +172,15 @@ class Planned:
     """Builds fragments the way the aggregator does."""
 
     def __init__(self) -> None:
-        self.parser = Parser()
-        self.planner = Planner(self.parser, security.Catalog.of_engine())
+        self.evaluator = Evaluator()
+        self.planner = Planner(security.Catalog.of_engine())
 
     def fragment(self, shape: str, counted: bool) -> leaf_pb2.Fragment:
         fields = {"p": frozenset({"list<float>", "list<int>"}), "n": frozenset({"int"})}
         sql = f"SELECT {'count(*)' if counted else 'n'} FROM c WHERE {shape}"
-        bound = bind(self.parser.parse(sql).node, sql, {"c": Names(Schema(1, fields))}, self.parser)
+        bound = bind(
+            parse_statement(sql).node, sql, {"c": Names(Schema(1, fields))}, self.evaluator
+        )
         (read,) = self.planner.plan(bound, "a" if counted else "b").reads
         return read.fragment
 
@@ -278,8 +281,8 @@ def test_a_box_is_looked_up_only_if_it_has_every_matching_row(planned, condition
 def test_separate_coordinate_fields_are_narrowed_by_their_own_indexes(planned: Planned) -> None:
     fields = {"a.lat": frozenset({"float", "int"}), "a.lon": frozenset({"float"})}
     sql = "SELECT a.lat FROM c WHERE geo_within_radius(a.lat, a.lon, 47, 8, 1000)"
-    node = planned.parser.parse(sql).node
-    bound = bind(node, sql, {"c": Names(Schema(1, fields))}, planned.parser)
+    node = parse_statement(sql).node
+    bound = bind(node, sql, {"c": Names(Schema(1, fields))}, planned.evaluator)
     (read,) = planned.planner.plan(bound, "b").reads
     ranges = [(term.path, term.operator) for term in read.fragment.terms if term.values_json]
     assert ranges == [("a.lat", ">="), ("a.lat", "<="), ("a.lon", ">="), ("a.lon", "<=")]

@@ -14,15 +14,16 @@ from index_model import found_rows, opened
 from leaf_model import bound
 from shard_model import add, fragment_tools, merge_now, seal_now, shard_at
 
-from aggregator.reads.index_terms import terms
+from aggregator.predicates.model import Columns, in_order
+from aggregator.predicates.where import analyze
 from aggregator.statement.names import Field
-from aggregator.statement.syntax import Parser
 from alder.catalog.index_settings import IndexSetting, check_index_settings
 from alder.catalog.model import CollectionSettings
 from alder.errors import AlderError, Reason
 from alder.sql import duckdb_engine
 from alder.v1 import leaf_pb2
 from alder_common.fragments.physical_plan import FragmentMode
+from alder_common.syntax.parsing import parse_expression
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.format import dictionary
 from leaf.format.frame import framed, unframed
@@ -56,20 +57,14 @@ FIELDS = {"t": Field("t", "VARCHAR", ("string",))}
 
 
 @pytest.fixture(scope="module")
-def parser():
-    with closing(Parser()) as made:
-        yield made
-
-
-@pytest.fixture(scope="module")
 def tools():
     made = fragment_tools()
     yield made
     made.engine.close()
 
 
-def terms_of(parser, condition):
-    return terms([parser.parse(f"SELECT 1 WHERE {condition}").node["where_clause"]], FIELDS.get)
+def terms_of(condition):
+    return in_order(analyze(parse_expression(condition), Columns(FIELDS.get)).implied())
 
 
 def index_of(texts):
@@ -94,7 +89,7 @@ def condition_on(chance, text):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(volume.cases(16)))
-def test_the_candidates_include_all_matches_of_a_scan(parser, seed, monkeypatch):
+def test_the_candidates_include_all_matches_of_a_scan(seed, monkeypatch):
     monkeypatch.setattr(ngrams, "BLOCK_BYTES_MAX", 100)
     monkeypatch.setattr(ngrams, "_ROWS_MAX", 16)
     chance = random.Random(seed)
@@ -119,7 +114,7 @@ def test_the_candidates_include_all_matches_of_a_scan(parser, seed, monkeypatch)
         for text in chance.choices([text for text in texts if text], k=50):
             condition = condition_on(chance, text)
             matches = engine.execute(f"SELECT n FROM texts WHERE {condition}").fetchall()
-            for term in terms_of(parser, condition):
+            for term in terms_of(condition):
                 for index in indexes:
                     wanted = list(map(orjson.loads, term.values_json))
                     found = found_rows(index, term.operator, wanted)
@@ -203,30 +198,30 @@ def lines(begin, end):
     }
 
 
-def search(parser, tools, shard, condition, **mode):
+def search(tools, shard, condition, **mode):
     """Returns the offsets of the matching rows, and the statistics of the scan."""
     fragment = leaf_pb2.Fragment(
         sql=f"SELECT n FROM rows WHERE {condition}",
         columns=[bound("t", "t", "VARCHAR", "string"), bound("n", "_offset", "BIGINT")],
-        terms=terms_of(parser, condition),
+        terms=terms_of(condition),
     )
     arguments = (None, False, tools, Cancellation(), FragmentMode(memoise=False, **mode))
     found = run_fragment({0: shard.view}, fragment, *arguments)
     return sorted(found.table.column("n").to_pylist()), found.scans[0]
 
 
-def test_a_rare_substring_is_found_in_a_few_pages(parser, tools, tmp_path):
+def test_a_rare_substring_is_found_in_a_few_pages(tools, tmp_path):
     with closing(shard_at(tmp_path, False, settings("ngram"))) as shard:
         add(shard, lines(0, 6_000) | {4_321: {"t": "fatal: Disk full"}}, 0)
         assert seal_now(shard)
-        rows, scan = search(parser, tools, shard, "t ILIKE '%disk full%'")
+        rows, scan = search(tools, shard, "t ILIKE '%disk full%'")
         assert (rows, list(scan.access_paths)) == ([4_321], [f"{PATH}(t)"])
         assert scan.pages_read <= 6 + 3, "a page for each gram, the text, and the row ids"
-        rows, scan = search(parser, tools, shard, "t LIKE '%out of memory on this machine%'")
+        rows, scan = search(tools, shard, "t LIKE '%out of memory on this machine%'")
         assert rows == []
         assert scan.pages_read <= 4, "the search ends when no block is left"
         excluded = frozenset({"ngram"})
-        rows, scan = search(parser, tools, shard, "t LIKE '%full%'", excluded_indexes=excluded)
+        rows, scan = search(tools, shard, "t LIKE '%full%'", excluded_indexes=excluded)
         assert rows == [4_321]
         assert scan.pages_read > 40
 
@@ -234,7 +229,7 @@ def test_a_rare_substring_is_found_in_a_few_pages(parser, tools, tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("whole_bytes_max", [merge_job.WHOLE_BYTES_MAX, 0])
 def test_a_merge_of_segments_with_and_without_the_index_has_all_indexes(
-    parser, tools, tmp_path, monkeypatch, whole_bytes_max
+    tools, tmp_path, monkeypatch, whole_bytes_max
 ):
     monkeypatch.setattr(merge_job, "WHOLE_BYTES_MAX", whole_bytes_max)
     rare = {"t": "Disk full"}
@@ -245,9 +240,9 @@ def test_a_merge_of_segments_with_and_without_the_index_has_all_indexes(
         add(shard, lines(300, 600) | {555: rare, 556: {"t": None}}, 300)
         assert seal_now(shard)
         add(shard, {600: rare}, 600)
-        assert search(parser, tools, shard, "t LIKE '%k full'")[0] == [7, 555, 600]
+        assert search(tools, shard, "t LIKE '%k full'")[0] == [7, 555, 600]
         assert merge_now(shard)
-        assert search(parser, tools, shard, "t LIKE '%k full'")[0] == [7, 555, 600]
+        assert search(tools, shard, "t LIKE '%k full'")[0] == [7, 555, 600]
         (merged,) = shard.view.segments
         kinds = {kind for kind in Index if merged.has_index("string:t", kind)}
         assert kinds == {Index.HASHES, Index.TEXT, Index.NGRAM}

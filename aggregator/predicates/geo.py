@@ -4,13 +4,12 @@ A geo index is for a column with lists of two numbers. The boxes are recognised 
 SQL, so conditions that a user wrote in the same form use the index too.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 import orjson
 
-from aggregator.statement import tree
-from aggregator.statement.names import Field
+from aggregator.predicates.model import Columns, Lookup, Rank
 from alder.v1 import leaf_pb2
 from alder_common.sql.geo_points import (
     LATITUDE_PLACE,
@@ -18,6 +17,17 @@ from alder_common.sql.geo_points import (
     LONGITUDE_PLACE,
     OPERATOR,
     Box,
+)
+from alder_common.syntax.nodes import (
+    Between,
+    Cast,
+    ColumnRef,
+    Comparison,
+    Constant,
+    Expression,
+    Operator,
+    Or,
+    TypeName,
 )
 
 _LISTS: Final = frozenset({"DOUBLE[]", "BIGINT[]"})
@@ -27,9 +37,7 @@ Range = tuple[str, int, float, float]
 """A column of lists, an index in them, and the bounds of the number there."""
 
 
-def terms(
-    conditions: Iterable[tree.Node], field_of: Callable[[str], Field | None]
-) -> list[leaf_pb2.Term]:
+def look_up_boxes(conditions: Iterable[Expression], columns: Columns) -> Lookup:
     """Terms for indexes from conditions on lists of coordinates, all of which must hold."""
     ranges = [found for one in conditions if (found := _range(one)) is not None]
     lats = {column: (low, high) for column, place, low, high in ranges if place == LATITUDE_PLACE}
@@ -44,52 +52,51 @@ def terms(
     crossing = {column: (west, east) for column, west, east in lons if west > east}
     made = []
     for column, (south, north) in lats.items():
-        entry = field_of(column)
+        entry = columns.field_of(column)
         if entry is None or entry.overflow or entry.sql_type not in _LISTS or column not in bounded:
             continue
         west, east = crossing.get(column, bounded[column])
         if Box(south, west, north, east).is_on_earth:
             values = [orjson.dumps(one).decode() for one in (south, west, north, east)]
             made.append(leaf_pb2.Term(path=entry.path, operator=OPERATOR, values_json=values))
-    return made
+    return Lookup(made, rank=Rank.GEO)
 
 
-def _range(node: tree.Node) -> Range | None:
+def _range(node: Expression) -> Range | None:
     """The range that a condition sets for one number in a list; None for other conditions."""
-    if node.get("type") == "COMPARE_BETWEEN":
-        sides = (node["input"], node["lower"], node["upper"])
-    elif node.get("type") == "CONJUNCTION_OR" and [
-        child.get("type") for child in node["children"]
-    ] == ["COMPARE_GREATERTHANOREQUALTO", "COMPARE_LESSTHANOREQUALTO"]:
-        west, east = node["children"]
-        if _coordinate(west["left"]) != _coordinate(east["left"]):
+    match node:
+        case Between(value, Constant() as low, Constant() as high):
+            crosses = False
+        case Or(
+            [
+                Comparison(">=", value, Constant() as low),
+                Comparison("<=", other, Constant() as high),
+            ]
+        ):
+            if not (crosses := _coordinate(value) == _coordinate(other)):
+                return None
+        case _:
             return None
-        sides = (west["left"], west["right"], east["right"])
-    else:
+    coordinate = _coordinate(value)
+    if coordinate is None or not {low.kind, high.kind} <= _NUMBERS:
         return None
-    coordinate = _coordinate(sides[0])
-    bounds = [tree.literal(side) for side in sides[1:]]
-    if coordinate is None or any(one is None or one[0] not in _NUMBERS for one in bounds):
+    if (float(low.text) > float(high.text)) != crosses or (
+        crosses and coordinate[1] == LATITUDE_PLACE
+    ):
         return None
-    low, high = (float(one[1]) for one in bounds if one is not None)
-    if low > high and (coordinate[1] == LATITUDE_PLACE or node["type"] == "COMPARE_BETWEEN"):
-        return None
-    if low <= high and node["type"] != "COMPARE_BETWEEN":
-        return None
-    return (*coordinate, low, high)
+    return (*coordinate, float(low.text), float(high.text))
 
 
-def _coordinate(node: tree.Node) -> tuple[str, int] | None:
+def _coordinate(node: Expression) -> tuple[str, int] | None:
     """The column and the index of a coordinate in a list."""
-    if node.get("type") != "ARRAY_EXTRACT":
-        return None
-    base, number = node["children"]
-    place = _PLACES.get((tree.literal(number) or ("", ""))[1])
-    if base.get("type") == "OPERATOR_CAST":
-        elements = [one.get("type_name") for one in base["type_expr"].get("children", [])]
-        if elements != ["DOUBLE"]:
-            return None  # Other casts may round the coordinate.
-        base = base["child"]
-    if place is None or base.get("type") != "COLUMN_REF":
-        return None
-    return str(base["column_names"][-1]), place
+    match node:
+        # Other casts may round the coordinate.
+        case Operator(
+            "INDEX",
+            [
+                ColumnRef(names) | Cast(ColumnRef(names), TypeName(_, [TypeName("DOUBLE")])),
+                Constant(_, index),
+            ],
+        ):
+            return (names[-1], _PLACES[index]) if index in _PLACES else None
+    return None

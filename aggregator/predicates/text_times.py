@@ -1,20 +1,21 @@
-"""Terms for strings that are compared as times, such as ``ts > now() - INTERVAL 1 HOUR``.
+"""The rule for strings that are compared as times, such as ``ts > now() - INTERVAL 1 HOUR``.
 
 Indexes and zone maps order strings by their bytes. If all times of a column begin with their date,
 a range of times lies within a slightly wider range of strings.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from datetime import datetime, timedelta
 from typing import Final
 
 import orjson
 
-from aggregator.reads.index_terms import MIRRORED, OPERATORS, time_literal
-from aggregator.statement import tree
-from aggregator.statement.names import Field
+from aggregator.predicates.comparisons import MIRRORED, time_literal
+from aggregator.predicates.model import Columns, Lookup, Rank
+from aggregator.statement.instants import TextTime
 from alder.v1 import leaf_pb2
 from alder_common.sql.spellings import Spellings, begins_with_date, layout_of
+from alder_common.syntax.nodes import Comparison, Expression
 
 _DATE: Final = len("2026-03-01")
 _SECONDS: Final = len("2026-03-01T08:00:00")
@@ -23,23 +24,22 @@ _AFTER_ALL: Final = "~"
 """Sorts after every character of a time."""
 
 
-def terms(
-    conditions: Iterable[tree.Node],
-    field_of: Callable[[str], Field | None],
-    assumed: Callable[[Field], Spellings],
-) -> Iterator[leaf_pb2.Term]:
-    """``assumed`` returns the spellings that leaves check for a field."""
-    for node in conditions:
-        operator = OPERATORS.get(str(node.get("type")), "<>")
-        if operator == "<>":
-            continue
-        left, right = node["left"], node["right"]
-        for parsed, sign, value in ((left, operator, right), (right, MIRRORED[operator], left)):
-            column = parsed["children"][0] if parsed.get("is_time") else {}
-            field = field_of(column["column_names"][-1]) if "column_names" in column else None
-            literal = time_literal(value)
-            if field and field.sql_type == "VARCHAR" and not field.overflow and literal:
-                yield from _terms(field.path, sign, literal[1], assumed(field))
+def look_up(node: Expression, columns: Columns) -> Lookup | None:
+    """Returns the range of strings for a comparison of their times with a literal."""
+    match node:
+        case Comparison(operator, TextTime(_, [column]), value):
+            pass
+        case Comparison(operator, value, TextTime(_, [column])):
+            operator = MIRRORED.get(operator, operator)
+        case _:
+            return None
+    field, literal = columns.stored(column), time_literal(value)
+    if not (
+        field and field.sql_type == "VARCHAR" and literal
+    ) or operator not in MIRRORED.keys() - {"<>"}:
+        return None
+    terms = [*_terms(field.path, operator, literal[1], columns.spellings_of(field))]
+    return Lookup(terms, rank=Rank.TEXT_TIMES) if terms else None
 
 
 def _terms(path: str, operator: str, time: str, spellings: Spellings) -> Iterator[leaf_pb2.Term]:
