@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from typing import Final
 
 from aggregator.binding.lists import StoredLists
@@ -26,6 +26,7 @@ _FROM_JSON: Final = frozenset(
     {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
 )
 """Stored types in which every string inside a value has known spellings."""
+_TYPES_MAX: Final = 4096
 _INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)"})
 
 
@@ -166,7 +167,10 @@ class CollectionTable(Table):
         return tree.column(self._reference.alias, self._bindings.column(self._reference, entry))
 
     def _type(self, entry: Field) -> Type:
-        known = self._with_numbers(self._stored_type(entry), entry)
+        is_json = entry.sql_type == "JSON"
+        known = (
+            self._json_type(entry) if is_json else _column_type(self._reference.collection, entry)
+        )
         if entry.types == (EMPTY_LIST,) and known.element:
             # The elements may turn out to be objects, so any member is allowed, and is NULL.
             unknown = MemberSchema(self._bindings.assumptions, frozenset(), False)
@@ -175,46 +179,6 @@ class CollectionTable(Table):
             return known
         source = self._reference.collection, entry.path
         return replace(known, schema=MemberSchema(self._bindings.assumptions, frozenset({source})))
-
-    def _with_numbers(self, known: Type, entry: Field) -> Type:
-        """Adds what the stored types say about a field's numbers, and where to ask for more."""
-        stored = [named_type(single_sql_type(tag)) for tag in entry.types]
-        if known.sql == "VARIANT":
-            numeric = all(one.kind is Kind.NUMBER for one in stored)
-            are_long = any(map(wide_numbers.has_long_fractions, stored))
-            known = replace(known, numeric=numeric, decimals=are_long)
-        names = {one.sql for one in stored}
-        large = {one.sql for one in stored if not wide_numbers.is_short(one)}
-        has_decimals = any(one.startswith("DECIMAL") for one in large - _INTEGERS)
-        is_known = known.sql in {*_INTEGERS, "VARCHAR", "VARIANT"} and stored
-        if not is_known or has_decimals or entry.overflow:
-            return known
-        keys = [numbers_key(entry.path)] * bool(names & _INTEGERS)
-        keys += [strings_key(entry.path)] * ("VARCHAR" in names)
-        return known.holding(frozenset((self._reference.collection, key) for key in keys))
-
-    def _stored_type(self, entry: Field) -> Type:
-        known = named_type(entry.sql_type)
-        if known.sql == "JSON":
-            return self._json_type(entry)
-        if not entry.types:
-            return known
-        if known.kind is Kind.LIST:
-            return known.with_origins(self._inner_origins(entry))
-        if entry.overflow:
-            return known.with_origins(types.UNKNOWN_ORIGIN)
-        if known.kind is Kind.MIXED and any(
-            tag.startswith(("time", "date")) for tag in entry.types
-        ):
-            return known
-        if "string" in entry.types:
-            return replace(known, origins=frozenset({(self._reference.collection, entry.path)}))
-        return replace(known, origins=known.origins and types.NUMBER.string_origins)
-
-    def _inner_origins(self, entry: Field) -> frozenset[types.Origin]:
-        if entry.overflow or not _FROM_JSON.issuperset(entry.types):
-            return types.UNKNOWN_ORIGIN
-        return frozenset({(self._reference.collection, inner_key(entry.path))})
 
     def _json_type(self, entry: Field) -> Type:
         members, tags = self._names.members(entry)
@@ -242,3 +206,48 @@ class CollectionTable(Table):
             return Type(Kind.OBJECT, "JSON", fields=fields)
         has_lists = any(tag.startswith("list") for tag in tags)
         return replace(types.JSON, fields=fields, element=types.JSON if has_lists else None)
+
+
+@lru_cache(_TYPES_MAX)
+def _column_type(collection: str, entry: Field) -> Type:
+    """The type of a field that is not read as JSON. It is the same in every statement."""
+    return _with_numbers(collection, _stored_type(collection, entry), entry)
+
+
+def _with_numbers(collection: str, known: Type, entry: Field) -> Type:
+    """Adds what the stored types say about a field's numbers, and where to ask for more."""
+    stored = [named_type(single_sql_type(tag)) for tag in entry.types]
+    if known.sql == "VARIANT":
+        numeric = all(one.kind is Kind.NUMBER for one in stored)
+        are_long = any(map(wide_numbers.has_long_fractions, stored))
+        known = replace(known, numeric=numeric, decimals=are_long)
+    names = {one.sql for one in stored}
+    large = {one.sql for one in stored if not wide_numbers.is_short(one)}
+    has_decimals = any(one.startswith("DECIMAL") for one in large - _INTEGERS)
+    is_known = known.sql in {*_INTEGERS, "VARCHAR", "VARIANT"} and stored
+    if not is_known or has_decimals or entry.overflow:
+        return known
+    keys = [numbers_key(entry.path)] * bool(names & _INTEGERS)
+    keys += [strings_key(entry.path)] * ("VARCHAR" in names)
+    return known.holding(frozenset((collection, key) for key in keys))
+
+
+def _stored_type(collection: str, entry: Field) -> Type:
+    known = named_type(entry.sql_type)
+    if not entry.types:
+        return known
+    if known.kind is Kind.LIST:
+        return known.with_origins(_inner_origins(collection, entry))
+    if entry.overflow:
+        return known.with_origins(types.UNKNOWN_ORIGIN)
+    if known.kind is Kind.MIXED and any(tag.startswith(("time", "date")) for tag in entry.types):
+        return known
+    if "string" in entry.types:
+        return replace(known, origins=frozenset({(collection, entry.path)}))
+    return replace(known, origins=known.origins and types.NUMBER.string_origins)
+
+
+def _inner_origins(collection: str, entry: Field) -> frozenset[types.Origin]:
+    if entry.overflow or not _FROM_JSON.issuperset(entry.types):
+        return types.UNKNOWN_ORIGIN
+    return frozenset({(collection, inner_key(entry.path))})

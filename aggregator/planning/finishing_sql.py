@@ -17,11 +17,11 @@ import duckdb
 import pyarrow as pa
 
 from aggregator.engine.engine import selected
-from aggregator.engine.tables import with_tables
 from aggregator.functions.allowed import SKETCHES
 from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, is_own_state
 from aggregator.planning.incremental import partials_merge
+from aggregator.predicates.where import build_row_test
 from aggregator.reads import pushdown
 from aggregator.reads.distribution import EQUAL_BY_BYTES, INTEGERS, TopSearch
 from aggregator.reads.plan import PartialsMerge
@@ -32,6 +32,7 @@ from alder_common.syntax.nodes import Cte, Node, Query, Select, SqlText
 from alder_common.syntax.printing import to_sql
 
 _ARRIVES_CHANGED = re.compile(r"\b(BIT|UNION|GEOMETRY|TIME WITH TIME ZONE)\b")
+_PLAIN_TYPES: Final = EQUAL_BY_BYTES | {"DOUBLE"}
 _GATHERED: Final = "gathered"
 
 
@@ -52,8 +53,8 @@ class Finished:
     has_list_states: bool = False
 
 
-class _FinalGroups(Query, frozen=True):
-    """The query that combines the partials. No rewrite has to look inside."""
+class _Text(Query, frozen=True):
+    """A query that is SQL already, because no rewrite has to look inside."""
 
     sql: str
 
@@ -89,11 +90,16 @@ def _finished(
     cursor: duckdb.DuckDBPyConnection, split: Split, columns: list[tuple[str, str]]
 ) -> Finished | None:
     nothing = [f"NULL::{sql_type} AS {quote(name)}" for name, sql_type in columns] or ["NULL AS n"]
-    cursor.execute(
-        f"CREATE TEMP VIEW {pushdown.ROWS} AS SELECT {', '.join(nothing)} WHERE false"
-    ).fetchall()
-    probed = cursor.sql(to_sql(tree.select(split.probes or [tree.NULL], tree.table(pushdown.ROWS))))
-    types = dict(zip(probed.columns, (str(entry) for entry in probed.types), strict=True))
+    rows = Cte(pushdown.ROWS, _Text(f"SELECT {', '.join(nothing)} WHERE false"))
+
+    def over_no_rows(query: Select) -> duckdb.DuckDBPyRelation:
+        return cursor.sql(to_sql(query.replace(ctes=(rows,))))
+
+    known = {name: sql_type for name, sql_type in columns if sql_type in _PLAIN_TYPES}
+    types = {probe.alias: known.get(tree.last_name(probe), "") for probe in split.probes}
+    if not all(types.values()):
+        probed = over_no_rows(tree.select(split.probes, tree.table(pushdown.ROWS)))
+        types = dict(zip(types, map(str, probed.types), strict=True))
     if any(_ARRIVES_CHANGED.search(sql_type) for sql_type in types.values()):
         return None
     keys = [*split.keys, *split.distinct_keys]
@@ -109,7 +115,7 @@ def _finished(
     if any("VARIANT" in sql_type for sql_type in own.values()):
         return None
     restored = (*((key, types[key]) for key in keys), *((one, own.get(one, "")) for one in states))
-    empty: pa.Table = cursor.sql(to_sql(split.leaf)).to_arrow_table()
+    empty: pa.Table = over_no_rows(split.leaf.replace(where=None)).to_arrow_table()
     distinct_column = _distinct_column(split, types)
     if distinct_column:
         restored = ((distinct_column, "BIGINT"),)
@@ -128,9 +134,13 @@ def _finished(
     if split.sets:
         groups = f" GROUP BY GROUPING SETS ({', '.join(f'({_listed(one)})' for one in split.sets)})"
     inner = f"SELECT {', '.join(finals)} FROM {quote(split.table)}{groups}"
-    query = split.outer.replace(ctes=(Cte(GROUPS, _FinalGroups(inner)),))
-    gathered = {split.table: selected(restored, _GATHERED)}
-    whole, parts = cursor.sql(to_sql(split.whole)), cursor.sql(with_tables(to_sql(query), gathered))
+    query = split.outer.replace(ctes=(Cte(GROUPS, _Text(inner)),))
+    gathered = selected(restored, _GATHERED)
+    # A condition that indexes understand is valid. DuckDB is slow to parse the tests for words.
+    pairs = zip(split.where.conditions, split.where.predicates, strict=True)
+    doubtful = [condition for condition, predicate in pairs if not build_row_test(predicate)]
+    whole = over_no_rows(split.whole.replace(where=tree.conjunction(doubtful)))
+    parts = cursor.sql(to_sql(query.replace(ctes=(Cte(split.table, _Text(gathered)), *query.ctes))))
     if [str(entry) for entry in whole.types] != [str(entry) for entry in parts.types]:
         return None
     search = None
@@ -139,7 +149,7 @@ def _finished(
     has_lists = any(one.name in states and pa.types.is_list(one.type) for one in empty.schema)
     merge = None
     if split.counts and not has_lists:  # Keeping all values would save a subscription nothing.
-        partials = cursor.sql(gathered[split.table])
+        partials = cursor.sql(gathered)
         stored = dict(zip(partials.columns, map(str, partials.types), strict=True))
         merge = partials_merge(split, types, stored, empty.slice(0, 0), partial(_state, types))
     return Finished(

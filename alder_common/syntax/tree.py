@@ -5,8 +5,8 @@ count their work (:mod:`alder_common.syntax.budget`).
 """
 
 from collections.abc import Callable, Container, Iterable, Sequence
-from operator import is_
-from typing import Final, TypeVar, get_args
+from operator import attrgetter, is_
+from typing import Any, Final, TypeVar, get_args
 from typing import cast as assume
 
 from msgspec import structs
@@ -46,14 +46,16 @@ NULL: Final[Expression] = Constant("NULL", "")
 TRUE: Final[Expression] = Constant("BOOLEAN", "true")
 FALSE: Final[Expression] = Constant("BOOLEAN", "false")
 _NODES_PER_SPEND: Final = 4096
+_Fields = tuple[tuple[str, Callable[[Node], Any]], ...]
 
 
-class _ChildFields(dict[type[Node], tuple[str, ...]]):
-    """For each class, the fields that hold nodes."""
+class _ChildFields(dict[type[Node], _Fields]):
+    """For each class, the name and the reader of each field that holds nodes."""
 
-    def __missing__(self, kind: type[Node]) -> tuple[str, ...]:
+    def __missing__(self, kind: type[Node]) -> _Fields:
         names = [field.name for field in structs.fields(kind) if _has_nodes(field.type)]
-        self[kind] = tuple(sorted(names, key=lambda name: name != "ctes"))  # WITH comes first.
+        names.sort(key=lambda name: name != "ctes")  # WITH comes first.
+        self[kind] = tuple((name, attrgetter(name)) for name in names)
         return self[kind]
 
 
@@ -68,8 +70,8 @@ _CHILD_FIELDS: Final = _ChildFields()
 def children(node: Node) -> list[Node]:
     """The nodes directly inside a node, in order."""
     found: list[Node] = []
-    for name in _CHILD_FIELDS[type(node)]:
-        if value := getattr(node, name):
+    for _, read in _CHILD_FIELDS[type(node)]:
+        if value := read(node):
             found += value if type(value) is tuple or type(value) is list else (value,)
     if found:
         spend(len(found))
@@ -84,8 +86,8 @@ def walk(*roots: Node) -> list[Node]:
     while waiting:
         node = waiting.pop()
         found += (node,)
-        for name in _CHILD_FIELDS[type(node)]:
-            if value := getattr(node, name):
+        for _, read in _CHILD_FIELDS[type(node)]:
+            if value := read(node):
                 waiting += value if type(value) is tuple or type(value) is list else (value,)
         count += 1
         if count % _NODES_PER_SPEND == 0:
@@ -112,22 +114,22 @@ def map_children(node: N, change: Callable[[Node], Node]) -> N:
     Here and below, an expression must be replaced by an expression, a table by a table, and so on.
     """
     changes: dict[str, object] = {}
-    for name in _CHILD_FIELDS[type(node)]:
-        old = getattr(node, name)
+    steps = 0
+    for name, read in _CHILD_FIELDS[type(node)]:
+        old = read(node)
         if not old:
             continue
         if type(old) is tuple or type(old) is list:
-            spend(len(old))
+            steps += len(old)
             if not all(map(is_, several := type(old)(map(change, old)), old)):
                 changes[name] = several
         else:
-            spend(1)
+            steps += 1
             if (single := change(old)) is not old:
                 changes[name] = single
-    if not changes:
-        return node
-    spend(COPY_STEPS)
-    return structs.replace(node, **changes)
+    if steps:
+        spend(steps + COPY_STEPS * bool(changes))
+    return structs.replace(node, **changes) if changes else node
 
 
 def replace_outermost(root: N, kind: type[K], change: Callable[[K], Node]) -> N:
