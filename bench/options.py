@@ -59,6 +59,7 @@ _CODES: Final = {
     "s9": "orders-cluster",
     "s10": "rollups",
     "s11": "explore",
+    "s12": "planning",
 }
 """The rows, under the codes of earlier releases, which ``--only`` still accepts."""
 ROWS: Final = tuple(_CODES.values())

@@ -40,6 +40,8 @@ def child(parent: str, key: str) -> str:
 
 def split(path: str) -> list[str]:
     """Splits a dotted path into its keys. Raises ValueError if the path is malformed."""
+    if "\\" not in path:
+        return path.split(".")
     keys: list[str] = []
     key: list[str] = []
     characters = iter(path)

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, Final
+from typing import Final
 
 import duckdb
 
@@ -28,6 +28,7 @@ _SUPPORTED: Final = "write a SELECT, or another statement that the manual lists 
 _DEPTH_EXCEEDED: Final = "Max expression depth"
 _ESCAPED_NUL: Final = "Null character not permitted"
 _OPENING: Final = threading.Lock()
+_IDLE_CURSORS: Final[dict[bool, list[duckdb.DuckDBPyConnection]]] = {False: [], True: []}
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +54,7 @@ def parse_statement(sql: str, *, verbatim: bool = False) -> Statement:
     """
     if verbatim:
         decoder = Decoder()
-        queries = decoder.decode(_evaluate("json_serialize_sql(?::VARCHAR)", sql, verbatim=True))
+        queries = decoder.decode(_serialize(sql, verbatim=True))
         if isinstance(queries, SyntaxFault):
             raise AlderError(Reason.SYNTAX, queries.message)
         if len(queries) != 1:
@@ -90,13 +91,15 @@ def parse_expression(sql: str) -> Expression:
 @cache
 def keywords() -> frozenset[str]:
     """The words that need quotes as names, in lower case."""
-    return frozenset(_evaluate("list(keyword_name) FROM duckdb_keywords()"))
+    with _open_cursor(verbatim=False) as cursor:
+        rows = cursor.execute("SELECT keyword_name FROM duckdb_keywords()").fetchall()
+    return frozenset(word for (word,) in rows)
 
 
 def _decode(sql: str, decoder: Decoder) -> list[Query] | SyntaxFault:
     budget.spend(1)
     try:
-        text = _evaluate("json_serialize_sql(?::VARCHAR)", sql)
+        text = _serialize(sql)
         # Loading a long text would block all other threads. Each expression has a class.
         _check_nodes(text.count('"class":'))
         return decoder.decode(masking.unmask(text))
@@ -108,11 +111,24 @@ def _decode(sql: str, decoder: Decoder) -> list[Query] | SyntaxFault:
         ) from error
 
 
-def _evaluate(expression: str, *parameters: str, verbatim: bool = False) -> Any:
+def _serialize(sql: str, verbatim: bool = False) -> str:
+    """The tree of a text, as JSON."""
+    idle = _IDLE_CURSORS[verbatim]
+    try:
+        cursor = idle.pop()
+    except IndexError:
+        cursor = _open_cursor(verbatim)
+        cursor.execute("PREPARE parse AS SELECT json_serialize_sql(decode(unhex($1::VARCHAR)))")
+    # Preparing takes longer than parsing. EXECUTE takes no parameter, and hex needs no escapes.
+    hexadecimal = sql.encode("utf-8", "surrogatepass").hex()
+    [(text,)] = cursor.execute(f"EXECUTE parse('{hexadecimal}')").fetchall()
+    idle.append(cursor)
+    return str(text)
+
+
+def _open_cursor(verbatim: bool) -> duckdb.DuckDBPyConnection:
     with _OPENING:
-        cursor = _database(verbatim).cursor()
-    with cursor:
-        return cursor.execute(f"SELECT {expression}", parameters).fetchall()[0][0]
+        return _database(verbatim).cursor()
 
 
 @cache
