@@ -18,7 +18,7 @@ from aggregator.alerts.runner import AlertRunner
 from aggregator.alerts.webhooks import Webhooks
 from aggregator.alerts.worker import NodeAccess, Services
 from aggregator.commands.ambiguous_views import AmbiguousViews
-from aggregator.commands.dry_run import described
+from aggregator.commands.dry_run import describe_statement
 from aggregator.commands.late_binding import LateBinder
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.registry import command_of
@@ -248,7 +248,7 @@ class Aggregator:
             try:
                 async with asyncio.timeout(limit_s):
                     with self._gate.place(CALLER.get(), limit_s) as place:
-                        describe = partial(described, run, command, self._server)
+                        describe = partial(describe_statement, run, command, self._server)
                         return await place.run(describe)
             except TimeoutError as error:
                 raise _deadline_error() from error

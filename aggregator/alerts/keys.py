@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from aggregator.statement.aliases import explicit
+from aggregator.statement.aliases import resolve_term
 from aggregator.statement.security import reads_clock
 from alder.common_errors import invalid
 from alder.errors import AlderError
@@ -50,7 +50,9 @@ def default_key(
             raise _unclear()
         if not by_all:
             return sorted({_index(group, items) for group in select.groups})
-        return [at for at, one in enumerate(items) if not varies(explicit(one, items[:at]) or one)]
+        return [
+            at for at, one in enumerate(items) if not varies(resolve_term(one, items[:at]) or one)
+        ]
     if select.having or any(map(aggregates_rows, items)):
         return []
     if any(map(selects_varying, (query, *views))):

@@ -42,7 +42,7 @@ async def checked_trees(queries: Queries, run: Run) -> list[Query]:
     return trees
 
 
-async def defined(queries: Queries, run: Run, key: Sequence[str] | None) -> AlertDefinition:
+async def define_query(queries: Queries, run: Run, key: Sequence[str] | None) -> AlertDefinition:
     """The query in ``run`` with its key, which is derived if it is None. Raises AlderError."""
     query, *views = await checked_trees(queries, run)
     names = (await queries.columns(replace(run))).names

@@ -105,18 +105,20 @@ class Binder:
         shared = []
         for entry in node.ctes:
             name = entry.name.lower()
-            cte = common_tables.defined(entry, parent, ctes, uses.get(name, 0), self._inline_ctes)
+            cte = common_tables.define_cte(
+                entry, parent, ctes, uses.get(name, 0), self._inline_ctes
+            )
             if not cte.depth:
-                shared.append((cte, self._shared(cte)))
+                shared.append((cte, self._bind_shared(cte)))
             ctes = {**ctes, name: cte}
         scope = Scope(parent, ctes, keys=parent.keys if parent else {})
         if isinstance(node, Select):
-            select, table = node, self._from.bound(node.source, scope)
+            select, table = node, self._from.bind_table(node.source, scope)
         elif isinstance(node, SetOperation):
-            select, table = set_operations.combined(self.expressions, node, scope)
+            select, table = set_operations.bind_set_operation(self.expressions, node, scope)
         else:
             raise unsupported("a recursive UNION must be the whole query of its CTE")
-        query = SelectBinder(self.expressions, select, scope, table, closed).bound()
+        query = SelectBinder(self.expressions, select, scope, table, closed).bind_select()
         if used := tuple(entry for cte, entry in shared if cte.is_used):
             query.select = query.select.replace(ctes=used)
         return query
@@ -129,7 +131,7 @@ class Binder:
         with context.in_dialect(bool(node.is_postgres)):
             query = self.query(node, parent, ctes, closed)
         if not (closed or context.evaluator.zone):
-            convert = time_zones.from_utc if context.is_postgres else time_zones.unconverted
+            convert = time_zones.from_utc if context.is_postgres else time_zones.strip_conversion
             query.columns = [replace(one, value=convert(one.value)) for one in query.columns]
         return query
 
@@ -147,7 +149,7 @@ class Binder:
                 "a view no longer fits what it reads; its publisher must publish it again",
             ) from error
 
-    def _shared(self, cte: ScopedCte) -> Cte:
+    def _bind_shared(self, cte: ScopedCte) -> Cte:
         """Binds a CTE once for all its uses, and returns its entry for the WITH."""
         cte.table = self.outputs.bindings.generated_name("w", cte.entry.name)
         if isinstance(cte.entry.query, RecursiveUnion):

@@ -10,7 +10,7 @@ from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement.member_schema import MemberSchema
 from aggregator.statement.names import SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import time_zones, types, wide_numbers
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
@@ -40,8 +40,8 @@ def _log_order(reference: Reference, bindings: Bindings) -> list[Expression]:
         tree.column(reference.alias, bindings.column(reference, Field(name, SYSTEM_TYPES[name])))
         for name in ("_log_time", "_source", "_partition", "_offset", "_id")
     )
-    appended = filled(f"CASE WHEN a0 = '{LOG_SOURCE}' THEN a1 END", source, log_time)
-    number = filled("try_cast(nullif(split_part(a0, '/', 4), '') AS SMALLINT)", row_id)
+    appended = fill_template(f"CASE WHEN a0 = '{LOG_SOURCE}' THEN a1 END", source, log_time)
+    number = fill_template("try_cast(nullif(split_part(a0, '/', 4), '') AS SMALLINT)", row_id)
     return [source, appended, partition, offset, number]
 
 
@@ -92,7 +92,7 @@ class CollectionTable(Table):
         return Column(name, self._value(entry), True), ()
 
     def _value(self, entry: Field) -> Value:
-        entry = self._unrounded(entry)
+        entry = self._avoid_rounding(entry)
         known, node = self._type(entry), self._column(entry)
         if entry.overflow and known.sql == "VARIANT":
             # Some values are only in the documents, where they can be told apart as JSON.
@@ -124,7 +124,7 @@ class CollectionTable(Table):
         ]
         return tree.first_of([*exact, node]) if exact else node
 
-    def _unrounded(self, entry: Field) -> Field:
+    def _avoid_rounding(self, entry: Field) -> Field:
         if not entry.may_round:
             return entry
         key = numbers_key(entry.path)
@@ -196,7 +196,8 @@ class CollectionTable(Table):
         @cache
         def fields() -> Mapping[str, Type]:
             found = {
-                key: self._type(self._unrounded(self._names.member(entry, key))) for key in members
+                key: self._type(self._avoid_rounding(self._names.member(entry, key)))
+                for key in members
             }
             if self._zoned:
                 return {key: time_zones.zoned_type(one) for key, one in found.items()}

@@ -48,7 +48,7 @@ class Columns:
     scope: Scope
     expressions: Expressions
 
-    def repeated(self, node: Expression) -> list[tuple[str, Expression]]:
+    def repeat_for_columns(self, node: Expression) -> list[tuple[str, Expression]]:
         """The expression once for each column that its COLUMNS means, with names for the results.
 
         Without COLUMNS, just the expression without a name. Raises AlderError: UNKNOWN_COLUMN if no
@@ -56,7 +56,7 @@ class Columns:
         """
         if not tree.contains(node, Star):
             return [("", node)]
-        unpacked = self._unpacked(node)
+        unpacked = self._unpack_columns(node)
         stars = {tree.identity(star): star for star in _stars(unpacked)}
         if not stars:
             if unpacked is node:
@@ -66,7 +66,8 @@ class Columns:
             raise unsupported("several different COLUMNS(…) in one expression are not supported")
         (star,) = stars.values()
         return [
-            (self._name(node, column), _replaced(unpacked, column)) for column in self._chosen(star)
+            (self._name(node, column), _replace_star(unpacked, column))
+            for column in self._chosen(star)
         ]
 
     def _name(self, node: Expression, column: Item) -> str:
@@ -77,11 +78,11 @@ class Columns:
             )
         return node.alias or column.name
 
-    def _unpacked(self, node: Expression) -> Expression:
+    def _unpack_columns(self, node: Expression) -> Expression:
         """The expression in which each ``*COLUMNS(…)`` is replaced by arguments."""
         if isinstance(node, Subquery):
             return node
-        node = tree.map_operands(node, self._unpacked)
+        node = tree.map_operands(node, self._unpack_columns)
         if not isinstance(node, Call | Operator | Conjunction):
             return node
         given = node.arguments if isinstance(node, Call) else node.operands
@@ -168,9 +169,9 @@ def _check_choice(choice: Expression) -> None:
             )
 
 
-def _replaced(node: Expression, column: Item) -> Expression:
+def _replace_star(node: Expression, column: Item) -> Expression:
     if isinstance(node, Subquery):
         return node
     if _is_columns(node):
         return column.node
-    return tree.map_operands(node, lambda child: _replaced(child, column))
+    return tree.map_operands(node, lambda child: _replace_star(child, column))

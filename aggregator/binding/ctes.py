@@ -33,7 +33,7 @@ def table_names(query: Query) -> Counter[str]:
     return Counter(table.name.lower() for table in tables if not table.qualifier)
 
 
-def defined(
+def define_cte(
     entry: Cte, parent: Scope | None, ctes: Mapping[str, ScopedCte], uses: int, inline: bool
 ) -> ScopedCte:
     """A CTE that is used ``uses`` times. Unless ``inline`` is true, it is shared."""

@@ -101,7 +101,7 @@ class Expressions:
 
     def _value(self, node: Expression, scope: Scope) -> Value:
         if node.rule:
-            return postgres.bound(self, node, scope)
+            return postgres.bind_postgres(self, node, scope)
         context = self.context
         match node:
             case Constant():
@@ -110,9 +110,9 @@ class Expressions:
                 return Value(node, types.TEXT if node.is_string else _LITERALS[node.kind])
             case Comparison(operator, left, right):
                 sides = self.value(left, scope), self.value(right, scope)
-                return Value(comparisons.compared(context, operator, *sides), types.BOOLEAN)
+                return Value(comparisons.compare_values(context, operator, *sides), types.BOOLEAN)
             case Call():
-                return functions.called(self, node, scope)
+                return functions.bind_call(self, node, scope)
             case Conjunction(operands) | Operator("NOT", operands):
                 conditions = tuple([self.condition(operand, scope) for operand in operands])
                 return Value(node.replace(operands=conditions), types.BOOLEAN)
@@ -122,7 +122,7 @@ class Expressions:
                 value, *bounds = (
                     self.value(part, scope) for part in (node.value, node.low, node.high)
                 )
-                return Value(comparisons.between(context, value, bounds), types.BOOLEAN)
+                return Value(comparisons.compare_between(context, value, bounds), types.BOOLEAN)
             case Cast():
                 return self._cast(node, scope)
             case Case():
@@ -157,15 +157,15 @@ class Expressions:
                     context, operands, lambda nodes: tree.operation("COALESCE", *nodes)
                 )
             case "ARRAY":
-                nodes, common = nested.unified(context, operands)
+                nodes, common = nested.unify_values(context, operands)
                 return Value(tree.operation("ARRAY", *nodes), types.list_of(common))
             case "SLICE":
-                return nested.sliced(context, operands[0], operands[1:])
+                return nested.slice_list(context, operands[0], operands[1:])
             case "TRY":
                 return Value(plain, operands[0].type)
             case "GROUPING":
                 operands = [one.source if one.source and one.ratio else one for one in operands]
-                keys = [one.typed or instants.unconverted(one.node) for one in operands]
+                keys = [one.typed or instants.strip_conversion(one.node) for one in operands]
                 return Value(tree.operation("GROUPING", *keys), types.NUMBER)
         if any(one.type.has_dynamic for one in operands):
             raise unsupported(
@@ -229,7 +229,7 @@ class Expressions:
         operand, inner = None, query.node
         if node.operand:
             operand, inner = self._any(self.value(node.operand, scope), node.operator, query)
-        typed_as = self.outputs.add("", time_zones.unconverted(example))
+        typed_as = self.outputs.add("", time_zones.strip_conversion(example))
         made = Subquery(node.kind, inner, operand, node.operator, typed_as)
         return Value(instants.converted_like(example.node, made), example.type)
 
@@ -238,7 +238,8 @@ class Expressions:
         context = self.context
         alias = self.outputs.bindings.generated_name("t", "subquery")
         names = [
-            self.outputs.add(one.name, time_zones.unconverted(one.value)) for one in query.columns
+            self.outputs.add(one.name, time_zones.strip_conversion(one.value))
+            for one in query.columns
         ]
         columns = [tree.column(alias, name) for name in names]
         inner = [
@@ -278,7 +279,7 @@ class Expressions:
         """A name or another expression, followed by any number of ``.key`` and ``[index]``."""
         base, indexes = steps(node)
         is_user = [name.lower() for name in tree.names_of(base)] == [CURRENT_USER]
-        if is_user and self._resolved(tree.names_of(base), scope) is None:
+        if is_user and self._resolve_name(tree.names_of(base), scope) is None:
             found = Column("", self.value(reader_values.literal_of(self.outputs.user), scope))
         elif isinstance(base, ColumnRef):
             keys = leading_keys(indexes) if indexes else ()
@@ -295,11 +296,11 @@ class Expressions:
         return found if node is base else Column("", value)
 
     def _name(self, parts: Sequence[str], scope: Scope) -> Column:
-        found = self._resolved(parts, scope)
+        found = self._resolve_name(parts, scope)
         if scope.keys and (found is None or _key(self._members(found).value, scope) is None):
             # Of an object that is a group key, only the key can be read.
             for end in range(len(parts) - 1, 0, -1):
-                outer = self._resolved(parts[:end], scope)
+                outer = self._resolve_name(parts[:end], scope)
                 key = outer and _key(self._members(outer).value, scope)
                 if key is not None:
                     found = Column("", key), parts[end:]
@@ -314,7 +315,7 @@ class Expressions:
         """Resolves a member as DESCRIBE names it: ``"items[].sku"`` or ``"items[]".sku``."""
         for at, part in enumerate(parts):
             field, step, inside = part.partition("[]")
-            if step and (outer := self._resolved([*parts[:at], field], scope)):
+            if step and (outer := self._resolve_name([*parts[:at], field], scope)):
                 path = ".".join([inside, *map(paths.escape, parts[at + 1 :])])
                 value = nested.listed_members(self.context, self._members(outer).value, path)
                 return Column(parts[-1], value), ()
@@ -326,7 +327,7 @@ class Expressions:
             column = Column(key, nested.member(self.context, column.value, key))
         return column
 
-    def _resolved(self, parts: Sequence[str], scope: Scope) -> Found | None:
+    def _resolve_name(self, parts: Sequence[str], scope: Scope) -> Found | None:
         chain = scope.chain()
         parts = _without_schema(chain, parts)
         first, is_bare = parts[0].lower(), len(parts) == 1
@@ -347,7 +348,7 @@ class Expressions:
             named = level.named(first)
             if named and is_bare:
                 row = {one.name: one.value for one in named[0].columns()}
-                return Column(parts[0], coercions.packed(row)), ()
+                return Column(parts[0], coercions.pack_struct(row)), ()
             if is_bare and first in CLOCK_COLUMNS:
                 continue
             if not (is_bare or named) and any(one.named(first) for one in level.chain()):

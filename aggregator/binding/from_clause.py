@@ -9,7 +9,7 @@ from aggregator.binding import pivot
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.ctes import only_filters
 from aggregator.binding.expressions import Expressions
-from aggregator.binding.query import BoundQuery, renamed
+from aggregator.binding.query import BoundQuery, rename_columns
 from aggregator.binding.scope import (
     Column,
     Joined,
@@ -58,7 +58,7 @@ class FromClause:
     expressions: Expressions
     cte_query: Callable[[ScopedCte], BoundQuery]
 
-    def bound(self, node: TableRef, scope: Scope) -> TableRef:
+    def bind_table(self, node: TableRef, scope: Scope) -> TableRef:
         """The bound table; its columns are added to the scope. Raises AlderError."""
         if node.binding:
             assumptions = self.expressions.outputs.bindings.assumptions
@@ -68,7 +68,7 @@ class FromClause:
                 return self._named_table(node, scope)
             case DerivedTable():
                 query = self.expressions.query(node.query, scope, scope.ctes)
-                table = self._subquery(node, query, node.alias or _unnamed(scope), scope)
+                table = self._subquery(node, query, node.alias or _name_subquery(scope), scope)
                 scope.tables[-1].is_scan = only_filters(node.query)
                 return table
             case Join():
@@ -79,7 +79,9 @@ class FromClause:
                 return self._values(node, scope)
             case Pivot():
                 inner = Scope(scope.parent, scope.ctes)
-                query = pivot.bound(self.expressions, node, self.bound(node.source, inner), inner)
+                query = pivot.bind_pivot(
+                    self.expressions, node, self.bind_table(node.source, inner), inner
+                )
                 alias = node.alias or (inner.tables[0].alias if len(inner.tables) == 1 else "")
                 return self._subquery(node, query, alias, scope)
             case Show():
@@ -101,7 +103,7 @@ class FromClause:
                 return table
             cte.is_used = True
             table = BaseTable(cte.table, alias=self._alias(alias), sample=node.sample)
-            _add(node, alias, renamed(cte.read(table.alias), own), scope)
+            _add(node, alias, rename_columns(cte.read(table.alias), own), scope)
             scope.tables[-1].log_order = partial(cte.log_order, table.alias)
             return table
         bindings = self.expressions.outputs.bindings
@@ -120,7 +122,7 @@ class FromClause:
         """``own``: the column aliases that a CTE has itself."""
         table = DerivedTable(query.node, alias=self._alias(alias), sample=node.sample)
         columns = query.read(table.alias)
-        _add(node, alias, renamed(columns, own) if own else columns, scope)
+        _add(node, alias, rename_columns(columns, own) if own else columns, scope)
         scope.tables[-1].log_order = partial(query.read_log_order, table.alias)
         return table
 
@@ -141,7 +143,7 @@ class FromClause:
     def _values(self, node: Values, scope: Scope) -> TableRef:
         context, alias = self.expressions.context, self._alias(node.alias)
         rows = [[self.expressions.value(one, scope) for one in row.values] for row in node.rows]
-        unified = [nested.unified(context, column) for column in zip(*rows, strict=True)]
+        unified = [nested.unify_values(context, column) for column in zip(*rows, strict=True)]
         columns = []
         for number, (nodes, common) in enumerate(unified):
             name = f"col{number}"
@@ -193,7 +195,7 @@ class FromClause:
             unlisted, aliases = columns[:1], (node.column,)
         if name.startswith("json"):
             unlisted = self._fixed_columns(alias, _JSON_UNLISTED)
-        scope.tables.append(Table(label, renamed(columns, aliases), unlisted))
+        scope.tables.append(Table(label, rename_columns(columns, aliases), unlisted))
         return node.replace(call=call, alias=alias, column_aliases=tuple(names))
 
     def _show(self, node: Show, scope: Scope) -> TableRef:
@@ -206,7 +208,7 @@ class FromClause:
         begin = len(references)
         query = self.expressions.query(node.query, scope, scope.ctes, closed=True)
         describes = not node.is_summary
-        inner = query.converted(typed=not describes)
+        inner = query.convert_times(typed=not describes)
         if describes:
             empty = [self._empty(reference) for reference in references[begin:]]
             inner = inner.replace(ctes=(*empty, *inner.ctes))
@@ -227,8 +229,8 @@ class FromClause:
 
     def _join(self, node: Join, scope: Scope) -> TableRef:
         """Binds a join. USING and NATURAL become an ON, so that their values are coerced too."""
-        begin, left = len(scope.tables), self.bound(node.left, scope)
-        middle, right = len(scope.tables), self.bound(node.right, scope)
+        begin, left = len(scope.tables), self.bind_table(node.left, scope)
+        middle, right = len(scope.tables), self.bind_table(node.right, scope)
         sides = scope.tables[begin:middle], scope.tables[middle:]
         form, using, nearest = node.form, list(node.using), node.nearest
         if form == "NATURAL":
@@ -273,7 +275,7 @@ class FromClause:
         if join.kind not in {"SEMI", "ANTI"}:
             value = right.value if join.kind == "RIGHT" else left.value
             if join.kind in {"FULL", "OUTER"}:
-                nodes, common = nested.unified(context, [left.value, right.value])
+                nodes, common = nested.unify_values(context, [left.value, right.value])
                 value = Value(tree.first_of(nodes), common)
             tables = [one for side in sides for one in side if one.is_open or one.find([name])]
             replaced = [one for one in scope.joined if one.column.name.lower() == name.lower()]
@@ -287,7 +289,7 @@ class FromClause:
             ]
         if join.form == "ASOF" and is_last:
             return comparisons.by_keys(context, comparisons.AT_LEAST, left.value, right.value)
-        return comparisons.compared(context, comparisons.EQUAL, left.value, right.value)
+        return comparisons.compare_values(context, comparisons.EQUAL, left.value, right.value)
 
 
 def _column_of(side: list[Table], name: str, scope: Scope) -> Column:
@@ -300,7 +302,7 @@ def _column_of(side: list[Table], name: str, scope: Scope) -> Column:
 
 def _add(node: TableRef, alias: str, columns: list[Column], scope: Scope) -> None:
     """Adds a subquery, CTE or view to the scope."""
-    columns = renamed(columns, node.column_aliases, alias)
+    columns = rename_columns(columns, node.column_aliases, alias)
     if node.binding:
         by_name = {column.name: column for column in columns}
         kept = (by_name[name] for name in published.visible_columns(node.binding, list(by_name)))
@@ -331,7 +333,7 @@ def _with_stable_members(value: Value) -> Value:
     return value if inner is None or is_in_list else replace(value, member=member)
 
 
-def _unnamed(scope: Scope) -> str:
+def _name_subquery(scope: Scope) -> str:
     """What DuckDB calls the next subquery without an alias."""
     number = 1 + sum(table.alias.startswith(_UNNAMED) for table in scope.tables)
     return f"{_UNNAMED}{number}" if number > 1 else _UNNAMED

@@ -50,7 +50,7 @@ class Arguments(Protocol):
     def condition(self, node: Expression, scope: Scope) -> Expression: ...
 
 
-def called(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
+def bind_call(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
     """Binds a call. Raises AlderError."""
     if node.qualifier:  # The parser takes the value in `value.function(…)` for a schema.
         arguments = (ColumnRef(node.qualifier), *node.arguments)
@@ -59,12 +59,12 @@ def called(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
         )
     written = node.name
     if written == SEARCH:
-        return Value(search.searched(expressions.context, node, scope), types.BOOLEAN)
+        return Value(search.bind_search(expressions.context, node, scope), types.BOOLEAN)
     if written in GEO or written in {MATCH, SCORE}:
         return _own(expressions, written, node, scope)
     if written == FUNNEL:
         bind = partial(expressions.value, scope=argument_scope(node, scope))
-        return funnel.expanded(expressions.context, node, scope, bind)
+        return funnel.bind_funnel(expressions.context, node, scope, bind)
     if written == GAP_FILL:
         bind = partial(expressions.value, scope=scope)
         return gap_filling.bucket(expressions.outputs, node, bind)
@@ -84,9 +84,9 @@ def called(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
     if len(values) == _WITHIN_GROUP.get(name) and len(builder.orders) == 1:
         builder.within_group = True
         values = [builder.orders[0][1], *values]
-    describe = partial(_described, node)
+    describe = partial(_describe_call, node)
     call = Call(name, values, builder.built, describe, labels, node.distinct)
-    return generic_calls.called(expressions.context, call)
+    return generic_calls.coerce_call(expressions.context, call)
 
 
 def argument_scope(node: Expression, scope: Scope) -> Scope:
@@ -96,7 +96,7 @@ def argument_scope(node: Expression, scope: Scope) -> Scope:
     return replace(scope, keys=scope.parent.keys if scope.parent else {}, groups=None)
 
 
-def _described(node: nodes.Call) -> str:
+def _describe_call(node: nodes.Call) -> str:
     return f"{node.name}(…)" if tree.contains(node, BoundColumn) else to_sql(node)
 
 
@@ -128,12 +128,12 @@ class _Builder:
             orders = [
                 term
                 for order, value in self.orders
-                for term in ordering.orders(self._context, order, self._ordered(value, values))
+                for term in ordering.orders(self._context, order, self._bind_order(value, values))
             ]
         arguments, labels = tuple([value.node for value in values]), tree.labels_of(self._labels)
         return self._node.replace(arguments=arguments, labels=labels, orders=tuple(orders))
 
-    def _ordered(self, value: Value, coerced: Sequence[Value]) -> Value:
+    def _bind_order(self, value: Value, coerced: Sequence[Value]) -> Value:
         """With DISTINCT, DuckDB can order only by what it computes from the arguments."""
         for before, after in zip(self._values, coerced, strict=True):
             if self._node.distinct and tree.identity(before.node) == tree.identity(value.node):
@@ -181,12 +181,12 @@ def _own(expressions: Arguments, name: str, node: nodes.Call, scope: Scope) -> V
         return value.node, "" if name == MATCH and value.kind is Kind.NULL else value.type.sql
 
     if name == MATCH:
-        return Value(text_functions.matched(node, typed, bindings), types.BOOLEAN)
+        return Value(text_functions.bind_match(node, typed, bindings), types.BOOLEAN)
     if name == SCORE:
-        made = text_functions.scored(node, scope.searches, typed, bindings)
+        made = text_functions.bind_score(node, scope.searches, typed, bindings)
         return Value(made, types.NUMBER)
     result = types.NUMBER if name == "geo_distance" else types.BOOLEAN
-    return Value(geo_functions.expanded(node, typed), result)
+    return Value(geo_functions.bind_geo_call(node, typed), result)
 
 
 def _macro(
@@ -214,14 +214,14 @@ def _macro(
             for part in tree.walk(body)
         )
     )
-    if is_needed or found.node != _substituted(body, by_name):
+    if is_needed or found.node != _substitute_arguments(body, by_name):
         context.measure(found.node)
         return found
     arguments = tuple(value.node for value in values)
     return Value(node.replace(arguments=arguments), found.type)
 
 
-def _substituted(body: Expression, values: Mapping[str, Value]) -> Expression:
+def _substitute_arguments(body: Expression, values: Mapping[str, Value]) -> Expression:
     def argument(column: ColumnRef) -> Expression:
         value = values.get(column.names[0])
         return column if value is None else value.node

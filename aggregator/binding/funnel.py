@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from aggregator.binding.scope import Scope
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, ordering, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind
@@ -45,7 +45,7 @@ _LEVEL: Final = (
 """If no chain can be extended, one of them is kept for its step number."""
 
 
-def expanded(
+def bind_funnel(
     context: Context, call: Call, scope: Scope, bind: Callable[[Expression], Value]
 ) -> Value:
     """The number of steps that a group completes. Raises AlderError."""
@@ -54,7 +54,7 @@ def expanded(
     length, moment = _as_numbers(context, window, time)
     ties = _given_order(context, call, bind) or _log_order(time, scope)
     members = {"moment": moment, **{f"tie{at}": one for at, one in enumerate(ties)}}
-    event = coercions.packed({name: Value(one, types.OTHER) for name, one in members.items()})
+    event = coercions.pack_struct({name: Value(one, types.OTHER) for name, one in members.items()})
     wanted = [tree.function("isfinite", moment)]
     if call.filter:
         wanted.append(coercions.boolean(bind(call.filter)))
@@ -64,8 +64,8 @@ def expanded(
             raise _wrong(f"step {number} of window_funnel is not a condition")
         only = tree.conjunction([coercions.boolean(step), *wanted])
         events = Function("list", (event.node,), filter=only)
-        lists.append(filled(_EVENTS.format(step=number), events))
-    level = filled(_LEVEL, tree.function("list_value", *lists), length)
+        lists.append(fill_template(_EVENTS.format(step=number), events))
+    level = fill_template(_LEVEL, tree.function("list_value", *lists), length)
     return Value(level, types.named_type("INTEGER"))
 
 
@@ -84,11 +84,11 @@ def _as_numbers(context: Context, window: Value, time: Value) -> tuple[Expressio
     if tree.column_names(window.node) or not coercions.can_repeat(window.node):
         raise _wrong("the window of window_funnel must be a constant")
     if window.kind is Kind.NUMBER or (window.kind is Kind.NULL and time.kind is Kind.NUMBER):
-        time = coercions.typed(time)
+        time = coercions.narrow_type(time)
         if time.kind in {Kind.NUMBER, Kind.NULL}:
             return window.node, time.node
     elif window.kind in {Kind.INTERVAL, Kind.TEXT, Kind.NULL}:
-        time = time_zones.unconverted(coercions.time(context, time))
+        time = time_zones.strip_conversion(coercions.time(context, time))
         if time.kind in {Kind.TIME, Kind.NULL}:
             node = coercions.null("TIMESTAMP") if time.kind is Kind.NULL else time.node
             length = tree.cast(window.node, "INTERVAL")

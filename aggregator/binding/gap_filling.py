@@ -191,7 +191,7 @@ class _Split:
             if found is not None:
                 column = tree.column(self._filled, found.alias)
                 if function in _COUNTS:
-                    column = templates.filled("coalesce(a0, 0)", column)
+                    column = templates.fill_template("coalesce(a0, 0)", column)
                 return tree.named(column, node.alias)
         in_subquery = in_subquery or isinstance(node, Select)
         return tree.map_children(node, lambda child: self._over_groups(child, in_subquery))

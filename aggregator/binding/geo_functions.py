@@ -28,7 +28,7 @@ _AFTER_THE_POINT: Final[Mapping[str, tuple[str, ...]]] = {
 _POINTS: Final = "__points"
 
 
-def expanded(call: Call, typed: Typed) -> Expression:
+def bind_geo_call(call: Call, typed: Typed) -> Expression:
     """The plain SQL for a call of one of the functions, as a tree.
 
     Raises AlderError: INVALID_ARGUMENT, LIMIT, SYNTAX, WRONG_TYPE.

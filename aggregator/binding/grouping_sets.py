@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from aggregator.binding.scope import Column, Scope
-from aggregator.statement.aliases import explicit
+from aggregator.statement.aliases import resolve_term
 from aggregator.values.value import Value
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, Select, Star
@@ -36,7 +36,7 @@ def separate_columns(select: Select, scope: Scope) -> None:
     if len(select.group_sets) < 2:
         return
     terms, items = select.groups, select.items
-    read = [*terms, *(explicit(term, items) or term for term in terms)]
+    read = [*terms, *(resolve_term(term, items) or term for term in terms)]
     names = {part.lower() for one in read for parts in tree.column_names(one) for part in parts}
     # A `*` is not expanded yet, so a column number could mean any column.
     reads_any = bool(tree.find_all(Star, *items))

@@ -10,7 +10,7 @@ from typing import Final
 
 from aggregator.binding.columns import Columns
 from aggregator.binding.expressions import Expressions
-from aggregator.binding.query import BoundQuery, renamed
+from aggregator.binding.query import BoundQuery, rename_columns
 from aggregator.binding.scope import BoundColumn, Column, Scope, Table, bound_node
 from aggregator.binding.select import SelectBinder
 from aggregator.binding.select_list import default_name, expand
@@ -42,7 +42,7 @@ _ZERO_IF_EMPTY: Final = frozenset(
 _Values = list[str | None]
 
 
-def bound(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope) -> BoundQuery:
+def bind_pivot(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope) -> BoundQuery:
     """Binds a PIVOT or UNPIVOT over a bound source, whose tables are in ``scope``."""
     rewrite = _unpivot if node.value_names else _pivot
     return rewrite(expressions, node, source, scope)
@@ -56,7 +56,7 @@ def _pivot(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope
     calls = list({id(call): call for one in results for call in _aggregates(one)}.values())
     items = [*groups, *(tree.named(tree.cast(one, "VARCHAR"), "pivot") for one in pivots)]
     first = tree.select([*items, *calls], source, groups=tree.positions(len(items)))
-    table, columns = SelectBinder(expressions, first, scope, source, False).bound().as_table()
+    table, columns = SelectBinder(expressions, first, scope, source, False).bind_select().as_table()
     nodes = [bound_node(column) for column in columns]
     seen = tree.function("list", tree.function("list_value", *nodes[len(groups) : len(items)]))
     lists = {
@@ -90,14 +90,14 @@ def _pivot(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope
                 f"PIVOT would create more than {COLUMNS_MAX} columns; list fewer values"
             )
     second = tree.select(spread, table, groups=tree.positions(len(groups)))
-    return SelectBinder(expressions, second, _over(columns, scope), table, False).bound()
+    return SelectBinder(expressions, second, _over(columns, scope), table, False).bind_select()
 
 
 def _unpivot(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope) -> BoundQuery:
     [pivot] = node.columns
     labels, rows = [], []
     for entry in pivot.entries:
-        for name, row in _unpivoted(entry, scope, expressions):
+        for name, row in _list_unpivot_rows(entry, scope, expressions):
             labels.append(entry.alias or name)
             rows.append(row)
     value_names = node.value_names
@@ -114,17 +114,17 @@ def _unpivot(expressions: Expressions, node: Pivot, source: TableRef, scope: Sco
         for one, name in zip(lists, [pivot.names[0], *value_names], strict=True)
     ]
     select = tree.select([*_others(used, scope), *items], source)
-    query = SelectBinder(expressions, select, scope, source, False).bound()
+    query = SelectBinder(expressions, select, scope, source, False).bind_select()
     if node.include_nulls:
         return query
     table, columns = query.as_table()
     values = [bound_node(column) for column in columns[-len(value_names) :]]
     present = tree.conjunction([tree.operation("IS NOT NULL", one) for one in values])
     select = tree.select([Star()], table, present)
-    return SelectBinder(expressions, select, _over(columns, scope), table, False).bound()
+    return SelectBinder(expressions, select, _over(columns, scope), table, False).bind_select()
 
 
-def _unpivoted(
+def _list_unpivot_rows(
     entry: PivotEntry, scope: Scope, expressions: Expressions
 ) -> list[tuple[str, list[Expression]]]:
     """The name and the expressions of each row that an entry of UNPIVOT makes of a source row."""
@@ -136,7 +136,7 @@ def _unpivoted(
     if isinstance(written, Star) and not written.is_columns:
         return [(one.name, [one.node]) for one in expand(written, scope, expressions)]
     found = []
-    for name, one in Columns(scope, expressions).repeated(tree.named(written, "")):
+    for name, one in Columns(scope, expressions).repeat_for_columns(tree.named(written, "")):
         parts = tree.arguments(one) if tree.function_name(one) == "row" else [one]
         row = [tree.column(text[1]) if (text := tree.literal(part)) else part for part in parts]
         found.append((name or _label(row, scope), row))
@@ -163,7 +163,7 @@ def _others(used: Sequence[Expression], scope: Scope) -> list[Expression]:
 
 
 def _over(columns: list[Column], scope: Scope) -> Scope:
-    return Scope(scope.parent, scope.ctes, [Table("", renamed(columns, ()))])
+    return Scope(scope.parent, scope.ctes, [Table("", rename_columns(columns, ()))])
 
 
 def _aggregates(node: Node) -> list[Expression]:

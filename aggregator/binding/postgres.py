@@ -12,7 +12,7 @@ from alder_common.syntax import nodes, tree
 from alder_common.syntax.nodes import Between, Cast, Comparison, Expression, Operator, Subquery
 
 
-def bound(expressions: Arguments, marked: Expression, scope: Scope) -> Value:
+def bind_postgres(expressions: Arguments, marked: Expression, scope: Scope) -> Value:
     """The bound expression. Raises AlderError."""
     node = marked.replace(rule="")
 
@@ -24,14 +24,16 @@ def bound(expressions: Arguments, marked: Expression, scope: Scope) -> Value:
 
     inner = argument_scope(node, scope)
     operands = [expressions.value(one, inner) for one in _operands(node)]
-    return rules.applied(Call(expressions.context, marked.rule, node, native), operands)
+    return rules.apply_rules(Call(expressions.context, marked.rule, node, native), operands)
 
 
 def _operands(node: Expression) -> Sequence[Expression]:
     match node:
         case Cast(child):
             return [child]
-        case Subquery(operand=Expression() as operand) if listed := memberships.unnested(node):
+        case Subquery(operand=Expression() as operand) if listed := memberships.find_unnested_list(
+            node
+        ):
             return [operand, listed]
         case nodes.Call(_, arguments):
             return arguments

@@ -112,7 +112,7 @@ class BoundQuery:
 
         A stored timestamp is added without its conversion (:mod:`aggregator.statement.instants`).
         """
-        node = instants.unconverted(node)
+        node = instants.strip_conversion(node)
         key = node.names if isinstance(node, ColumnRef) else id(node)
         if key not in self._exported:
             name = self.outputs.add(label, Value(node, types.OTHER))
@@ -146,7 +146,7 @@ class BoundQuery:
         """The sort keys of a row's log position, as an outer query sees them."""
         return [tree.column(alias, self.export(one, "position")) for one in self.log_order()]
 
-    def converted(self, typed: bool = False) -> Query:
+    def convert_times(self, typed: bool = False) -> Query:
         """A closed query as a SELECT in which stored timestamps are converted, too.
 
         ``typed``: values from stored lists have their own types instead of JSON.
@@ -154,7 +154,7 @@ class BoundQuery:
 
         def outside(value: Value, column: Expression) -> Expression:
             node = instants.converted_like(value.node, column)
-            own = coercions.typed(Value(node, value.type))
+            own = coercions.narrow_type(Value(node, value.type))
             return node if not typed else coercions.number(own) if own.type.numeric else own.node
 
         values = (one.value for one in self.columns)
@@ -177,7 +177,9 @@ class BoundQuery:
         return tree.subquery_table(self.node, alias), self.read(alias)
 
 
-def renamed(columns: Iterable[Column], aliases: Sequence[str], table: str = "") -> list[Column]:
+def rename_columns(
+    columns: Iterable[Column], aliases: Sequence[str], table: str = ""
+) -> list[Column]:
     """The columns of a table, of which the first ones have aliases, with distinct names.
 
     Raises AlderError(WRONG_TYPE) if ``table`` is set and has fewer columns than aliases.

@@ -22,7 +22,7 @@ _OUTLINE_STEPS: Final = 1000
 """Types share their parts, so a short statement can have a type with a huge outline."""
 
 
-def settled(
+def settle_types(
     outputs: Outputs,
     known: Sequence[Type],
     step: Callable[[Sequence[Type]], tuple[N, list[Value]]],
@@ -35,7 +35,9 @@ def settled(
         discard_warnings = outputs.bindings.save_warnings()
         node, added = step(known)
         wider = [
-            _widened(one, nested.sized(outputs.context, value).type) if one.has_schema else one
+            _widen_type(one, nested.size_numbers(outputs.context, value).type)
+            if one.has_schema
+            else one
             for one, value in zip(known, added, strict=True)
         ]
         if all(a is b or _outline(a) == _outline(b) for a, b in zip(known, wider, strict=True)):
@@ -68,25 +70,25 @@ def reduction(
     def as_json(one: Value, known: Type = types.JSON) -> Value:
         return Value(coercions.json(one), known)
 
-    start = types.common_json(nested.sized(context, one).type for one in (own, *initial))
+    start = types.common_json(nested.size_numbers(context, one).type for one in (own, *initial))
     each = as_json(own, types.common_json([own.type]) if own.type.has_schema else start)
 
     def step(known: Sequence[Type]) -> tuple[Expression, list[Value]]:
         body, parameters = applied([as_json(own, known[0]), each])
         return parameters, [body]
 
-    [result], parameters, [body] = settled(outputs, [start], step)
+    [result], parameters, [body] = settle_types(outputs, [start], step)
     arguments = [context.mapped(listed, as_json), *map(as_json, initial)]
     return arguments, parameters, as_json(body, result)
 
 
-def _widened(known: Type, added: Type) -> Type:
+def _widen_type(known: Type, added: Type) -> Type:
     """A type with the SQL type of ``known``, to which DuckDB casts the added values."""
     if known.kind is not Kind.LIST:
         return types.common_json([known, added])
     # DuckDB would parse a string as a list.
     inner = types.JSON if added.kind is Kind.TEXT else added.extracted
-    return types.list_of(_widened(known.extracted, inner))
+    return types.list_of(_widen_type(known.extracted, inner))
 
 
 def _outline(known: Type) -> Hashable:

@@ -24,7 +24,7 @@ class _SearchResult(Operator, frozen=True):
     """The COALESCE that makes a search false where its fields are NULL."""
 
 
-def searched(context: Context, call: Expression, scope: Scope) -> Expression:
+def bind_search(context: Context, call: Expression, scope: Scope) -> Expression:
     """The condition for a call of `search`.
 
     Raises AlderError: INVALID_ARGUMENT, SYNTAX, LIMIT, UNKNOWN_COLUMN.
@@ -33,7 +33,7 @@ def searched(context: Context, call: Expression, scope: Scope) -> Expression:
         case [("NULL", _)]:
             return tree.cast(tree.NULL, "BOOLEAN")
         case [("STRING", text)] if scope.tables:
-            return _SearchResult("COALESCE", (_expanded(context, parse(text), scope), FALSE))
+            return _SearchResult("COALESCE", (_expand_search(context, parse(text), scope), FALSE))
     raise invalid(
         "search takes one literal or parameter, and searches the tables after FROM: "
         "FROM logs WHERE search('timeout level:error')"
@@ -60,7 +60,7 @@ def _or_false(condition: Expression) -> Expression:
     return tree.first_of([condition, FALSE])
 
 
-def _expanded(context: Context, search: Search, scope: Scope) -> Expression:
+def _expand_search(context: Context, search: Search, scope: Scope) -> Expression:
     fields = [term.field for term in terms(search)]
     targets = {keys: _targets(context, keys, scope) for keys in dict.fromkeys(fields)}
     if (count := sum(len(targets[keys]) for keys in fields)) > TESTS_MAX:
@@ -87,7 +87,7 @@ def _expanded(context: Context, search: Search, scope: Scope) -> Expression:
 
 def _targets(context: Context, keys: Sequence[str], scope: Scope) -> list[Target]:
     every = ((one.value, ()) for table in scope.tables for one in table.searched())
-    found = list(search_values.inside(context, _named(keys, scope) if keys else every))
+    found = list(search_values.inside(context, _find_columns(keys, scope) if keys else every))
     if keys and not found:
         error = unknown_column(scope.tables, keys)
         raise AlderError(
@@ -96,7 +96,7 @@ def _targets(context: Context, keys: Sequence[str], scope: Scope) -> list[Target
     return found
 
 
-def _named(keys: Sequence[str], scope: Scope) -> list[Target]:
+def _find_columns(keys: Sequence[str], scope: Scope) -> list[Target]:
     """The columns that a dotted name begins with, each with the keys that follow."""
     qualified = scope.named(keys[0]) if len(keys) > 1 else []
     found = _columns(qualified, (), keys[1:]) or _columns(scope.tables, scope.joined, keys)

@@ -12,7 +12,7 @@ from typing import Final
 from aggregator.binding import text_functions
 from aggregator.functions.search_query import Bounds, Substring, Term, Text
 from aggregator.functions.text_query import Words
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.statement.words import Alternatives
 from aggregator.values import coercions, comparisons, nested, ordering, types
 from aggregator.values.context import Context, element_example
@@ -79,7 +79,7 @@ def inside(context: Context, targets: Iterable[Target]) -> Iterator[Target]:
         elif (found := _members(value, keys)) is not None:
             yield from inside(context, [(nested.member(context, value, k), r) for k, r in found])
         elif known.scalar:
-            yield from inside(context, [(coercions.typed(value), keys)])
+            yield from inside(context, [(coercions.narrow_type(value), keys)])
         elif value.parts and known.is_dynamic and not (keys and known.tags == {members.LIST}):
             for sql, node in value.parts.items():
                 own = types.named_type(sql).with_origins(known.origins)
@@ -150,22 +150,25 @@ def _any_element(listed: Expression, variable: Value, test: Expression) -> Expre
 
 def _json_at(document: Expression, keys: Sequence[str]) -> Expression:
     """JSON that has the values at a dotted name, also through lists of objects."""
-    found = filled(_JSON_START, document)
+    found = fill_template(_JSON_START, document)
     for key in keys:
-        found = filled(_JSON_STEP, found, tree.string(paths.json_pointer([key])[1:]))
-    return filled(_JSON_END, found) if keys else document
+        found = fill_template(_JSON_STEP, found, tree.string(paths.json_pointer([key])[1:]))
+    return fill_template(_JSON_END, found) if keys else document
 
 
 def _of_json(context: Context, term: Term, document: Value, with_strings: bool) -> Expression:
     with context.variables([document]) as (variable,):
         numbers = _LONG_NUMBERS if _has_long_number(term) else _NUMBERS
         scalars = [
-            *(Value(filled(sql, variable.node), types.named_type(name)) for name, sql in numbers),
-            Value(filled(_JSON_BOOLEAN, variable.node), types.BOOLEAN),
+            *(
+                Value(fill_template(sql, variable.node), types.named_type(name))
+                for name, sql in numbers
+            ),
+            Value(fill_template(_JSON_BOOLEAN, variable.node), types.BOOLEAN),
             coercions.sent_string(variable) if with_strings else None,
         ]
         test = either(_of_scalar(context, term, one) for one in scalars if one)
-    return _any_element(filled(_JSON_VALUES, document.node), variable, test)
+    return _any_element(fill_template(_JSON_VALUES, document.node), variable, test)
 
 
 def _has_long_number(term: Term) -> bool:
@@ -191,13 +194,13 @@ def _of_scalar(context: Context, term: Term, value: Value) -> Expression:
 
 
 def _within(context: Context, value: Value, bounds: Sequence[tuple[str, str]]) -> Expression:
-    found = [_compared(context, value, operator, text) for operator, text in bounds]
+    found = [_compare_value(context, value, operator, text) for operator, text in bounds]
     if any(one is FALSE for one in found):
         return FALSE
     return tree.conjunction(found) or tree.operation("IS NOT NULL", value.node)
 
 
-def _compared(context: Context, value: Value, operator: str, text: str) -> Expression:
+def _compare_value(context: Context, value: Value, operator: str, text: str) -> Expression:
     kind, is_order = value.kind, operator != "="
     if kind is Kind.TIME and not is_order and (next_day := _next_day(text)):
         return _within(context, value, [(">=", text), ("<", next_day)])
@@ -218,7 +221,7 @@ def _compared(context: Context, value: Value, operator: str, text: str) -> Expre
         other = Value(tree.constant("BOOLEAN", text.lower()), types.BOOLEAN)
     else:
         return FALSE
-    return comparisons.compared(context, operator, value, other)
+    return comparisons.compare_values(context, operator, value, other)
 
 
 def _number(text: str, scale: int = 0) -> Value | None:

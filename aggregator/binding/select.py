@@ -10,7 +10,7 @@ from aggregator.binding.constant_conditions import bound_where
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import BoundQuery
 from aggregator.binding.scope import BoundColumn, Column, Scope, Table, bound_node
-from aggregator.binding.select_list import Item, default_name, expand, unnested
+from aggregator.binding.select_list import Item, default_name, expand, unnest_item
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
 from aggregator.statement import instants
 from aggregator.statement.security import Catalog, is_scan, is_volatile
@@ -59,10 +59,10 @@ class SelectBinder:
         self._keys: dict[Expression, Value] = {}
         self._outer = scope.keys
 
-    def bound(self) -> BoundQuery:
+    def bind_select(self) -> BoundQuery:
         """The bound query. Raises AlderError."""
         node, scope, query = self._node, self._scope, self._query
-        scope.searches = text_functions.searched(node.where)
+        scope.searches = text_functions.find_matches(node.where)
         grouping_sets.separate_columns(node, scope)
         self._expand()
         groups = self._group()
@@ -92,7 +92,7 @@ class SelectBinder:
 
     def _repeat(self, terms: Sequence[Expression]) -> list[Expression]:
         """The terms, each once for every column that its COLUMNS(…) selects."""
-        return [each for term in terms for _, each in self._columns.repeated(term)]
+        return [each for term in terms for _, each in self._columns.repeat_for_columns(term)]
 
     def _expand(self) -> None:
         """Lists the items of the select list, with each `*` and COLUMNS written out."""
@@ -102,9 +102,9 @@ class SelectBinder:
             if isinstance(item, Star) and not item.is_columns:
                 found = expand(item, self._scope, self._expressions)
             else:
-                found = unnested(item, self._scope, self._expressions) or [
+                found = unnest_item(item, self._scope, self._expressions) or [
                     Item(name or item.alias, one, is_alias=bool(item.alias))
-                    for name, one in self._columns.repeated(item)
+                    for name, one in self._columns.repeat_for_columns(item)
                 ]
             self._items += found
             aliases += [(one.name if one.is_alias else "", one.node) for one in found]
@@ -165,7 +165,7 @@ class SelectBinder:
             self._bound.clear()
             groups = self._bind_groups(terms, positions)
         if len(self._node.group_sets) > 1:
-            groups = self._separated(groups, positions)
+            groups = self._separate_keys(groups, positions)
         self._groups = [
             self._group_term(value, position)
             for value, position in zip(groups, positions, strict=True)
@@ -179,9 +179,11 @@ class SelectBinder:
             return key.typed
         if key.source and key.ratio and not is_volatile(key.node):
             return key.source.node
-        return instants.unconverted(key.node) if position is None else self._reference(position)
+        return (
+            instants.strip_conversion(key.node) if position is None else self._reference(position)
+        )
 
-    def _separated(self, groups: list[Value], positions: list[int | None]) -> list[Value]:
+    def _separate_keys(self, groups: list[Value], positions: list[int | None]) -> list[Value]:
         """Makes equal items different keys. The alias of such an item then means its own key."""
         keys, aliases = grouping_sets.separate_keys(groups, positions), list(self._scope.aliases)
         for key, group, at in zip(keys, groups, positions, strict=True):
@@ -241,7 +243,7 @@ class SelectBinder:
     def _term(self, term: Expression) -> tuple[Value, int | None]:
         position = self._position(term)
         if position is None:
-            return time_zones.unconverted(self._expressions.value(term, self._scope)), None
+            return time_zones.strip_conversion(self._expressions.value(term, self._scope)), None
         return self._bound[position].value, position
 
     def _distinct_target(self, term: Expression) -> Expression:
@@ -271,7 +273,8 @@ class SelectBinder:
         node, query = self._query.select, self._query
         if self._closed:
             node.items[:] = [
-                tree.named(instants.unconverted(one.value.node), one.name) for one in query.columns
+                tree.named(instants.strip_conversion(one.value.node), one.name)
+                for one in query.columns
             ]
             return
         is_grouped = (

@@ -56,13 +56,13 @@ def expand(star: Star, scope: Scope, expressions: Expressions) -> list[Item]:
         raise AlderError(Reason.WRONG_TYPE, "* needs a FROM clause; name a table or the columns")
     tables = scope.named(relation) if relation else scope.tables
     if not tables:
-        return _edited(_inside(star, scope, expressions), star, False)
+        return _edit_star(_inside(star, scope, expressions), star, False)
     own = ((table, column, None) for table in tables for column in table.columns())
     items = [
         Item(column.name, bound_node(column), table.alias, is_field=column.is_field, joined=joined)
         for table, column, joined in (own if relation else scope.occurrences())
     ]
-    return _edited(items, star, any(table.is_open for table in tables))
+    return _edit_star(items, star, any(table.is_open for table in tables))
 
 
 def _inside(star: Star, scope: Scope, expressions: Expressions) -> list[Item]:
@@ -113,7 +113,7 @@ def _members(
     return found
 
 
-def unnested(item: Expression, scope: Scope, expressions: Expressions) -> list[Item]:
+def unnest_item(item: Expression, scope: Scope, expressions: Expressions) -> list[Item]:
     """The columns of an UNNEST that reaches a struct or object; none for any other expression."""
     if not isinstance(item, Function) or item.name != "unnest" or not item.arguments:
         return []
@@ -158,7 +158,7 @@ def _option(node: Expression) -> str:
     return found[1].lower() if found else ""
 
 
-def _edited(items: list[Item], star: Star, are_open: bool) -> list[Item]:
+def _edit_star(items: list[Item], star: Star, are_open: bool) -> list[Item]:
     """The columns after EXCLUDE, REPLACE and RENAME.
 
     As in DuckDB, a column of USING is kept in the first of its tables for which it is not excluded.

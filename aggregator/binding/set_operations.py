@@ -9,7 +9,7 @@ from functools import cache, partial
 
 from aggregator.binding import recursion
 from aggregator.binding.expressions import Expressions
-from aggregator.binding.query import Outputs, renamed
+from aggregator.binding.query import Outputs, rename_columns
 from aggregator.binding.scope import Column, Scope, ScopedCte, Table
 from aggregator.statement.instants import Instant
 from aggregator.values import casts, coercions, nested, number_columns, ordering, time_zones, types
@@ -34,7 +34,9 @@ from alder_common.syntax.nodes import (
 _NULL = Value(Constant("NULL", ""), types.NULL)
 
 
-def combined(expressions: Expressions, node: SetOperation, scope: Scope) -> tuple[Select, TableRef]:
+def bind_set_operation(
+    expressions: Expressions, node: SetOperation, scope: Scope
+) -> tuple[Select, TableRef]:
     """Adds a set operation to the scope as a table.
 
     Returns the SELECT that orders and limits that table, which is not bound yet, and the table.
@@ -74,7 +76,9 @@ class _Union:
         known = [one for one in values if one.kind is not Kind.NULL]
         has_one_type = len({one.type.sql for one in known}) == 1
         if has_one_type and all(isinstance(one.node, Instant) for one in values):
-            return time_zones.from_utc(self.value(label, [*map(time_zones.unconverted, values)]))
+            return time_zones.from_utc(
+                self.value(label, [*map(time_zones.strip_conversion, values)])
+            )
         has_parts = has_one_type and all(one.parts for one in known)
         if self._keeps_all and has_parts:
             origins = frozenset[types.Origin]().union(*(one.type.origins for one in known))
@@ -87,7 +91,7 @@ class _Union:
             common = replace(common, sql=known[0].type.sql, origins=origins)
             typed = None
             if common.scalar:
-                typed = self._add(label, [coercions.typed(one).node for one in values])
+                typed = self._add(label, [coercions.narrow_type(one).node for one in values])
             return Value(whole, common, parts, typed=typed)
         if any(one.kind is Kind.TEXT for one in known) and not any(
             one.type.is_dynamic for one in known
@@ -106,7 +110,7 @@ class _Union:
         else:
             if not self._keeps_all:
                 values = number_columns.comparable(context, values)
-            nodes, common = nested.unified(context, values)
+            nodes, common = nested.unify_values(context, values)
         widens = common.kind in {Kind.NUMBER, Kind.TIME}
         if not self._keeps_all:
             keys = [ordering.group_key(context, Value(one, common)) for one in nodes]
@@ -189,8 +193,8 @@ def recursive(expressions: Expressions, cte: ScopedCte, node: RecursiveUnion) ->
     """Binds a recursive CTE, whose columns have the types of its first input."""
     outputs, context = expressions.outputs, expressions.context
     first, columns = expressions.query(_input(node, node.start), cte.parent, cte.ctes).as_table()
-    columns = renamed(columns, cte.entry.column_aliases)
-    kept = [_widened(expressions, column.value) for column in columns]
+    columns = rename_columns(columns, cte.entry.column_aliases)
+    kept = [_widen_value(expressions, column.value) for column in columns]
     inner = {**cte.ctes, node.name.lower(): cte}
     names = [outputs.add(column.name, one) for column, one in zip(columns, kept, strict=True)]
 
@@ -206,12 +210,12 @@ def recursive(expressions: Expressions, cte: ScopedCte, node: RecursiveUnion) ->
         _check_widths([columns, added])
         return second, [column.value for column in added]
 
-    known, second, added = recursion.settled(outputs, [one.type for one in kept], step)
+    known, second, added = recursion.settle_types(outputs, [one.type for one in kept], step)
     cte.is_used = False
     later = []
     for value, one in zip(added, kept, strict=True):
         if one.type.has_dynamic:
-            later.append(nested.unified(context, [one, value])[0][1])
+            later.append(nested.unify_values(context, [one, value])[0][1])
         elif value.type.has_dynamic and (sql := context.sql_type(one)):
             later.append(casts.cast(context, value, replace(one.type, sql=sql), True))
         else:
@@ -228,12 +232,12 @@ def _input(node: RecursiveUnion, query: Query) -> Query:
     return query.replace(ctes=(*node.ctes, *query.ctes))
 
 
-def _widened(expressions: Expressions, value: Value) -> Value:
+def _widen_value(expressions: Expressions, value: Value) -> Value:
     """The value with an SQL type that also fits the rows which the recursion adds."""
     if value.type.is_dynamic:
         return Value(coercions.json(value), types.common_json([value.type]))
     if value.type.has_dynamic:
-        [node], common = nested.unified(expressions.context, [value])
+        [node], common = nested.unify_values(expressions.context, [value])
         return Value(node, common if common.has_schema else common.made_from([common]))
     strings = value.type.with_origins(frozenset())
     return Value(value.node, strings.made_from([value.type]))

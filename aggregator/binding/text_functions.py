@@ -39,12 +39,12 @@ Typed = Callable[[Expression], tuple[Expression, str]]
 """Binds an expression; gives it with its SQL type, "" if that is not known."""
 
 
-def matched(call: Expression, typed: Typed, bindings: Bindings) -> Expression:
+def bind_match(call: Expression, typed: Typed, bindings: Bindings) -> Expression:
     """The condition for a call of `match`.
 
     Raises AlderError: INVALID_ARGUMENT, SYNTAX, WRONG_TYPE.
     """
-    subject, query = _parsed(call)
+    subject, query = _parse_match(call)
     value, sql_type = typed(subject)
     if sql_type not in _SEARCHABLE:
         raise AlderError(
@@ -66,7 +66,7 @@ def held_by_any(context: Context, values: Sequence[Value], phrase: Words) -> Exp
     return WordTest(tuple(value.node for value in values), tuple(map(form_of, values)), phrase)
 
 
-def _parsed(call: Expression) -> tuple[Expression, Query]:
+def _parse_match(call: Expression) -> tuple[Expression, Query]:
     """The text and the parsed query of a call of `match`."""
     arguments = tree.arguments(call)
     found = tree.literal(arguments[1]) if len(arguments) == 2 else None
@@ -89,16 +89,16 @@ def _condition(query: Query, holds: Callable[[Words], Expression]) -> Expression
             return And(operands) if isinstance(query, Both) else Or(operands)
 
 
-def searched(where: Node | None) -> list[Expression]:
+def find_matches(where: Node | None) -> list[Expression]:
     """The calls of `match` in a condition that are not negated."""
     if where is None or isinstance(where, Subquery) or tree.operands(where, "NOT"):
         return []
     if isinstance(where, Function) and where.name == MATCH:
         return [where]
-    return [call for child in tree.children(where) for call in searched(child)]
+    return [call for child in tree.children(where) for call in find_matches(child)]
 
 
-def scored(
+def bind_score(
     call: Expression,
     calls: Sequence[Expression],
     typed: Typed,
@@ -112,7 +112,7 @@ def scored(
     """
     if tree.arguments(call):
         raise invalid("score() has no arguments")
-    parts = [_scored(call, typed, bindings) for call in calls]
+    parts = [_score_match(call, typed, bindings) for call in calls]
     if not parts:
         raise unsupported(
             "score() tells how well a row meets the match(...) in the WHERE of its SELECT, "
@@ -121,8 +121,8 @@ def scored(
     return reduce(partial(tree.operator, "+"), parts)
 
 
-def _scored(call: Expression, typed: Typed, bindings: Bindings) -> Expression:
-    subject, query = _parsed(call)
+def _score_match(call: Expression, typed: Typed, bindings: Bindings) -> Expression:
+    subject, query = _parse_match(call)
     text, sql_type = typed(subject)
     found = bindings.field_at(text)
     if found is not None and found[1].sql_type == NULL_TYPE:

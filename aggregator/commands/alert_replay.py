@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import ClassVar, Final
 
-from aggregator.alerts.query import defined, rows_of
+from aggregator.alerts.query import define_query, rows_of
 from aggregator.alerts.transitions import NO_ROWS, Rows, check_size, id_text, transition
 from aggregator.commands.alerts import key_clause, named
 from aggregator.commands.definitions import select_text
@@ -59,7 +59,7 @@ class ReplayAlert:
         if self.name:
             definition = (await named(run, server, self.name)).definition
         else:
-            definition = await defined(server.queries, replace(run, sql=self.sql), self.key)
+            definition = await define_query(server.queries, replace(run, sql=self.sql), self.key)
         keys, before = NO_ROWS.keys, NO_ROWS
         found: list[Sequence[object]] = []
         for at_us in *range(end_us - self.over_us, end_us, self.every_us), end_us:

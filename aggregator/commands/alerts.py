@@ -6,7 +6,7 @@ from functools import partial
 from typing import ClassVar, Final
 
 from aggregator.alerts.notifications import type_of
-from aggregator.alerts.query import defined
+from aggregator.alerts.query import define_query
 from aggregator.alerts.webhooks import secret_text
 from aggregator.commands.definitions import select_text
 from aggregator.commands.model import Answer, Columns, Command, Server
@@ -43,7 +43,7 @@ class CreateAlert:
         server.webhooks.checked(self.webhook)
         tables = (await queries.statement(self.sql)).tables
         run.sql = await queries.in_planner(partial(with_explicit_user, self.sql))
-        definition = await defined(queries, run, self.key)
+        definition = await define_query(queries, run, self.key)
         definition.webhook = self.webhook
         definition.reads[:] = views.reads(tables, server.follower.snapshot)
         if not run.lent_by:

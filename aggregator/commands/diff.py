@@ -63,20 +63,20 @@ class Diff:
         names = await _names(node, run, server)
         aggregates = server.queries.aggregates
         found = await server.queries.in_planner(lambda: difference(node, aggregates, names))
-        return await self._compared(found, _QueryRunner(run, server))
+        return await self._compare_results(found, _QueryRunner(run, server))
 
-    async def _compared(self, found: Difference, runner: "_QueryRunner") -> Answer:
+    async def _compare_results(self, found: Difference, runner: "_QueryRunner") -> Answer:
         if found.collection is None:
             later, earlier = await self._at_both(found, runner)
             return await runner.answer(
-                _rows(later.num_columns, _UNKNOWN), later.num_columns, later, earlier
+                _compare_rows_sql(later.num_columns, _UNKNOWN), later.num_columns, later, earlier
             )
         offsets = _OFFSETS + ("" if self.offsets_max is None else f"[1:{self.offsets_max}]")
         gained = await runner.rows(found.changed(self.later, self.earlier))
         lost = await runner.rows(found.changed(self.earlier, self.later))
         if found.keys is None:
             count = gained.num_columns - 1
-            return await runner.answer(_rows(count, offsets), count, gained, lost)
+            return await runner.answer(_compare_rows_sql(count, offsets), count, gained, lost)
         keys = gained.num_columns - 1
         causes = pa.concat_tables([gained, lost], promote_options="permissive")
         changed = found.of_groups(causes.select(range(keys)))
@@ -165,8 +165,8 @@ class _QueryRunner:
     ) -> Answer:
         """Compares the results ``earlier`` and ``later``, and returns the rows that changed.
 
-        ``sql`` is the comparison, from :func:`_rows` or :func:`_groups`. The output has the column
-        names of ``later``, followed by ``_change`` and ``_offsets``.
+        ``sql`` is the comparison, from :func:`_compare_rows_sql` or :func:`_groups`. The output
+        has the column names of ``later``, followed by ``_change`` and ``_offsets``.
         """
         keys = 0 if causes is None else causes.num_columns - 1
         inputs = [
@@ -199,7 +199,7 @@ def _listed(letter: str, count: int) -> list[str]:
     return [f"{letter}{number}" for number in range(count)]
 
 
-def _rows(columns: int, offsets: str) -> str:
+def _compare_rows_sql(columns: int, offsets: str) -> str:
     """Builds the SQL that compares two query results row by row.
 
     ``offsets`` is the SQL expression that lists the log records that caused a row's change.
@@ -209,7 +209,7 @@ def _rows(columns: int, offsets: str) -> str:
         f"SELECT {names}, sum(sign) AS more, {_CHANGE} AS change, {offsets} AS offsets "
         f"FROM {_BOTH} GROUP BY {names} HAVING sum(sign) <> 0"
     )
-    return _repeated(counted, names, f"{names}, change DESC")
+    return _repeat_rows_sql(counted, names, f"{names}, change DESC")
 
 
 def _groups(columns: int, keys: int, independent: bool, offsets: str) -> str:
@@ -230,10 +230,10 @@ def _groups(columns: int, keys: int, independent: bool, offsets: str) -> str:
         f"HAVING sum(sign) <> 0) AS one {join} (SELECT {', '.join([*by, ''])}{offsets} AS offsets "
         f"FROM changes{grouped}) AS why ON {same}"
     )
-    return _repeated(counted, names, ", ".join([*by, "change DESC", names]))
+    return _repeat_rows_sql(counted, names, ", ".join([*by, "change DESC", names]))
 
 
-def _repeated(counted: str, names: str, order: str) -> str:
+def _repeat_rows_sql(counted: str, names: str, order: str) -> str:
     """Builds SQL that repeats each changed row once for every copy that was added or removed."""
     return (
         f"SELECT {names}, change, offsets FROM ({counted}) AS found, "

@@ -68,7 +68,7 @@ _EXAMPLE_ERRORS: Final = frozenset(
 """Errors that may be caused by an example value, or by planning an expression on its own."""
 
 
-async def described(
+async def describe_statement(
     run: Run, command: Command | None, server: Server
 ) -> query_pb2.DescribeStatementResponse:
     """Returns the parameter types and result columns of a SELECT or command, without running it.

@@ -41,14 +41,14 @@ class Explain:
             steps = operators(run, prepared, server.queries.scatter)
             steps = await with_rollups(steps, run, prepared, server)
             lines = await server.queries.in_planner(
-                partial(explain_report.planned, prepared, steps)
+                partial(explain_report.report_plan, prepared, steps)
             )
             return replace(_answer(lines), plan_class=prepared.plan.plan_class)
         answered = await server.queries.answer(run)
         _check_nothing_hidden(run)
         ends = await _log_ends(server, answered)
         lines = await server.queries.in_planner(
-            partial(explain_report.analyzed, run, answered, ends)
+            partial(explain_report.report_run, run, answered, ends)
         )
         return replace(Answer.of_query(answered), rows=_answer(lines).rows)
 

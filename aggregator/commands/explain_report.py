@@ -104,7 +104,7 @@ class Branch:
         return found
 
 
-def planned(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list[str]:
+def report_plan(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list[str]:
     """The EXPLAIN report of a plan that has not run. ``steps`` are the operators by table."""
     root = _root(prepared.plan)
     names = _Names(prepared.plan)
@@ -115,7 +115,7 @@ def planned(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list[str
     return root.lines()
 
 
-def analyzed(run: Run, answered: Answered, ends: Ends) -> list[str]:
+def report_run(run: Run, answered: Answered, ends: Ends) -> list[str]:
     """The EXPLAIN ANALYZE report of a plan that has run."""
     prepared = answered.prepared
     root = _root(prepared.plan)
@@ -317,13 +317,13 @@ class _Names:
 
     def fragment(self, read: Read, collection: str) -> tuple[str, list[str]]:
         """Returns the SQL of a read's fragment, and the conditions of its WHERE."""
-        return self._printed(read.shown_sql or read.fragment.sql, {pushdown.ROWS: collection})
+        return self._print_sql(read.shown_sql or read.fragment.sql, {pushdown.ROWS: collection})
 
     def finish_sql(self) -> str:
         """The SQL that the aggregator runs over the tables that leaves return."""
-        return self._printed(self._plan.shown_sql or self._plan.sql, {})[0]
+        return self._print_sql(self._plan.shown_sql or self._plan.sql, {})[0]
 
-    def _printed(self, sql: str, more: Mapping[str, str]) -> tuple[str, list[str]]:
+    def _print_sql(self, sql: str, more: Mapping[str, str]) -> tuple[str, list[str]]:
         try:
             node = parse_statement(sql).node
             aliases = _aliases(node, self._tables)

@@ -145,7 +145,7 @@ class Execute:
         def bound(evaluator: Evaluator) -> list[query_pb2.Parameter]:
             literals = _arguments(self.arguments)
             written = [_value(evaluator, literal, name) for name, literal in literals]
-            return _bound(evaluator, query, version, [*self.parameters, *written])
+            return _fill_defaults(evaluator, query, version, [*self.parameters, *written])
 
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
@@ -327,7 +327,7 @@ def _default(evaluator: Evaluator, sql: str, name: str) -> query_pb2.Parameter:
     return _value(evaluator, parse_expression(sql), name)
 
 
-def _bound(
+def _fill_defaults(
     evaluator: Evaluator, query: Definition, version: Version, given: Sequence[query_pb2.Parameter]
 ) -> list[query_pb2.Parameter]:
     """Returns a value for each parameter of a saved query: the given value, or else the default.

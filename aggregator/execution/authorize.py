@@ -49,7 +49,7 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
         statements.statement(run.sql) if run.node is None else statements.of_tree(run.node)
     )
     if run.version is not None and (run.version.tables or run.version.strict):
-        parsed = await statements.marked(parsed, run.version)
+        parsed = await statements.attach_bindings(parsed, run.version)
     if run.rights.node:
         pinned = await _views(run, parsed, metadata)
         return Authorized(await _expanded(run, statements, parsed, pinned))
@@ -80,7 +80,7 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
 async def _expanded(
     run: Run, statements: StatementCache, parsed: ParsedStatement, pinned: views.Views
 ) -> ParsedStatement:
-    parsed = await statements.expanded(parsed, pinned)
+    parsed = await statements.expand_views(parsed, pinned)
     run.depends_on_reader = parsed.reader_uses not in ((), (BARE_USER,))
     # The reader is the caller. `run.rights` may be those of a saved query's publisher.
     return await statements.for_reader(parsed, IDENTITY.get())

@@ -11,7 +11,7 @@ import pyarrow as pa
 from aggregator.engine.engine import Engine, Input, Session, run
 from aggregator.gather.answers import Gathered
 from aggregator.protection.query_quotas import memory_quota_bytes
-from aggregator.reads.direct_finish import finished
+from aggregator.reads.direct_finish import finish_result
 from aggregator.reads.plan import Plan, Read
 from aggregator.reads.pushdown import ROWS
 from alder.rpc.plan_classes import PlanClass
@@ -112,7 +112,7 @@ def finished_directly(plan: Plan, answers: Sequence[Gathered]) -> pa.Table | Non
         plan.reads[0], answers[0]
     ):
         return None
-    return finished(*plan.direct, answers[0].rows)
+    return finish_result(*plan.direct, answers[0].rows)
 
 
 def _has_finished_groups(read: Read, answer: Gathered) -> bool:

@@ -42,10 +42,10 @@ class Metadata:
     async def views(self, names: Sequence[str]) -> views.Views:
         """Finds the views among these table names, and chooses one version of each view."""
         try:
-            return views.pinned(names, self._follower.snapshot)
+            return views.pin_views(names, self._follower.snapshot)
         except AlderError:
             await self.newer(self._wait_s)
-            return views.pinned(names, self._follower.snapshot)
+            return views.pin_views(names, self._follower.snapshot)
 
     def is_live(self, leaf: str) -> bool:
         """True if the catalog lists the leaf as live."""

@@ -21,10 +21,10 @@ from aggregator.binding.binder import Bound
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, NoSplitError, Splitter
 from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import pushdown
-from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_select, top
-from aggregator.reads.distribution import UNKNOWN, Distribution, searched
-from aggregator.reads.leaf_aggregation import described
-from aggregator.statement.aliases import explicit, unaliased
+from aggregator.reads.direct_finish import DirectFinish, describe_top, direct_finish, final_select
+from aggregator.reads.distribution import UNKNOWN, Distribution, can_search_top
+from aggregator.reads.leaf_aggregation import build_aggregation
+from aggregator.statement.aliases import expand_aliases, resolve_term
 from aggregator.statement.scope import Reference
 from aggregator.statement.security import is_volatile
 from alder.v1 import leaf_pb2
@@ -73,7 +73,7 @@ class Split:
         return not any(aggregate.final for aggregate in self.aggregates)
 
 
-def split(
+def split_aggregate(
     bound: Bound,
     reference: Reference,
     functions: Iterable[str],
@@ -82,13 +82,13 @@ def split(
     """Splits an aggregate query. Returns None if it is not an aggregate or can't be split."""
     for known in dict.fromkeys((distribution, UNKNOWN)):
         try:
-            return _split(bound, reference, frozenset(functions), known)
+            return _split_select(bound, reference, frozenset(functions), known)
         except NoSplitError:
             continue
     return None
 
 
-def _split(
+def _split_select(
     bound: Bound,
     reference: Reference,
     functions: frozenset[str],
@@ -144,13 +144,13 @@ def _split(
     )
     if marker:
         return made
-    having = node.having and unaliased(node.having, items)
+    having = node.having and expand_aliases(node.having, items)
     is_final = having and distribution.sole and not splitter.distinct and not is_volatile(having)
     # DuckDB may evaluate a condition on a key before the WHERE, on rows that a view hides.
     if having and is_final and tree.last_names(splitter.outer(having)).isdisjoint(made.keys):
         made = replace(made, having_sql=to_sql(pushdown.over_rows(having)))
     states = [(one.column, state) for one, state in calls if one.is_sent]
-    aggregation = described(keys, states, where)
+    aggregation = build_aggregation(keys, states, where)
     made = replace(made, aggregation=aggregation)
     return made if splitter.sets else _with_ending(made, bound)
 
@@ -210,8 +210,8 @@ def _with_ending(made: Split, bound: Bound) -> Split:
     functions = {one.column: one.function for one in made.aggregates if not one.key}
     ordering = ""
     if made.aggregation is not None and not (made.distinct_keys or made.counts):
-        best = top(end, functions, f"{bound.bindings.prefix}o")
-        if best is not None and (made.distribution.groups_whole or searched(best, functions)):
+        best = describe_top(end, functions, f"{bound.bindings.prefix}o")
+        if best is not None and (made.distribution.groups_whole or can_search_top(best, functions)):
             best.with_null_keys = (
                 bool(made.distribution.whole_key) and not made.distribution.never_null
             )
@@ -229,7 +229,7 @@ def _keys(node: Select, items: list[Expression], splitter: Splitter) -> list[Exp
     aggregates = partial(tree.calls, functions=splitter.functions)
 
     if groups:
-        found = [explicit(group, items) for group in groups]
+        found = [resolve_term(group, items) for group in groups]
         known = [key for key in found if key is not None]
         if len(known) != len(found):
             raise NoSplitError
@@ -246,14 +246,14 @@ def _sets(node: Select, splitter: Splitter) -> tuple[tuple[str, ...], ...]:
     groups = node.groups
     if not node.has_grouping_sets:
         return ()
-    names = [splitter.key_name(explicit(group, splitter.items) or group) for group in groups]
+    names = [splitter.key_name(resolve_term(group, splitter.items) or group) for group in groups]
     return tuple(tuple(names[place] for place in places) for places in node.group_sets)
 
 
 def _conditions(node: Select, splitter: Splitter) -> list[Expression]:
     conditions = []
     for written in tree.conjuncts(node.where):
-        condition = unaliased(written, node.items)
+        condition = expand_aliases(written, node.items)
         if condition is None or pushdown.only_alias(condition, splitter.aliases) is None:
             raise NoSplitError
         if tree.calls(condition, splitter.functions):

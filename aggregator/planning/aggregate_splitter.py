@@ -11,7 +11,7 @@ from typing import Final
 from aggregator.functions.allowed import DISTINCT, EXPORTED, NUMERIC, SKETCHES
 from aggregator.reads import pushdown
 from aggregator.reads.distribution import Distribution
-from aggregator.statement.aliases import explicit
+from aggregator.statement.aliases import resolve_term
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     Collate,
@@ -121,7 +121,7 @@ class Splitter:
             case Operator("GROUPING"):
                 return ColumnRef((GROUPS, self._grouping(node)), alias=node.alias)
             case Function(name) if name in self.functions:
-                return tree.named(self._finished(node), node.alias)
+                return tree.named(self._finish_aggregate(node), node.alias)
             case Star() | Function("unnest"):
                 raise NoSplitError
             case ColumnRef(names) if names[0] in self.aliases:
@@ -139,7 +139,7 @@ class Splitter:
             counts.append((column, self._aggregate(count)))
         return tuple(counts)
 
-    def _finished(self, call: Function) -> Expression:
+    def _finish_aggregate(self, call: Function) -> Expression:
         """Returns the expression that reads an aggregate's result from the final groups.
 
         For a call such as ``list(x ORDER BY x)``, the list is collected unordered and then sorted.
@@ -162,7 +162,7 @@ class Splitter:
     def _grouping(self, node: Operator) -> str:
         if not self.sets:
             raise NoSplitError
-        children = [explicit(key, self.items) or key for key in node.operands]
+        children = [resolve_term(key, self.items) or key for key in node.operands]
         keys = tuple(self.key_name(tree.named(key, "")) for key in children)
         name = f"{self.prefix}g{len(self.groupings)}"
         return self.groupings.setdefault(tree.identity(node), (name, keys))[0]
@@ -189,11 +189,11 @@ class Splitter:
         elif name in SKETCHES:
             aggregate, state = self._sketch(node, name, column, arguments)
         else:
-            aggregate, state = self._exported(node, name, column, arguments)
+            aggregate, state = self._export_state(node, name, column, arguments)
         self.states[known] = (aggregate, state)
         return column
 
-    def _exported(
+    def _export_state(
         self, node: Function, name: str, column: str, arguments: Sequence[Expression]
     ) -> tuple[Aggregate, Function]:
         if name == "sum":
@@ -223,7 +223,7 @@ class Splitter:
         value, parameter = arguments
         if tree.column_names(parameter):
             raise NoSplitError
-        aggregate, state = self._exported(node, name, column, arguments)
+        aggregate, state = self._export_state(node, name, column, arguments)
         aggregate = replace(aggregate, parameter=to_sql(parameter))
         if name == "approx_quantile":
             known = value, node.filter

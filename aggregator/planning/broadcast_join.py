@@ -48,7 +48,7 @@ class Joined:
     colocated: Reference | None = None
 
 
-def joins(
+def list_joins(
     bound: Bound,
     pushed: Pushed,
     reductions: Iterable[Reduction] = (),
@@ -72,14 +72,16 @@ def joins(
     if not all(len(column.names) == 2 and column.names[0] in aliases for column in deciding):
         return []
     whole = kept_whole(node.source, aliases)
-    found = [_joined(bound, node, pushed, one) for one in references.values() if one.alias in whole]
+    found = [
+        _build_join(bound, node, pushed, one) for one in references.values() if one.alias in whole
+    ]
     pairs: dict[tuple[str, str], Joined] = {}
     for one in reductions:
         big, colocated = references[one.source], references[one.target]
         own, others = (distributions.get(each.collection, UNKNOWN) for each in (big, colocated))
         is_new = big.alias in whole and (one.source, one.target) not in pairs
         if is_new and own.together(one.source_column, others, one.column):
-            pairs[one.source, one.target] = _joined(bound, node, pushed, big, colocated)
+            pairs[one.source, one.target] = _build_join(bound, node, pushed, big, colocated)
     return [*found, *pairs.values()]
 
 
@@ -88,7 +90,7 @@ def over_join(leaf: Select, join: Select) -> Select:
     return tree.replace_outermost(leaf, BaseTable, lambda _: DerivedTable(join, alias=ROWS))
 
 
-def _joined(
+def _build_join(
     bound: Bound, node: Select, pushed: Pushed, big: Reference, colocated: Reference | None = None
 ) -> Joined:
     used = tree.last_names(node.replace(source=NoTable(), where=None))

@@ -15,7 +15,7 @@ from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.instants import Instant, TextTime
 from aggregator.statement.names import Field
 from aggregator.statement.parameters import timestamp_literal
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from alder.errors import AlderError
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
@@ -71,7 +71,7 @@ class Folding:
         self._values: dict[tuple[Expression, str], Fraction | None] = {}
         """Equal expressions must stay equal, or a select list would not match its GROUP BY."""
 
-    def folded(self, root: Query) -> Query:
+    def fold_constants(self, root: Query) -> Query:
         """The tree with literals in all comparisons that allow it."""
 
         def fold(node: Expression) -> Expression:
@@ -121,7 +121,7 @@ class Folding:
         is_time = sql_type in _MICROSECONDS
         typed_time = _TYPED_LOCAL_DAY if self._evaluator.zone else _TYPED_TIME
         found = self._evaluator.constant_text(
-            filled(typed_time if is_time else _TYPED_NUMBER, node)
+            fill_template(typed_time if is_time else _TYPED_NUMBER, node)
         )
         kind, _, text = (found or "").partition(":")
         if is_time:
@@ -133,7 +133,7 @@ class Folding:
         return value if abs(value) < _EXACT_IN_DOUBLE else None
 
     def may_fold(self, node: Node) -> bool:
-        """True if a node compares a column with a value that :meth:`folded` would evaluate."""
+        """True if a node compares a column with a value that can be folded."""
         match node:
             case Comparison(_, left, right):
                 return self._can_evaluate(left, right) or self._can_evaluate(right, left)

@@ -18,7 +18,7 @@ import pyarrow as pa
 
 from aggregator.functions.allowed import GAP_FILL, SCORE
 from aggregator.statement import tables_read
-from aggregator.statement.aliases import unaliased
+from aggregator.statement.aliases import expand_aliases
 from aggregator.statement.names import Names
 from aggregator.statement.security import is_scan, is_volatile
 from aggregator.statement.table_name import POSITION, AsOf, TableName
@@ -64,7 +64,7 @@ class Difference:
         moved = tables_read.read_at(self.node, AsOf(POSITION, positions))
         if not (self.keys and isinstance(moved, Select)):
             return moved
-        return moved.replace(items=[*moved.items, *_named(self.keys)])
+        return moved.replace(items=[*moved.items, *_name_keys(self.keys)])
 
     def changed(self, at: str, except_at: str) -> Query:
         """Returns the query over the rows that are in the cut ``at`` but not in ``except_at``.
@@ -76,7 +76,7 @@ class Difference:
         assert isinstance(self.node, Select)
         rows = tree.table(name.encode(), self.node.source.alias or name.name)
         causes = tree.named(tree.column(rows.alias, CAUSES), "__causes")
-        items = self.node.items if self.keys is None else _named(self.keys)
+        items = self.node.items if self.keys is None else _name_keys(self.keys)
         return tree.select([*items, causes], rows, self.where)
 
     def of_groups(self, keys: pa.Table) -> "Difference":
@@ -107,7 +107,7 @@ def difference(node: Query, aggregates: frozenset[str], names: Names | None) -> 
     if names is None or not isinstance(node, Select) or is_volatile(node) or _reads_more(node):
         return whole
     aliased = [one for one in node.items if one.alias and not _is_column(one, names)]
-    where = node.where and unaliased(node.where, aliased)
+    where = node.where and expand_aliases(node.where, aliased)
     if node.where is not None and where is None:
         return whole
     limited = node.limit is not None
@@ -173,7 +173,7 @@ def _keys(
         found = []
     else:
         return None
-    keys = [unaliased(key, aliased) for key in found]
+    keys = [expand_aliases(key, aliased) for key in found]
     known = [tree.named(key, "") for key in keys if key is not None]
     whole = len(known) < len(keys) or any(
         combines(key) or tree.contains(key, Window) for key in known
@@ -188,7 +188,7 @@ def _of_ordinal(group: Expression, items: Sequence[Expression]) -> Expression:
     return group
 
 
-def _named(keys: Sequence[Expression]) -> list[Expression]:
+def _name_keys(keys: Sequence[Expression]) -> list[Expression]:
     return [tree.named(key, f"__key{number}") for number, key in enumerate(keys)]
 
 

@@ -72,21 +72,21 @@ class Types:
         """Closes the DuckDB connection."""
         self._connection.close()
 
-    def finished(self, split: Split, columns: list[tuple[str, str]]) -> Finished | None:
+    def finish_split(self, split: Split, columns: list[tuple[str, str]]) -> Finished | None:
         """Builds the SQL that combines the leaves' partials into the result of a split aggregate.
 
         Returns None if the split would not give the same result as the original statement.
         """
         cursor = self._connection.cursor()
         try:
-            return _finished(cursor, split, columns)
+            return _finish_split(cursor, split, columns)
         except duckdb.Error:
             return None
         finally:
             cursor.close()
 
 
-def _finished(
+def _finish_split(
     cursor: duckdb.DuckDBPyConnection, split: Split, columns: list[tuple[str, str]]
 ) -> Finished | None:
     nothing = [f"NULL::{sql_type} AS {quote(name)}" for name, sql_type in columns] or ["NULL AS n"]
@@ -129,10 +129,12 @@ def _finished(
             else _final(aggregate, types, split.marker)
         )
         finals.append(f"{final} AS {quote(aggregate.column)}")
-    finals += [f"grouping({_listed(keys)}) AS {quote(name)}" for name, keys in split.groupings]
-    groups = f" GROUP BY {_listed(split.keys)}" if split.keys else ""
+    finals += [f"grouping({_list_names(keys)}) AS {quote(name)}" for name, keys in split.groupings]
+    groups = f" GROUP BY {_list_names(split.keys)}" if split.keys else ""
     if split.sets:
-        groups = f" GROUP BY GROUPING SETS ({', '.join(f'({_listed(one)})' for one in split.sets)})"
+        groups = (
+            f" GROUP BY GROUPING SETS ({', '.join(f'({_list_names(one)})' for one in split.sets)})"
+        )
     inner = f"SELECT {', '.join(finals)} FROM {quote(split.table)}{groups}"
     query = split.outer.replace(ctes=(Cte(GROUPS, _Text(inner)),))
     gathered = selected(restored, _GATHERED)
@@ -182,7 +184,7 @@ def _search(split: Split, types: Mapping[str, str]) -> TopSearch | None:
     return TopSearch(split.keys, column, adds, wanted.rows, wanted.descending)
 
 
-def _listed(names: Sequence[str]) -> str:
+def _list_names(names: Sequence[str]) -> str:
     return ", ".join(map(quote, names))
 
 

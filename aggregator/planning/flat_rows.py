@@ -57,7 +57,7 @@ class FlatRows:
         uses = Counter(table.name for table in tree.find_all(BaseTable, statement))
         self._references = {one.alias: one for one in bindings.references if uses[one.table] == 1}
 
-    def flattened(self, select: Select) -> Select:
+    def flatten_select(self, select: Select) -> Select:
         """The SELECT without each ``unnest`` that leaves can do."""
         select = _with_plain_members(select)
         while (flat := self._in_from(select) or self._in_select_list(select)) is not None:
@@ -77,7 +77,7 @@ class FlatRows:
 
     def _in_from(self, select: Select) -> Select | None:
         source = _left_deep(select.source)
-        for join in _joins(source):
+        for join in _list_joins(source):
             unnest = Unnest.of(join.right)
             is_inner = join.kind == "INNER" and join.form in {"CROSS", "REGULAR"}
             found = unnest and is_inner and self._stored_list(unnest.listed, join.left)
@@ -131,7 +131,7 @@ class FlatRows:
         source, fields = select.source, _fields(reference)
         if not pushdown.kept_whole(source, {reference.alias}) or is_volatile(source):
             return None
-        if any(join.nearest or join.sample for join in _joins(source)):
+        if any(join.nearest or join.sample for join in _list_joins(source)):
             return None
         read = (fields[name] for name in tree.last_names(select) & fields.keys())
         if any(_is_large(one) and members.list_path(one.path) != listed.path for one in read):
@@ -190,10 +190,10 @@ def _rewritten(select: Select, replacement: Callable[[Expression], Expression | 
     return tree.map_operands(select, visit)
 
 
-def _joins(source: TableRef) -> Iterator[Join]:
+def _list_joins(source: TableRef) -> Iterator[Join]:
     if isinstance(source, Join):
-        yield from _joins(source.left)
-        yield from _joins(source.right)
+        yield from _list_joins(source.left)
+        yield from _list_joins(source.right)
         yield source
 
 

@@ -79,7 +79,7 @@ def partials_merge(
             subtracted[name] = merged
             continue
         added[name] = f"combine_aggr({state_of(one)})"
-        if exact := _subtracted(one, types, counts):
+        if exact := _subtract_rows(one, types, counts):
             subtracted[name] = f"CAST({exact} AS {stored[name]})"
         else:
             subtracted[name] = added[name] + _OF_ADDED
@@ -105,7 +105,9 @@ def _reducer(aggregate: Aggregate, types: Mapping[str, str]) -> str:
     return "sum" if adds or function in {"count", "count_star"} else ""
 
 
-def _subtracted(aggregate: Aggregate, types: Mapping[str, str], counts: Mapping[str, str]) -> str:
+def _subtract_rows(
+    aggregate: Aggregate, types: Mapping[str, str], counts: Mapping[str, str]
+) -> str:
     """The SQL of a state without its removed rows; "" if that can't be exact."""
     column = quote(aggregate.column)
     if aggregate.function in {"count", "count_star"}:

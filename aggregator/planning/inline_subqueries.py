@@ -27,7 +27,7 @@ from aggregator.planning.flat_rows import FlatRows
 from aggregator.predicates import comparisons, list_members, model
 from aggregator.reads import pushdown
 from aggregator.statement import barriers, templates
-from aggregator.statement.aliases import explicit
+from aggregator.statement.aliases import resolve_term
 from aggregator.statement.barriers import Barrier, Guard
 from aggregator.statement.placeholders import PLAIN_TIME
 from aggregator.statement.scope import Bindings
@@ -61,7 +61,7 @@ Columns = Mapping[str, Expression]
 """The expression behind each column of a subquery."""
 
 
-def inlined(bound: Bound, below_groups: bool = True) -> Bound:
+def inline_subqueries(bound: Bound, below_groups: bool = True) -> Bound:
     """The statement with merged subqueries.
 
     If ``below_groups`` is true, conditions may move into subqueries that aggregate.
@@ -70,12 +70,12 @@ def inlined(bound: Bound, below_groups: bool = True) -> Bound:
     if any(list_members.is_list(entry) for one in bindings.references for entry in one.columns):
         node = list_conditions.without_subqueries(bound.node, bindings)
         flat = FlatRows(node, bindings)
-        node = _Inliner(bindings, below_groups, flat.flattened).inlined(node)
+        node = _Inliner(bindings, below_groups, flat.flatten_select).inline_tree(node)
         flat.finish(node)
         return replace(bound, node=list_conditions.with_implied(node, bindings))
     if not tree.contains(bound.node, DerivedTable):
         return bound
-    return replace(bound, node=_Inliner(bound.bindings, below_groups).inlined(bound.node))
+    return replace(bound, node=_Inliner(bound.bindings, below_groups).inline_tree(bound.node))
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class _Inliner:
     below_groups: bool
     flattened: Callable[[Select], Select] = lambda select: select
 
-    def inlined(self, root: Query) -> Query:
+    def inline_tree(self, root: Query) -> Query:
         """Nothing can move into the root, so it needs no barrier."""
         return barriers.look_inside(tree.replace_all(root, Query, self._inline_tables))
 
@@ -95,14 +95,14 @@ class _Inliner:
             return query
         select, is_barrier = query, False
         for table in _subqueries(select.source):
-            merged = self._merged(select, table.alias) or select
+            merged = self._merge_subquery(select, table.alias) or select
             is_barrier |= isinstance(merged, Barrier)
             if isinstance(inner := barriers.look_inside(merged), Select):
                 select = inner
         select = self._with_moved_conditions(self.flattened(select))
         return Barrier(select) if is_barrier else select
 
-    def _merged(self, node: Select, alias: str) -> Query | None:
+    def _merge_subquery(self, node: Select, alias: str) -> Query | None:
         """The SELECT that reads the subquery's tables directly; None if it can't.
 
         If the subquery was a security barrier, the result is one.
@@ -130,7 +130,7 @@ class _Inliner:
             return None
         if _confuses_keys(outer, alias, columns):
             return None
-        merged = _substituted(outer, alias, columns)
+        merged = _substitute_columns(outer, alias, columns)
         added = tree.conjuncts(merged.where)
         if isinstance(table.query, Barrier):
             if not in_where or not isinstance(inner.source, BaseTable):
@@ -138,10 +138,10 @@ class _Inliner:
             # A join with the barrier's own lists may become one table.
             merged = self.flattened(merged.replace(where=tree.conjunction([*own, *added])))
             added = tree.conjuncts(merged.where)[len(own) :]
-            return self._guarded(merged, own, added)
+            return self._keep_barrier(merged, own, added)
         return merged.replace(where=tree.conjunction([*own, *added] if in_where else added))
 
-    def _guarded(
+    def _keep_barrier(
         self, merged: Select, own: list[Expression], added: list[Expression]
     ) -> Barrier | None:
         """Makes a SELECT a security barrier, after a barrier was merged into it.
@@ -163,7 +163,7 @@ class _Inliner:
         others = [one for one in added if not self._cannot_fail(one)]
         if others and any(isinstance(condition, Guard) for condition in own):
             return None  # Each further guard would double the condition.
-        conditions = [*own, *safe, *barriers.guarded(own, others)]
+        conditions = [*own, *safe, *barriers.add_guard(own, others)]
         return Barrier(merged.replace(where=tree.conjunction(conditions)))
 
     def _with_moved_conditions(self, node: Select) -> Select:
@@ -176,7 +176,7 @@ class _Inliner:
         for condition in tree.conjuncts(node.where):
             alias, inner = pushdown.only_alias(condition, reachable), None
             if alias is not None and not (is_volatile(condition) or isinstance(condition, Guard)):
-                inner = self._filtered(tables[alias].query, alias, condition)
+                inner = self._filter_subquery(tables[alias].query, alias, condition)
             if alias is None or inner is None:
                 rest.append(condition)
                 continue
@@ -185,7 +185,7 @@ class _Inliner:
             source = _with_table(source, table, tables[alias], []) or source
         return node.replace(source=source, where=tree.conjunction(rest))
 
-    def _filtered(self, query: Query, alias: str, condition: Expression) -> Query | None:
+    def _filter_subquery(self, query: Query, alias: str, condition: Expression) -> Query | None:
         """The query with a condition on its columns; None if that would change its rows."""
         if query.distinct is not None or query.limit:
             return None
@@ -193,7 +193,7 @@ class _Inliner:
             # DuckDB casts the inputs to a common type, which could change a condition's meaning.
             if any(len(self._input_types(query, name)) > 1 for name in tree.last_names(condition)):
                 return None
-            inputs = [self._filtered(part, alias, condition) for part in query.inputs]
+            inputs = [self._filter_subquery(part, alias, condition) for part in query.inputs]
             return query.replace(inputs=tuple(filter(None, inputs))) if all(inputs) else None
         select = barriers.look_inside(query)
         if not isinstance(select, Select) or select.distinct is not None or select.limit:
@@ -208,7 +208,10 @@ class _Inliner:
         read = {names[-1] for names in tree.column_names(condition) if names[0] == alias}
         if read - columns.keys() or _copied_nodes(condition, alias, columns) > _MERGED_NODES_MAX:
             return None
-        moved, is_barrier = _substituted(condition, alias, columns), isinstance(query, Barrier)
+        moved, is_barrier = (
+            _substitute_columns(condition, alias, columns),
+            isinstance(query, Barrier),
+        )
         if is_barrier and not self._cannot_fail(moved):
             return None
         where = tree.conjunction([*tree.conjuncts(select.where), moved])
@@ -238,7 +241,7 @@ class _Inliner:
         else:
             if query.has_grouping_sets or not groups:
                 return {}
-            keys = {tree.identity(key) for group in groups if (key := explicit(group, items))}
+            keys = {tree.identity(key) for group in groups if (key := resolve_term(group, items))}
             plain = [one for one in plain if tree.identity(one) in keys]
         return {item.alias: tree.named(item, "") for item in plain if tree.column_names(item)}
 
@@ -304,12 +307,12 @@ def _copied_nodes(node: Node, alias: str, columns: Columns) -> int:
     return sum(sizes[names[1]] for names in tree.column_names(node) if names[0] == alias)
 
 
-def _substituted(root: N, alias: str, columns: Columns) -> N:
+def _substitute_columns(root: N, alias: str, columns: Columns) -> N:
     """Replaces the columns of the table ``alias`` by their expressions."""
 
     def substitute(node: Expression) -> Expression:
         if isinstance(node, Template):
-            return templates.refilled(node)
+            return templates.refill_template(node)
         if not isinstance(node, ColumnRef) or node.names[:-1] != (alias,):
             return node
         found = columns[node.names[1]]
@@ -329,9 +332,9 @@ def _confuses_keys(node: Select, alias: str, columns: Columns) -> bool:
     for select in tree.find_all(Select, node):
         if len(select.group_sets) < 2:
             continue
-        keys = [explicit(one, select.items) or one for one in select.groups]
+        keys = [resolve_term(one, select.items) or one for one in select.groups]
         written = {tree.identity(key) for key in keys}
-        merged = {tree.identity(_substituted(key, alias, columns)) for key in keys}
+        merged = {tree.identity(_substitute_columns(key, alias, columns)) for key in keys}
         if len(merged) < len(written):
             return True
         waiting = tree.children(select.replace(source=NoTable(), where=None))
@@ -340,7 +343,7 @@ def _confuses_keys(node: Select, alias: str, columns: Columns) -> bool:
             if isinstance(part, Expression):
                 if tree.identity(part) in written or _is_aggregate(part):
                     continue
-                if tree.identity(_substituted(part, alias, columns)) in merged:
+                if tree.identity(_substitute_columns(part, alias, columns)) in merged:
                     return True
             waiting += tree.children(part)
     return False

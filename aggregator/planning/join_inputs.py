@@ -43,7 +43,7 @@ def with_reductions(plan: Plan, bound: Bound, accelerated: bool) -> Plan:
     return replace(plan, reductions=tuple(usable))
 
 
-def described(
+def describe_inputs(
     plan: Plan,
     bound: Bound,
     wheres: Mapping[str, Where],
@@ -68,7 +68,7 @@ def described(
             ending = query if kept else None
         count = None
         if read.table not in hidden:
-            count = fragments.count(bindings, reference, where)
+            count = fragments.build_count(bindings, reference, where)
             targets = {one.column for one in plan.reductions if one.target == read.table}
             count.estimate.SetInParent()
             count.estimate.columns.extend(sorted(targets))

@@ -15,7 +15,7 @@ from aggregator.functions.text_statistics import MissingStatistics, Statistics
 from aggregator.planning import join_strategy, shapes
 from aggregator.planning.constant_folding import Folding
 from aggregator.planning.incremental import is_filter
-from aggregator.planning.inline_subqueries import inlined
+from aggregator.planning.inline_subqueries import inline_subqueries
 from aggregator.planning.plan_templates import Fillings, compile_template
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import ParsedStatement
@@ -23,7 +23,7 @@ from aggregator.reads.distribution import Distribution, slots_of
 from aggregator.reads.plan import Plan, State
 from aggregator.statement import parameters, placeholders, reader_values, security
 from aggregator.statement.assumptions import Assumptions, KnownSpellings, StringPath
-from aggregator.statement.bounded_functions import BOUNDED, with_bounds
+from aggregator.statement.bounded_functions import BOUNDED, limit_sizes
 from aggregator.statement.names import Names
 from aggregator.statement.placeholders import COLUMN_TYPES, Filling, Placeholder
 from aggregator.statement.table_name import AsOf, TableName
@@ -121,7 +121,7 @@ class PlanCache:
         zone = checked_zone(request.time_zone)
         given = parameters.literals(parsed.statement, request.parameters, bool(zone))
         fixed = security.with_fixed_clock(parsed.statement.node, self._wall_clock_us(), bool(zone))
-        return parameters.bound(fixed, given)
+        return parameters.fill_parameters(fixed, given)
 
     async def plan(
         self,
@@ -236,7 +236,7 @@ class PlanCache:
             for name, one in spec.collections.items()
         }
         bound = bind(
-            parameters.bound(parsed.shape.fill(values), spec.given),
+            parameters.fill_parameters(parsed.shape.fill(values), spec.given),
             parsed.statement.sql,
             names,
             self._threads.evaluator,
@@ -245,7 +245,9 @@ class PlanCache:
             not as_written,
             dict(parsed.reader).get(reader_values.BARE_USER),
         )
-        return bound if as_written else inlined(bound, below_groups=not parsed.accelerated)
+        return (
+            bound if as_written else inline_subqueries(bound, below_groups=not parsed.accelerated)
+        )
 
     def _build_plan(
         self, spec: _PlanRequest, bound: Bound, nodes: Sequence[Node], reads_clock: bool
@@ -257,9 +259,9 @@ class PlanCache:
             node = security.with_fixed_clock(node, now_us, bool(spec.zone))
         folding = Folding(bindings.field_of, self._threads.evaluator)
         if reads_clock or any(map(folding.may_fold, nodes)):
-            node = folding.folded(node)
+            node = folding.fold_constants(node)
         if any(isinstance(part, Function) and part.name in BOUNDED for part in nodes):
-            node = with_bounds(node)
+            node = limit_sizes(node)
         plan = self._threads.planner.plan(
             replace(bound, node=node),
             spec.plan_class,

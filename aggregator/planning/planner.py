@@ -89,9 +89,9 @@ class Planner:
             )
         plan = None
         if wanted_class in {"", PlanClass.PARTIALS}:
-            plan, _ = self._aggregated(bound, distributions) or (None, None)
+            plan, _ = self._plan_aggregate(bound, distributions) or (None, None)
         if plan is None and wanted_class in {"", PlanClass.ROWS}:
-            plan = self._scan(bound)
+            plan = self._plan_scan(bound)
         if plan is None and wanted_class == "":
             plan = self._gather_parts(bound, distributions, joins_on_leaves, accelerated)
         if plan is None and wanted_class == PlanClass.GATHER:
@@ -103,7 +103,7 @@ class Planner:
             )
         return plan
 
-    def _aggregated(
+    def _plan_aggregate(
         self, bound: Bound, distributions: Mapping[str, Distribution]
     ) -> tuple[Plan, Select] | None:
         """The plan of an aggregate over one collection, and its final query; else None."""
@@ -114,14 +114,14 @@ class Planner:
         known = replace(
             distributions.get(reference.collection, UNKNOWN), field_of=bindings.field_of
         )
-        split = aggregate_plan.split(bound, reference, self._catalog.aggregates, known)
+        split = aggregate_plan.split_aggregate(bound, reference, self._catalog.aggregates, known)
         if split is None:
             return None
         columns = [(name, entry.sql_type) for entry, name in reference.columns.items()]
-        finished = self._types.finished(split, columns)
+        finished = self._types.finish_split(split, columns)
         if finished is None:
             return None
-        fragment = fragments.fragment(bindings, reference, to_sql(split.leaf), split.where)
+        fragment = fragments.build_fragment(bindings, reference, to_sql(split.leaf), split.where)
         fragment.partial_aggregate = split.partial
         if split.aggregation is not None:
             fragment.aggregation.CopyFrom(split.aggregation)
@@ -147,19 +147,19 @@ class Planner:
         plan = _build_plan(PlanClass.PARTIALS, bindings, finished.query, [read])
         return replace(plan, direct=direct, whole_sql=to_sql(split.whole)), finished.query
 
-    def _scan(self, bound: Bound) -> Plan | None:
+    def _plan_scan(self, bound: Bound) -> Plan | None:
         bindings = bound.bindings
         reference = pushdown.lone_reference(bound.node, bindings)
         if reference is None:
             return None
-        pushed = pushdown.pushed(bound.node, bindings)
+        pushed = pushdown.push_down_conditions(bound.node, bindings)
         if not isinstance(rest := pushed.rest, Select) or not (
             ending := _leaf_order(rest, reference)
         ):
             return None
         where = analyze_where(pushed.conditions[reference.alias], bindings, reference)
         wanted = tree.last_names(rest, ending)
-        read = fragments.rows(PlanClass.ROWS, bindings, reference, where, ending, wanted)
+        read = fragments.build_row_read(PlanClass.ROWS, bindings, reference, where, ending, wanted)
         plan = _build_plan(PlanClass.ROWS, bindings, rest, [read])
         return replace(plan, direct=scan.finished_rows(rest, bound.columns, reference))
 
@@ -180,7 +180,7 @@ class Planner:
             is_new = select is not bound.node and isinstance(select.source, BaseTable)
             if is_new and not any(isinstance(item, Star) for item in select.items):
                 names = [item.alias or default_name(item) for item in select.items]
-                if found := self._aggregated(Bound(select, bindings, names), distributions):
+                if found := self._plan_aggregate(Bound(select, bindings, names), distributions):
                     [read], finishing = found[0].reads, found[1]
                     made[read.table], aggregates[read.table] = read, (select, finishing)
                     return _Finishing(read.table, finishing)
@@ -188,7 +188,9 @@ class Planner:
                 select, lambda child: tree.replace_outermost(child, Select, split_inner)
             )
 
-        pushed = pushdown.pushed(tree.replace_outermost(bound.node, Select, split_inner), bindings)
+        pushed = pushdown.push_down_conditions(
+            tree.replace_outermost(bound.node, Select, split_inner), bindings
+        )
         wheres = _analyze_pushed(pushed, bindings)
         endings = {
             reference.table: ending
@@ -199,7 +201,7 @@ class Planner:
         wanted = tree.last_names(pushed.rest, *endings.values())
         reads = [
             made.get(reference.table)
-            or fragments.rows(
+            or fragments.build_row_read(
                 PlanClass.ROWS if reference.table in endings else PlanClass.GATHER,
                 bindings,
                 reference,
@@ -222,9 +224,9 @@ class Planner:
                 name: replace(one, field_of=bindings.field_of)
                 for name, one in distributions.items()
             }
-            joins = broadcast_join.joins(bound, pushed, plan.reductions, known)
+            joins = broadcast_join.list_joins(bound, pushed, plan.reductions, known)
         if plan.reductions or joins:
-            plan = join_inputs.described(plan, bound, wheres, endings, aggregates)
+            plan = join_inputs.describe_inputs(plan, bound, wheres, endings, aggregates)
         return self._with_joins(plan, bound, wheres, joins)
 
     def _with_joins(
@@ -238,19 +240,19 @@ class Planner:
         broadcasts: list[tuple[str, Plan]] = []
         colocated: list[tuple[str, Plan]] = []
         for one in joins:
-            other = self._joined(bound, wheres, plan, one)
+            other = self._plan_join(bound, wheres, plan, one)
             if other is not None:
                 found = colocated if one.colocated else broadcasts
                 found.append((one.big.table, other))
         return replace(plan, broadcasts=tuple(broadcasts), colocated=tuple(colocated))
 
-    def _joined(
+    def _plan_join(
         self, bound: Bound, wheres: Mapping[str, Where], plan: Plan, one: broadcast_join.Joined
     ) -> Plan | None:
         """Builds the plan in which one collection's leaves run the whole join; None if they
         can't.
         """
-        split = aggregate_plan.split(one.bound, one.big, self._catalog.aggregates)
+        split = aggregate_plan.split_aggregate(one.bound, one.big, self._catalog.aggregates)
         if split is None:
             return None
         leaf = broadcast_join.over_join(split.leaf, one.join)
@@ -260,11 +262,11 @@ class Planner:
             for reference in bound.bindings.references
             for entry, name in reference.columns.items()
         ]
-        finished = self._types.finished(split, columns)
+        finished = self._types.finish_split(split, columns)
         if finished is None:
             return None
         where = wheres[one.big.table]
-        fragment = fragments.fragment(bound.bindings, one.big, to_sql(leaf), where)
+        fragment = fragments.build_fragment(bound.bindings, one.big, to_sql(leaf), where)
         fragments.describe_conditions(fragment, where)
         fragment.partial_aggregate = True
         reads = {read.table: read for read in plan.reads}
@@ -286,9 +288,11 @@ class Planner:
     def _gather_rows(self, bound: Bound) -> Plan:
         """Builds the plain `gather` plan: leaves send rows, and the statement runs as written."""
         bindings = bound.bindings
-        wheres = _analyze_pushed(pushdown.pushed(bound.node, bindings, only_where=True), bindings)
+        wheres = _analyze_pushed(
+            pushdown.push_down_conditions(bound.node, bindings, only_where=True), bindings
+        )
         reads = [
-            fragments.rows(PlanClass.GATHER, bindings, reference, wheres[reference.table])
+            fragments.build_row_read(PlanClass.GATHER, bindings, reference, wheres[reference.table])
             for reference in bindings.references
         ]
         return _build_plan(PlanClass.GATHER, bindings, bound.node, reads)
@@ -332,4 +336,8 @@ def _analyze_pushed(pushed: pushdown.Pushed, bindings: Bindings) -> dict[str, Wh
 
 def _leaf_order(rest: Select, reference: Reference) -> Select | None:
     """The DISTINCT ON, ORDER BY and LIMIT that leaves apply; None if they can't apply all."""
-    return None if rest.where or not scan.picks_rows(rest) else scan.top(rest, reference.alias)
+    return (
+        None
+        if rest.where or not scan.picks_rows(rest)
+        else scan.build_ending(rest, reference.alias)
+    )

@@ -31,7 +31,7 @@ class PlanningThreads:
         self.functions: Final = security.Catalog.of_engine()
         self._workers = Workers(THREADS, "alder-plan")
         self._in_use = _InUse()
-        self._idle = [self._opened()]
+        self._idle = [self._open_tools()]
         """A stack, so that the evaluator with the warmest caches is used next."""
 
     @property
@@ -66,7 +66,7 @@ class PlanningThreads:
 
         def work() -> T:
             nonlocal tools
-            tools = tools or self._opened()
+            tools = tools or self._open_tools()
             self._in_use.evaluator, self._in_use.planner = tools
             return budget.run(call)
 
@@ -90,5 +90,5 @@ class PlanningThreads:
             if tools is not None:
                 self._idle.append(tools)
 
-    def _opened(self) -> tuple[Evaluator, Planner]:
+    def _open_tools(self) -> tuple[Evaluator, Planner]:
         return Evaluator(), Planner(self.functions)

@@ -61,7 +61,7 @@ class Shape:
         return self.node.replace(where=where)
 
 
-def shape_of(query: Query) -> Shape:
+def build_shape(query: Query) -> Shape:
     """Takes the values out of a statement's WHERE."""
     values: list[Expression] = []
     node = _take_from_where(query, values) if isinstance(query, Select) else query

@@ -35,7 +35,7 @@ class SimilarStatements(Generic[T]):
         """Remembers ``parsed`` as the result for a text, whose tree has this shape."""
         if len(sql) > SQL_CHARACTERS_MAX or not shape.values:
             return
-        pieces, literals = _split(sql)
+        pieces, literals = _split_text(sql)
         if all(map(str.isascii, pieces)) and (varying := _find_varying(literals, statement, shape)):
             self._varying.put(pieces, varying)
             self._parsed.put(_build_key(pieces, literals, varying), (parsed, shape, varying))
@@ -45,7 +45,7 @@ class SimilarStatements(Generic[T]):
         # DuckDB's parser treats NUL and Unicode spaces specially, even in strings.
         if len(sql) > SQL_CHARACTERS_MAX or "\0" in sql or masking.has_unicode_space(sql):
             return None
-        pieces, literals = _split(sql)
+        pieces, literals = _split_text(sql)
         varying = self._varying.get(pieces)
         if not varying or not (entry := self._parsed.get(_build_key(pieces, literals, varying))):
             return None
@@ -57,7 +57,7 @@ class SimilarStatements(Generic[T]):
         return parsed, tuple(values)
 
 
-def _split(sql: str) -> tuple[_Pieces, list[str]]:
+def _split_text(sql: str) -> tuple[_Pieces, list[str]]:
     parts = _LITERAL.split(sql)
     return tuple(parts[::2]), parts[1::2]
 

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from aggregator.planning.planning_threads import PlanningThreads
-from aggregator.planning.shapes import Shape, shape_of
+from aggregator.planning.shapes import Shape, build_shape
 from aggregator.planning.similar_statements import SimilarStatements
 from aggregator.postgres.syntax import in_postgres_dialect, with_extensions
 from aggregator.statement import (
@@ -93,7 +93,7 @@ class StatementCache:
                 self._similar.add(sql, parsed.statement, parsed.shape, parsed)
         return parsed
 
-    async def expanded(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
+    async def expand_views(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
         """Returns the statement with each view name replaced by the pinned version of that view.
 
         Raises AlderError: LIMIT, and the errors of :meth:`statement`.
@@ -107,7 +107,7 @@ class StatementCache:
         trees = {sql: (await self.statement(sql)).statement.node for sql in texts}
 
         def expand() -> ParsedStatement:
-            made = _parsed_statement(views.expanded(parsed.statement, pinned, trees))
+            made = _parsed_statement(views.expand_views(parsed.statement, pinned, trees))
             accelerated = any(view.accelerate for view in pinned.values())
             barriers = frozenset(view.name for view in pinned.values() if view.barrier)
             return replace(made, accelerated=accelerated, barriers=barriers)
@@ -121,13 +121,13 @@ class StatementCache:
         values = {use: reader_values.value_of(use, reader) for use in parsed.reader_uses}
 
         def fill() -> ParsedStatement:
-            node = reader_values.filled(parsed.statement.node, values)
+            node = reader_values.fill_reader_values(parsed.statement.node, values)
             made = _parsed_statement(replace(parsed.statement, node=node))
             return replace(_derive(made, parsed), reader=tuple(values.items()))
 
         return await self._build(self._filled, (parsed.key, tuple(values.values())), fill)
 
-    async def marked(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
+    async def attach_bindings(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
         """Attaches the stored name bindings of a view or saved query to its parsed SELECT.
 
         The bindings ensure that the names in the SELECT keep their meaning when fields are added
@@ -135,7 +135,7 @@ class StatementCache:
         """
         key, node = (parsed.key, version), parsed.statement.node
         return await self._build(
-            self._expanded, key, lambda: _of_tree(published.marked(node, version))
+            self._expanded, key, lambda: _of_tree(published.attach_bindings(node, version))
         )
 
     async def of_tree(self, node: Query) -> ParsedStatement:
@@ -167,7 +167,7 @@ class StatementCache:
 
     def _parse(self, sql: str) -> ParsedStatement:
         """Parses one SELECT and checks the functions that it calls."""
-        statement = dialect.parsed(sql)
+        statement = dialect.parse_dialect(sql)
         if without_prefix(sql) is None:
             node = with_extensions(statement.node, sql)
         else:
@@ -191,7 +191,7 @@ def _parsed_statement(statement: Statement, nodes: Sequence[Node] = ()) -> Parse
     """Collects what later steps need to know. ``nodes``: all of the tree's, if they are at hand."""
     query = statement.node
     nodes = nodes or tree.walk(query)
-    kinds, shape = set(map(type, nodes)), shape_of(query)
+    kinds, shape = set(map(type, nodes)), build_shape(query)
     return ParsedStatement(
         statement,
         shape,

@@ -52,7 +52,7 @@ class Call:
         body = templates.parse(template)
         nodes, uses = [one.node for one in arguments], _ARGUMENT.findall(template)
         if len(set(uses)) < len(uses) or "lambda" in template:
-            node = templates.filled(template, *nodes)
+            node = templates.fill_template(template, *nodes)
         else:
             # The planner can fold, limit and index only what it sees as plain nodes.
             node = tree.replace_outermost(body, ColumnRef, lambda one: nodes[int(one.names[0][1:])])
@@ -143,6 +143,6 @@ def unless(condition: str, message: str, template: str) -> str:
     return f"CASE WHEN {fails} IS NULL THEN {template} END"
 
 
-def concatenated(parts: Sequence[Value]) -> Value:
+def concatenate_strings(parts: Sequence[Value]) -> Value:
     """The strings joined. NULL counts as an empty string."""
     return Value(tree.function("concat", *(one.node for one in [*parts, string("")])), types.TEXT)

@@ -24,10 +24,10 @@ _JSON_SCALAR: Final = unless(
 def _cast(call: Call, value: Value) -> Value:
     if not isinstance(call.node, Cast) or call.node.is_try:
         return call.native(value)
-    return _converted(call, value, call.node.type) or call.native(value)
+    return _convert_value(call, value, call.node.type) or call.native(value)
 
 
-def _converted(call: Call, value: Value, written: TypeName) -> Value | None:
+def _convert_value(call: Call, value: Value, written: TypeName) -> Value | None:
     """The value in the type ``written``; None if the cast is the same as in Alder's dialect."""
     name, sizes = written.name.lower(), written.parameters
     given = call.type_of(value)
@@ -53,18 +53,18 @@ def _converted(call: Call, value: Value, written: TypeName) -> Value | None:
     if given == "timestamptz" and target.sql in {"DATE", "TIMESTAMP", "TIME"}:
         return call.cast(times.local(call, value), target.sql)
     if value.kind is Kind.TEXT:
-        return _parsed(call, value, target)
+        return _parse_text(call, value, target)
     return None
 
 
-def _parsed(call: Call, text: Value, target: types.Type) -> Value | None:
+def _parse_text(call: Call, text: Value, target: types.Type) -> Value | None:
     if target.kind is Kind.NUMBER:
         number = _number_in(text)
         is_exact = number and (number.type.sql == "BIGINT" or target.sql == "DOUBLE")
         if number and is_exact:
             source = number if target.sql in types.INTEGERS else None
             return replace(call.cast(number, target.sql), source=source)
-        return numbers.parsed(call, text, target.sql)
+        return numbers.parse_number(call, text, target.sql)
     if target.kind is Kind.BOOLEAN:
         return call.sql(_BOOLEAN, call.sql("lower(trim(a0))", text))
     if target.sql == "BLOB" and (constant_of(text) or "").startswith("\\x"):
@@ -89,12 +89,12 @@ def _numeric(call: Call, value: Value) -> Value:
         return numbers.as_numeric(call, value)
     is_json = call.type_of(value) == "jsonb"
     text = _json_number(call, value) if is_json else printing.text(call, value)
-    return numbers.parsed(call, text, numbers.NUMERIC)
+    return numbers.parse_number(call, text, numbers.NUMERIC)
 
 
 def _array(call: Call, value: Value, written: TypeName, element: types.Type) -> Value:
     def convert(one: Value) -> Value:
-        return _converted(call, one, written) or call.cast(one, element.sql)
+        return _convert_value(call, one, written) or call.cast(one, element.sql)
 
     elements = elements_of(value)
     if elements is None:

@@ -6,7 +6,7 @@ from itertools import groupby
 from typing import Final
 
 from aggregator.postgres import numbers, times
-from aggregator.postgres.calls import Call, Rules, concatenated, string
+from aggregator.postgres.calls import Call, Rules, concatenate_strings, string
 from aggregator.values import time_zones, types
 from aggregator.values.value import Value
 from alder.common_errors import unsupported
@@ -77,7 +77,7 @@ def _time_to_char(call: Call, value: Value, pattern: Value) -> Value:
             parts.append(call.sql("strftime(a0, a1)", local, string("".join(map(str, group)))))
         else:
             parts += (one for one in group if isinstance(one, Value))
-    return parts[0] if len(parts) == 1 else call.sql("nullif(a0, '')", concatenated(parts))
+    return parts[0] if len(parts) == 1 else call.sql("nullif(a0, '')", concatenate_strings(parts))
 
 
 def _field(call: Call, field: str, fill: bool, local: Value, zoned: Value) -> Value | str:

@@ -194,7 +194,7 @@ def _to_json(call: Call, value: Value) -> Value:
         case "record":
             members = nested.members(call.context, value).items()
             named = {key.replace("\0", "f"): _to_json(call, one) for key, one in members}
-            value = coercions.packed(named, value)
+            value = coercions.pack_struct(named, value)
     return Value(coercions.json(value), _JSONB)
 
 

@@ -76,7 +76,7 @@ def of_integer(call: Call, value: Value) -> Value:
     return replace(call.cast(value, decimal(0)), source=value, ratio=(value, 1))
 
 
-def parsed(call: Call, text: Value, sql_type: str) -> Value:
+def parse_number(call: Call, text: Value, sql_type: str) -> Value:
     """A string as a number. Unlike in DuckDB, an integer can't have a fraction."""
     known = constant_of(text) or ""
     if sql_type == NUMERIC and (found := re.fullmatch(r"[+-]?\d*\.?(\d*)", known)) and known:
@@ -89,7 +89,7 @@ def parsed(call: Call, text: Value, sql_type: str) -> Value:
 
 def _typed_like(call: Call, literal: Value, other: Value) -> Value:
     is_numeric = call.type_of(other) == "numeric"
-    return parsed(call, literal, NUMERIC if is_numeric else other.type.sql)
+    return parse_number(call, literal, NUMERIC if is_numeric else other.type.sql)
 
 
 @RULES.of("+ - * / % mod(number, number|unknown|null)", "+ - * / % mod(unknown|null, number)")

@@ -53,7 +53,7 @@ _GROUPS: Final = {
 }
 
 
-def applied(call: Call, operands: Sequence[Value]) -> Value:
+def apply_rules(call: Call, operands: Sequence[Value]) -> Value:
     """Binds an expression in PostgreSQL's dialect. Raises AlderError."""
     operands = [_with_sql_type(call, one) for one in operands]
     given = [call.type_of(one) for one in operands]
@@ -61,7 +61,9 @@ def applied(call: Call, operands: Sequence[Value]) -> Value:
         if parameters and parameters[-1] == "...":
             parameters = [*parameters[:-2], *[parameters[-2]] * (len(given) + 2 - len(parameters))]
         if len(parameters) == len(given) and all(map(_fits, parameters, given)):
-            passed = [_passed(call, *pair) for pair in zip(parameters, operands, strict=True)]
+            passed = [
+                _pass_argument(call, *pair) for pair in zip(parameters, operands, strict=True)
+            ]
             return call.sql(rule, *passed) if isinstance(rule, str) else rule(call, *passed)
     if isinstance(call.node, nodes.Call) and call.node.name not in Catalog.of_engine().scalars:
         raise AlderError(
@@ -84,11 +86,11 @@ def _fits(parameter: str, given: str) -> bool:
     )
 
 
-def _passed(call: Call, parameter: str, value: Value) -> Value:
+def _pass_argument(call: Call, parameter: str, value: Value) -> Value:
     is_untyped = value.literal is not None or value.kind is Kind.NULL
     match parameter:
         case "INT" if is_untyped:
-            return numbers.parsed(call, value, "INTEGER")
+            return numbers.parse_number(call, value, "INTEGER")
         case "INT":
             return coercions.to(call.context, value, types.BIGINT)
         case "NUMBER" if is_untyped:

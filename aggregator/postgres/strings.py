@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from aggregator.postgres import printing
-from aggregator.postgres.calls import Call, Rules, concatenated, constant_of, string, unless
+from aggregator.postgres.calls import Call, Rules, concatenate_strings, constant_of, string, unless
 from aggregator.values.value import Value
 from alder.common_errors import invalid, unsupported
 
@@ -49,7 +49,7 @@ def _format(call: Call, pattern: Value, *values: Value) -> Value:
         text = call.sql(_FORMATS[letter], printing.output(call, values[position - 1]))
         padded = f"{'r' if left else 'l'}pad(a0, greatest(len(a0), {width})::INTEGER, ' ')"
         parts.append(call.sql(padded, text) if width else text)
-    return concatenated(parts)
+    return concatenate_strings(parts)
 
 
 @RULES.of("substring substr(TEXT, INT)", "substring substr(TEXT, INT, INT)")

@@ -70,7 +70,7 @@ _CALL: Final = re.compile(r"\b(\w+)\s*\(")
 
 def in_postgres_dialect(query: Query) -> Query:
     """The query with PostgreSQL's meaning. Raises AlderError(UNSUPPORTED)."""
-    return tree.replace_outermost(query, Node, _visited).replace(is_postgres=True)
+    return tree.replace_outermost(query, Node, _visit_node).replace(is_postgres=True)
 
 
 def with_extensions(query: Query, sql: str) -> Query:
@@ -90,7 +90,9 @@ def with_extensions(query: Query, sql: str) -> Query:
 
 def _is_extension(node: Node) -> bool:
     if not isinstance(node, Call):
-        return _is_postgres_value(node if isinstance(node, Cast) else memberships.unnested(node))
+        return _is_postgres_value(
+            node if isinstance(node, Cast) else memberships.find_unnested_list(node)
+        )
     name, texts = _name(node), list(map(tree.string_value, node.arguments))
     if name in {"@>", "<@", "&&"}:
         return any(map(_is_postgres_value, node.arguments))
@@ -108,15 +110,15 @@ def _is_postgres_value(node: Expression | None) -> bool:
     return name == "jsonb" or (name == "list" and _is_postgres_value(node.child))
 
 
-def _visited(node: Node) -> Node:
+def _visit_node(node: Node) -> Node:
     if isinstance(node, TableFunction):
-        return _table_function(node, tree.map_children(node.call, _visited))
+        return _table_function(node, tree.map_children(node.call, _visit_node))
     if isinstance(node, Pivot):
         raise unsupported("PIVOT is not part of PostgreSQL's dialect; use the database alder")
     if isinstance(node, Select):
         items = [tree.named(item, _column_name(item)) for item in node.items]
         node = node.replace(items=items, where=node.where and _as_filter(node.where))
-    node = tree.map_children(node, _visited)
+    node = tree.map_children(node, _visit_node)
     if isinstance(node, Order) and node.direction == "DESC" and not node.nulls:
         return node.replace(nulls="FIRST")
     return _expression(node) if isinstance(node, Expression) else node
@@ -137,7 +139,7 @@ def _expression(node: Expression) -> Expression:
             made = _function(tree.named(node, ""))
         case Cast():
             made = node.replace(type=tree.replace_all(node.type, TypeName, _type), rule="::")
-        case Subquery() if memberships.unnested(node):
+        case Subquery() if memberships.find_unnested_list(node):
             made = node.replace(rule="=any")
         case ColumnRef(["current_timestamp"]):
             made = _call("now")

@@ -36,7 +36,7 @@ _STRIDE: Final = unless(
 def _in_utc(call: Call, value: Value) -> Value:
     """An instant as a plain timestamp in UTC."""
     if isinstance(value.node, Instant):
-        return call.cast(time_zones.unconverted(value), "TIMESTAMP")
+        return call.cast(time_zones.strip_conversion(value), "TIMESTAMP")
     return Value(time_zones.in_utc(value.node), types.TIMESTAMP)
 
 
@@ -69,7 +69,7 @@ def _extract(call: Call, field: Value, value: Value) -> Value:
     if name == "epoch" and given != "date":
         # Only here, a year of an interval has 365.25 days instead of 360.
         template = "epoch_us(a0)" + " + year(a0) * 453600000000" * (given == "interval")
-        units, scale = call.sql(template, time_zones.unconverted(value)), 6
+        units, scale = call.sql(template, time_zones.strip_conversion(value)), 6
     else:
         source = value if name.startswith("timezone") else local(call, value)
         units = call.sql("date_part(a0, a1)", string("microseconds" if scale else name), source)

@@ -83,7 +83,7 @@ class _Search:
     parameter: str = ""
 
     def implied(self, node: Expression) -> _Implied:
-        parts = tree.conjuncts(_tested(node))
+        parts = tree.conjuncts(_unwrap_test(node))
         if len(parts) > 1:
             return _Implied(tuple(term for one in parts for term in self.implied(one).terms))
         (node,) = parts
@@ -187,11 +187,11 @@ def _inexact(found: _Implied | None) -> _Implied | None:
     return found and _Implied(found.terms)
 
 
-def _tested(node: Expression) -> Expression:
+def _unwrap_test(node: Expression) -> Expression:
     """``x`` for ``coalesce(x, false)`` and ``CASE WHEN x THEN true END``; else the node itself."""
     match node:
         case Operator("COALESCE", [inner, tree.FALSE]) | Case([When(inner, tree.TRUE)], tree.NULL):
-            return _tested(inner)
+            return _unwrap_test(inner)
     return node
 
 

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from aggregator.reads import pushdown
 from aggregator.reads.leaf_aggregation import described_value
-from aggregator.statement.aliases import explicit, unaliased
+from aggregator.statement.aliases import expand_aliases, resolve_term
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.v1 import leaf_pb2
 from alder_common.syntax import tree
@@ -87,7 +87,9 @@ def first_rows(limit: Limit, end: int) -> tuple[int, int] | None:
     return None if limit.is_percentage or count is None or offset is None else (offset, count)
 
 
-def top(end: FinalSelect, aggregates: Mapping[str, str], result: str) -> leaf_pb2.TopGroups | None:
+def describe_top(
+    end: FinalSelect, aggregates: Mapping[str, str], result: str
+) -> leaf_pb2.TopGroups | None:
     """Builds the request for each leaf's top-N groups; None if leaves must send all groups.
 
     ``aggregates``: the aggregate function of each column. ``result``: the column name for the sort
@@ -96,7 +98,7 @@ def top(end: FinalSelect, aggregates: Mapping[str, str], result: str) -> leaf_pb
     if end.limit is None or not end.orders:
         return None
     first = end.orders[0]
-    term = explicit(first.expression, end.items)
+    term = resolve_term(first.expression, end.items)
     if term is None:
         return None
     plain = _group_column(term, end.groups)
@@ -126,7 +128,7 @@ def direct_finish(
     ``results`` maps each column of the groups to its aggregate function, or to "" for a group key.
     ``ordering`` is the column that holds the first sort key, or "" if there is no such column.
     """
-    first = explicit(end.orders[0].expression, end.items) if ordering else None
+    first = resolve_term(end.orders[0].expression, end.items) if ordering else None
     computed = None if first is None else tree.identity(first)
     results = {**results, ordering: ""} if ordering else results
 
@@ -138,7 +140,7 @@ def direct_finish(
     columns: list[tuple[str, str]] = []
     constants: dict[str, ConstantColumn] = {}
     for item, name in zip(end.items, names, strict=True):
-        node = unaliased(item, end.items)
+        node = expand_aliases(item, end.items)
         constant = None if node is None else _constant(node)
         if constant is not None:
             place = f"constant {len(columns)}"
@@ -151,7 +153,7 @@ def direct_finish(
         columns.append((column, name))
     orders, nulls_first = [], []
     for entry in end.orders:
-        column = column_of(explicit(entry.expression, end.items))
+        column = column_of(resolve_term(entry.expression, end.items))
         if column is None or results.get(column) not in STATE_IS_RESULT | {""}:
             return None
         if entry.nulls == "FIRST":
@@ -162,7 +164,7 @@ def direct_finish(
     )
 
 
-def selected(query: Select) -> leaf_pb2.Selection | None:
+def describe_select(query: Select) -> leaf_pb2.Selection | None:
     """Describes a SELECT's columns, order and limit so that leaves can run it without DuckDB.
 
     Returns None if the SELECT has DISTINCT or OFFSET, or an ORDER BY or LIMIT that is not simple
@@ -186,7 +188,7 @@ def selected(query: Select) -> leaf_pb2.Selection | None:
     return selection
 
 
-def finished(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.Table | None:
+def finish_result(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.Table | None:
     """Builds the result from the gathered rows or groups. ``types`` are its SQL column types.
 
     Returns None if a column is missing, or if Arrow would sort differently from DuckDB. DuckDB

@@ -137,7 +137,7 @@ UNKNOWN: Final = Distribution()
 NO_DISTRIBUTIONS: Final[Mapping[str, Distribution]] = MappingProxyType({})
 
 
-def searched(top: leaf_pb2.TopGroups, functions: dict[str, str]) -> bool:
+def can_search_top(top: leaf_pb2.TopGroups, functions: dict[str, str]) -> bool:
     """True if the multi-round threshold search can find these top-N groups across leaves."""
     if top.sql or len(top.columns) != 1:
         return False

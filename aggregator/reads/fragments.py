@@ -9,8 +9,8 @@ from collections.abc import Container
 
 from aggregator.predicates.where import Where
 from aggregator.reads import pushdown
-from aggregator.reads.direct_finish import selected
-from aggregator.reads.leaf_aggregation import described, described_conditions
+from aggregator.reads.direct_finish import describe_select
+from aggregator.reads.leaf_aggregation import build_aggregation, described_conditions
 from aggregator.reads.plan import COUNT_COLUMN, Read
 from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings, Reference
@@ -27,7 +27,7 @@ from alder_common.syntax.nodes import Function, Query, Select
 from alder_common.syntax.printing import to_sql
 
 
-def rows(
+def build_row_read(
     read_class: PlanClass,
     bindings: Bindings,
     reference: Reference,
@@ -49,27 +49,27 @@ def rows(
     query = (ending or Select([])).replace(
         items=items, source=tree.table(pushdown.ROWS), where=tree.conjunction(where.conditions)
     )
-    made = fragment(bindings, reference, to_sql(query), where, tree.last_names(query))
+    made = build_fragment(bindings, reference, to_sql(query), where, tree.last_names(query))
     describe_conditions(made, where)
-    if (selection := selected(query)) is not None:
+    if (selection := describe_select(query)) is not None:
         made.selection.CopyFrom(selection)
     sent = tuple(columns) or ((ROW_COLUMN, "BOOLEAN"),)
     shown = print_for_people(query, bindings)
     return Read(reference.collection, reference.table, read_class, made, sent, shown_sql=shown)
 
 
-def count(bindings: Bindings, reference: Reference, where: Where) -> leaf_pb2.Fragment:
+def build_count(bindings: Bindings, reference: Reference, where: Where) -> leaf_pb2.Fragment:
     """Builds a fragment that counts the rows of a table reference that meet the conditions."""
     call = Function("count_star", export_state=True, alias=COUNT_COLUMN)
     query = Select([call], tree.table(pushdown.ROWS), tree.conjunction(where.conditions))
-    made = fragment(bindings, reference, to_sql(query), where)
+    made = build_fragment(bindings, reference, to_sql(query), where)
     made.partial_aggregate = True
-    if (simple := described([], [(COUNT_COLUMN, call)], where)) is not None:
+    if (simple := build_aggregation([], [(COUNT_COLUMN, call)], where)) is not None:
         made.aggregation.CopyFrom(simple)
     return made
 
 
-def fragment(
+def build_fragment(
     bindings: Bindings,
     reference: Reference,
     sql: str,

@@ -26,7 +26,7 @@ from typing import Final
 from aggregator.functions.allowed import AGGREGATE_MACROS
 from aggregator.reads import pushdown
 from aggregator.statement import barriers
-from aggregator.statement.aliases import explicit
+from aggregator.statement.aliases import resolve_term
 from aggregator.statement.barriers import Barrier
 from aggregator.statement.scope import Bindings
 from aggregator.statement.security import Catalog, is_scan
@@ -172,14 +172,14 @@ class _Finder:
             condition, tables = node.condition, _sides(node, _NEED_PARTNERS.get(node.kind, ()))
         else:
             return
-        for name, source in self._required(condition):
+        for name, source in self._find_required(condition):
             for table in tables:
                 yield from ((target, source) for target in self._targets(name, table))
         for term in tree.conjuncts(condition):
             if isinstance(term, Subquery) and (outer := self._origin(_tested_by_in(term))):
                 yield from ((target, outer) for target in self._inputs(term.query, 0))
 
-    def _required(self, condition: Expression | None) -> set[tuple[_Name, _Stored]]:
+    def _find_required(self, condition: Expression | None) -> set[tuple[_Name, _Stored]]:
         """Pairs of a column and a stored column that has its value whenever a condition is true."""
         found: set[tuple[_Name, _Stored]] = set()
         for term in tree.conjuncts(condition):
@@ -188,11 +188,11 @@ class _Finder:
                 case Comparison("=", left, right):
                     pairs = [(left, right), (right, left)]
                 case Or(operands):
-                    found |= set.intersection(*map(self._required, operands))
+                    found |= set.intersection(*map(self._find_required, operands))
                 case Subquery("EXISTS" | "ANY", query):
                     pairs = [(value, _items(query)[0])] if (value := _tested_by_in(term)) else []
                     for inner in _conditions_for_a_row(query):
-                        found |= self._required(inner)
+                        found |= self._find_required(inner)
             for column, other in pairs:
                 if (name := _name(column)) and (source := self._origin(other)):
                     found.add((name, source))
@@ -284,7 +284,7 @@ def _is_partitioned_by(query: Select, name: _Name) -> bool:
     windows = tree.find_all(Window, _own_parts(query))
     partitions = list[Sequence[Expression | None]](window.partitions for window in windows)
     if query.distinct:
-        partitions.append([explicit(target, query.items) for target in query.distinct])
+        partitions.append([resolve_term(target, query.items) for target in query.distinct])
     return all(name in map(_name, keys) for keys in partitions)
 
 

@@ -28,7 +28,7 @@ class _NotSimple(Exception):
     """
 
 
-def described(
+def build_aggregation(
     keys: Iterable[tuple[str, Expression]], calls: Iterable[tuple[str, Function]], where: Where
 ) -> leaf_pb2.Aggregation | None:
     """Describes an aggregation so that leaves can run it without DuckDB; None if too complex."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from aggregator.statement import memberships
-from aggregator.statement.aliases import unaliased
+from aggregator.statement.aliases import expand_aliases
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.security import is_volatile
 from aggregator.values.coercions import can_repeat
@@ -58,7 +58,7 @@ class Pushed:
     conditions: Mapping[str, list[Expression]]
 
 
-def pushed(query: Query, bindings: Bindings, only_where: bool = False) -> Pushed:
+def push_down_conditions(query: Query, bindings: Bindings, only_where: bool = False) -> Pushed:
     """Separates the conditions that can be pushed down from the statement.
 
     If ``only_where`` is true, only the WHERE terms on a single table are pushed down.
@@ -87,7 +87,7 @@ def _rest_of_where(
     reachable = kept_whole(node.source, aliases)
     rest = []
     for condition in tree.conjuncts(node.where):
-        plain = unaliased(condition, node.items) if alone else condition
+        plain = expand_aliases(condition, node.items) if alone else condition
         plain = plain and memberships.without_any(plain)
         alias = only_alias(plain, aliases) if plain is not None else None
         if alone and condition == tree.FALSE:

@@ -11,7 +11,7 @@ from typing import Final
 
 from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import DirectFinish, direct_finish, final_select, first_rows
-from aggregator.statement.aliases import explicit
+from aggregator.statement.aliases import resolve_term
 from aggregator.statement.scope import Reference
 from aggregator.statement.security import is_scan
 from alder_common.syntax import tree
@@ -25,7 +25,7 @@ def picks_rows(node: Select) -> bool:
     return is_scan(node.replace(distinct=None) if node.distinct else node)
 
 
-def top(node: Select, alias: str) -> Select | None:
+def build_ending(node: Select, alias: str) -> Select | None:
     """Returns a SELECT with the DISTINCT ON, ORDER BY and LIMIT for leaves; None if they can't.
 
     It has none of these if the statement has neither DISTINCT ON nor LIMIT, and so needs all rows.
@@ -34,7 +34,7 @@ def top(node: Select, alias: str) -> Select | None:
         return Select([])
     terms = {}
     for written in (*(node.distinct or ()), *(order.expression for order in node.orders)):
-        term = explicit(written, node.items)
+        term = resolve_term(written, node.items)
         if term is None or pushdown.only_alias(term, {alias}) is None:
             return None
         terms[id(written)] = pushdown.over_rows(tree.named(term, ""))

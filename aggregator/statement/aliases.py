@@ -13,7 +13,7 @@ class _TooDeep(Exception):
     """Raised if a chain of aliases, each referring to the next, is too long."""
 
 
-def explicit(term: Expression, items: Sequence[Expression]) -> Expression | None:
+def resolve_term(term: Expression, items: Sequence[Expression]) -> Expression | None:
     """Replaces the column number or aliases in a GROUP BY or ORDER BY term with expressions.
 
     Returns None if the term refers to no single expression, as with a column number that is out of
@@ -23,22 +23,22 @@ def explicit(term: Expression, items: Sequence[Expression]) -> Expression | None
         if not 1 <= int(term.text) <= len(items):
             return None
         term = items[int(term.text) - 1]
-    return None if isinstance(term, Star) else unaliased(term, items)
+    return None if isinstance(term, Star) else expand_aliases(term, items)
 
 
-def unaliased(node: Expression, items: Sequence[Expression]) -> Expression | None:
+def expand_aliases(node: Expression, items: Sequence[Expression]) -> Expression | None:
     """Replaces the select-list aliases in an expression with the expressions that they stand for.
 
     Returns None if aliases refer to other aliases too deeply. Lambda bodies are unchanged, because
     a lambda parameter may have the same name as an alias.
     """
     try:
-        return _unaliased(node, items, _ALIAS_DEPTH_MAX)
+        return _expand_aliases(node, items, _ALIAS_DEPTH_MAX)
     except _TooDeep:
         return None
 
 
-def _unaliased(node: Expression, items: Sequence[Expression], depth: int) -> Expression:
+def _expand_aliases(node: Expression, items: Sequence[Expression], depth: int) -> Expression:
     if isinstance(node, Lambda):
         return node
     if isinstance(node, ColumnRef) and len(node.names) == 1:
@@ -46,5 +46,5 @@ def _unaliased(node: Expression, items: Sequence[Expression], depth: int) -> Exp
             if item.alias.lower() == node.names[0].lower():
                 if depth == 0:
                     raise _TooDeep
-                return _unaliased(tree.named(item, ""), items, depth - 1)
-    return tree.map_operands(node, lambda child: _unaliased(child, items, depth))
+                return _expand_aliases(tree.named(item, ""), items, depth - 1)
+    return tree.map_operands(node, lambda child: _expand_aliases(child, items, depth))

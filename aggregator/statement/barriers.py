@@ -52,7 +52,7 @@ def look_inside(query: Query) -> Query:
     return look_inside(query.query) if isinstance(query, Barrier) else query
 
 
-def guarded(own: Sequence[Expression], conditions: Sequence[Expression]) -> list[Expression]:
+def add_guard(own: Sequence[Expression], conditions: Sequence[Expression]) -> list[Expression]:
     """Makes an outer query's conditions run only on the rows that meet a view's ``own`` ones."""
     visible, condition = tree.conjunction(own), tree.conjunction(conditions)
     return [Guard(visible, condition)] if visible and condition else [*conditions]

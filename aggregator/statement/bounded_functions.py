@@ -40,7 +40,7 @@ BOUNDED: Final = frozenset({*_SIZES, *_ALIKE})
 N = TypeVar("N", bound=Node)
 
 
-def with_bounds(root: N) -> N:
+def limit_sizes(root: N) -> N:
     """The tree in which such calls fail if their result would be too large."""
 
     def bound_calls(node: Node) -> Node:

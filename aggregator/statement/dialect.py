@@ -43,7 +43,7 @@ class Rewritten:
     as_of: AsOf | None = None
 
 
-def parsed(sql: str) -> Statement:
+def parse_dialect(sql: str) -> Statement:
     """Parses a statement that may use Alder's extensions to SQL: ``v@2`` and ``AS OF``.
 
     In the returned tree, each table name is an encoded :class:`TableName`. Raises the errors of
@@ -51,7 +51,7 @@ def parsed(sql: str) -> Statement:
     """
     check_size(sql)
     postgres = without_prefix(sql)
-    text = rewritten(postgres_text.respelled(postgres or sql, postgres is not None))
+    text = rewritten(postgres_text.respell_text(postgres or sql, postgres is not None))
     statement = parse_statement(open_pivots.with_placeholders(text.sql))
     if postgres is not None:
         statement = replace(statement, sql=sql)

@@ -38,11 +38,11 @@ def from_utc(node: Expression, sql_type: str, finite: bool = False) -> Expressio
     """Converts a timestamp in UTC, or a list of them. ``sql_type`` is the type of ``node``."""
     if sql_type.endswith("[]"):
         element = _CONVERSIONS[sql_type.removesuffix("[]")].replace("a0", "__lz")
-        return templates.filled(f"list_transform(a0, lambda __lz: {element})", node)
+        return templates.fill_template(f"list_transform(a0, lambda __lz: {element})", node)
     return Instant.fill(_FINITE if finite else _CONVERSIONS[sql_type], node)
 
 
-def unconverted(node: Expression) -> Expression:
+def strip_conversion(node: Expression) -> Expression:
     """The timestamp in UTC inside a conversion; any other expression as it is."""
     return node.arguments[0] if isinstance(node, Instant) else node
 

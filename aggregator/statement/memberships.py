@@ -28,7 +28,7 @@ def list_of(node: Node) -> Expression | None:
     """The list that a membership test searches; None for any other expression."""
     match node:
         case Subquery("ANY", operator="="):
-            return unnested(node)
+            return find_unnested_list(node)
         case Function(name, [listed, _]) if name in CONTAINS:
             return listed
     return None
@@ -56,7 +56,7 @@ def in_elements(node: Expression, elements: Sequence[Expression]) -> Expression 
     return tree.named(tree.one_of(tree.arguments(node)[1], present), node.alias)
 
 
-def unnested(node: Node) -> Expression | None:
+def find_unnested_list(node: Node) -> Expression | None:
     """The list in ``ANY(list)``, which is parsed as ``SELECT unnest(list)``; else None."""
     match node:
         case Subquery("ANY", Select([Function("unnest", [listed, *_])], NoTable(), None)):

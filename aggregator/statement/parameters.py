@@ -70,7 +70,7 @@ def as_instant(timestamp: Expression) -> Expression:
     return tree.cast(tree.string(f"{literal.text}+00"), "TIMESTAMPTZ")
 
 
-def bound(root: N, values: Mapping[str, Expression]) -> N:
+def fill_parameters(root: N, values: Mapping[str, Expression]) -> N:
     """Replaces the parameters in a tree with these literals.
 
     A membership test on a list parameter, such as ``x = ANY($1)``, becomes an IN list.

@@ -17,7 +17,7 @@ _PARSES_NOWHERE: Final = re.compile(r"#>|pg_catalog", re.IGNORECASE)
 _TYPES: Final = {"float": "float8", "char": "bpchar", "character": "bpchar"}
 
 
-def respelled(sql: str, is_postgres: bool) -> str:
+def respell_text(sql: str, is_postgres: bool) -> str:
     """The text for the parser. In Alder's dialect, only what would be an error is changed."""
     if not is_postgres and _PARSES_NOWHERE.search(sql) is None:
         return sql

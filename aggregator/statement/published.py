@@ -52,7 +52,7 @@ from alder_common.syntax.nodes import (
 )
 
 
-def marked(query: Query, version: Version) -> Query:
+def attach_bindings(query: Query, version: Version) -> Query:
     """Attaches the stored name bindings of a view or saved query to the syntax tree of its SELECT.
 
     Each table and each NATURAL JOIN gets a binding, which says which fields existed at publication
@@ -72,12 +72,14 @@ def marked(query: Query, version: Version) -> Query:
             )
         if isinstance(node, Function) and node.name == "unnest":
             return node.replace(members=listed)
-        if _is_natural(node) and all(bindings := [table.binding for table in _joined(node)]):
+        if _is_natural(node) and all(
+            bindings := [table.binding for table in _list_joined_tables(node)]
+        ):
             known = [path for binding in filter(None, bindings) for path in binding.paths]
             return node.replace(binding=BoundTable("", tuple(known)))
         return node
 
-    query = tree.replace_all(tables_read.mapped(query, bind_table), Node, mark)
+    query = tree.replace_all(tables_read.map_tables(query, bind_table), Node, mark)
     return query.replace(is_strict=version.strict and not version.is_bound)
 
 
@@ -159,12 +161,12 @@ class _Text:
 
     def bound(self, name: str, fields: Mapping[str, Sequence[Keys]]) -> BoundTable:
         parts = tree.walk(self.query)
-        aliases, expanded = self._aliases(name, parts), self._expanded(parts)
+        aliases, expanded = self._aliases(name, parts), self._find_whole_objects(parts)
         used = _candidates(_names(parts), aliases, expanded)
         existing = dict.fromkeys(
             keys[:end] for keys in fields[name] for end in range(1, len(keys) + 1)
         )
-        parents = {folded(keys) for keys in _unqualified(expanded, aliases)}
+        parents = {folded(keys) for keys in _strip_qualifiers(expanded, aliases)}
         known = [
             path_of(keys)
             for keys in existing
@@ -177,9 +179,9 @@ class _Text:
         if not all(fields.values()):
             # A name that means nothing yet may still turn out to be a field of any table.
             taken = {folded(keys[:1]) for table in fields.values() for keys in table}
-            taken |= {folded([one]) for one in _defined(parts)}
+            taken |= {folded([one]) for one in _list_aliases(parts)}
             reserved = {one for one in reserved if folded(paths.split(one)[:1]) in taken}
-        awaited = self._awaited(parts, aliases, existing)
+        awaited = self._find_awaited_paths(parts, aliases, existing)
         reserved -= {folded(keys) for keys in (*existing, *awaited)}
         # Several spellings of a future field are different fields, so each counts as known.
         spellings = Counter(map(folded, awaited))
@@ -199,7 +201,7 @@ class _Text:
         tables = [part for part in parts if isinstance(part, kinds) and id(part) not in others]
         return {_alias(table) for table in tables} | {"_doc", "unnamed_subquery"}
 
-    def _expanded(self, parts: Sequence[Node]) -> set[Keys]:
+    def _find_whole_objects(self, parts: Sequence[Node]) -> set[Keys]:
         """Returns the paths of the objects that the SELECT reads completely, as with ``actor.*``.
 
         The empty path () stands for the whole row.
@@ -238,7 +240,7 @@ class _Text:
             *(keys for keys in _names(parts) if visible.intersection(map(str.lower, keys))),
         ]
 
-    def _awaited(
+    def _find_awaited_paths(
         self, parts: Sequence[Node], aliases: set[str], existing: Iterable[Keys]
     ) -> list[Keys]:
         """Returns the paths that the SELECT refers to although the table does not have them yet.
@@ -247,9 +249,9 @@ class _Text:
         """
         known = {folded(keys): keys for keys in existing}
         objects = {folded(keys[:-1]) for keys in known.values()}
-        names = _unqualified(_names(parts), aliases - {"_doc"})
+        names = _strip_qualifiers(_names(parts), aliases - {"_doc"})
         heads = {folded(keys[:1]) for keys in names} | {
-            folded([one]) for one in _defined(parts) if one not in self.output
+            folded([one]) for one in _list_aliases(parts) if one not in self.output
         }
         found: list[Keys] = []
         for written in sorted(names):
@@ -270,7 +272,7 @@ class _Text:
         Any new field could then become an additional join key.
         """
         stored = {id(one) for one in self.tables if not one.column_aliases}
-        joined = [one for part in parts if _is_natural(part) for one in _joined(part)]
+        joined = [one for part in parts if _is_natural(part) for one in _list_joined_tables(part)]
         return any(id(one) not in stored for one in joined)
 
 
@@ -314,7 +316,7 @@ def _searched_fields(call: Expression) -> list[Keys]:
     return [*fields, *((".".join(keys),) for keys in fields)]
 
 
-def _defined(parts: Iterable[Node]) -> Iterator[str]:
+def _list_aliases(parts: Iterable[Node]) -> Iterator[str]:
     """The aliases that these nodes define."""
     for part in parts:
         if isinstance(part, Expression | TableRef | PivotEntry):
@@ -323,7 +325,7 @@ def _defined(parts: Iterable[Node]) -> Iterator[str]:
             yield from part.column_aliases
 
 
-def _unqualified(names: Iterable[Keys], aliases: set[str]) -> set[Keys]:
+def _strip_qualifiers(names: Iterable[Keys], aliases: set[str]) -> set[Keys]:
     """Returns each name as written, and also without a table qualifier such as ``main.e.``."""
     return {
         keys[begin:]
@@ -335,8 +337,8 @@ def _unqualified(names: Iterable[Keys], aliases: set[str]) -> set[Keys]:
 
 def _candidates(names: Iterable[Keys], aliases: set[str], expanded: set[Keys]) -> set[str]:
     """Returns all field paths that the names could refer to, and their prefixes, case-folded."""
-    bare = _unqualified(names, aliases)
-    parents = _unqualified(expanded, aliases)
+    bare = _strip_qualifiers(names, aliases)
+    parents = _strip_qualifiers(expanded, aliases)
     bare |= {(*parent, keys[0]) for parent in parents for keys in bare}
     return {folded(keys[: end + 1]) for keys in bare for end in range(len(keys))}
 
@@ -345,9 +347,13 @@ def _is_natural(node: Node) -> TypeGuard[Join]:
     return isinstance(node, Join) and node.form == "NATURAL"
 
 
-def _joined(table: TableRef) -> list[TableRef]:
+def _list_joined_tables(table: TableRef) -> list[TableRef]:
     """The tables that a tree of joins combines."""
-    return [*_joined(table.left), *_joined(table.right)] if isinstance(table, Join) else [table]
+    return (
+        [*_list_joined_tables(table.left), *_list_joined_tables(table.right)]
+        if isinstance(table, Join)
+        else [table]
+    )
 
 
 def _uses_positions(node: Node, ordinals: bool = True) -> bool:

@@ -43,7 +43,7 @@ def value_of(use: Use, reader: Identity) -> Value:
     return (claim_text if function == CURRENT_CLAIM else claim_texts)(reader.claims, claim)
 
 
-def filled(query: Query, values: Mapping[Use, Value]) -> Query:
+def fill_reader_values(query: Query, values: Mapping[Use, Value]) -> Query:
     """Replaces the calls with literals. The binder decides what a bare ``current_user`` means."""
 
     def with_name(item: Expression) -> Expression:
@@ -73,7 +73,7 @@ def filled(query: Query, values: Mapping[Use, Value]) -> Query:
 def _with_elements(node: Expression, values: Mapping[Use, Value]) -> Expression:
     """Rewrites a membership test on a list claim to an IN list, which can use indexes."""
     searched = memberships.list_of(node)
-    listed = searched or memberships.unnested(node)
+    listed = searched or memberships.find_unnested_list(node)
     use = None if listed is None else _use(listed)
     if use is None or use[0] != CURRENT_CLAIM_LIST:
         return node
@@ -92,9 +92,9 @@ def with_explicit_user(sql: str) -> str:
         return sql
     words = (one for one in tokens(sql) if one.word == CURRENT_USER.upper())
     probes = {one: f"u{uuid.uuid4().hex}" for one in words}
-    query = dialect.parsed(_replaced(sql, probes)).node
+    query = dialect.parse_dialect(_replace_calls(sql, probes)).node
     names = set(map(_bare_name, tree.walk(query)))
-    return _replaced(sql, {one: f"{one.text}()" for one in probes if probes[one] in names})
+    return _replace_calls(sql, {one: f"{one.text}()" for one in probes if probes[one] in names})
 
 
 def _bare_name(node: Node) -> str:
@@ -103,7 +103,7 @@ def _bare_name(node: Node) -> str:
     return parts[0] if len(parts) == 1 else ""
 
 
-def _replaced(sql: str, texts: Mapping[Token, str]) -> str:
+def _replace_calls(sql: str, texts: Mapping[Token, str]) -> str:
     parts, end = [], 0
     for token, text in texts.items():
         parts += [sql[end : token.begin], text]

@@ -131,13 +131,13 @@ class Bindings:
 
     def column(self, reference: Reference, wanted: Field) -> str:
         """The generated column name for a field of a reference. The first call adds the column."""
-        return self._named(reference.columns, wanted)
+        return self._choose_name(reference.columns, wanted)
 
     def member(self, reference: Reference, wanted: Field) -> str:
         """The generated name of the struct field that holds a member column."""
-        return self._named(reference.members, wanted)
+        return self._choose_name(reference.members, wanted)
 
-    def _named(self, names: dict[Field, str], wanted: Field) -> str:
+    def _choose_name(self, names: dict[Field, str], wanted: Field) -> str:
         if wanted not in names:
             name = names[wanted] = f"{self.prefix}{len(self._fields)}"
             self._fields[name] = wanted

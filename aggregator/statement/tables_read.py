@@ -27,7 +27,7 @@ def nodes(query: Query) -> list[BaseTable]:
         found.append(table)
         return table
 
-    mapped(query, keep)
+    map_tables(query, keep)
     return found
 
 
@@ -49,7 +49,7 @@ def unknown_collection(name: str, catalog: Iterable[str]) -> AlderError:
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
 
 
-def mapped(query: Query, change: Callable[[BaseTable], TableRef]) -> Query:
+def map_tables(query: Query, change: Callable[[BaseTable], TableRef]) -> Query:
     """Applies ``change`` to each table in a FROM clause that is not a CTE."""
 
     def visit(node: Node, ctes: frozenset[str]) -> Node:
@@ -78,7 +78,7 @@ def read_at(query: Query, as_of: AsOf) -> Query:
         name = TableName.decode(table.name)
         return table if name.as_of else table.replace(name=replace(name, as_of=as_of).encode())
 
-    return mapped(query, at)
+    return map_tables(query, at)
 
 
 def _check_cte_name(name: str) -> None:

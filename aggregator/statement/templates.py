@@ -57,12 +57,12 @@ class _Cast(Template, frozen=True):
     """Its type may have a field named ``a0``, which is no argument."""
 
 
-def filled(sql: str, *arguments: Expression) -> Expression:
+def fill_template(sql: str, *arguments: Expression) -> Expression:
     """The expression in which ``a0``, ``a1`` and so on stand for the arguments."""
     return Template.fill(sql, *arguments)
 
 
-def refilled(node: Template) -> Template:
+def refill_template(node: Template) -> Template:
     """Fills a template again after its arguments were replaced, perhaps by larger ones."""
     if isinstance(node, _Cast):
         return node

@@ -1,8 +1,8 @@
 """Replaces the names of views with their SELECTs, before names are bound.
 
-The versions of all views are chosen once per query, from one catalog snapshot (:func:`pinned`). The
-text of the expanded statement includes these versions, so a cache keyed by that text never confuses
-two versions.
+The versions of all views are chosen once per query, from one catalog snapshot (:func:`pin_views`).
+The text of the expanded statement includes these versions, so a cache keyed by that text never
+confuses two versions.
 
 A CTE of the enclosing statement must not shadow a table that a view reads. So a view becomes a
 subquery in place only if it is read once and no CTE has the name of a table that it reads.
@@ -43,7 +43,7 @@ Views = Mapping[str, Pinned]
 """The views of a query, keyed by their name in FROM without AS OF: ``v`` or ``v@2``."""
 
 
-def pinned(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
+def pin_views(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
     """Selects the versions of the views among these table names, and of all views that they read.
 
     Raises AlderError(UNKNOWN_COLLECTION) for a name that is neither a collection nor a view.
@@ -114,7 +114,7 @@ def tables_of(version: Version, names: Iterable[str]) -> list[TableName]:
     return [replace(one, name=version.spelled(one.name)) for one in map(TableName.decode, names)]
 
 
-def expanded(statement: Statement, views: Views, parsed: Mapping[str, Query]) -> Statement:
+def expand_views(statement: Statement, views: Views, parsed: Mapping[str, Query]) -> Statement:
     """The statement in which each view is replaced by its SELECT.
 
     ``parsed`` has the tree for the text of each view. Raises AlderError(LIMIT) if the statement
@@ -128,7 +128,7 @@ def expanded(statement: Statement, views: Views, parsed: Mapping[str, Query]) ->
         barriers.check_functions(queries)
     texts = [statement.sql, *map(_text, expansion.parts)]
     sql = "\0".join(texts)
-    node = expansion.expanded(statement.node, _prefix(sql))
+    node = expansion.expand_query(statement.node, _prefix(sql))
     if len(tree.walk(node)) > NODES_MAX:
         raise over_limit(
             f"the statement and its views have more than {NODES_MAX} syntax nodes; use fewer views"
@@ -166,16 +166,16 @@ class _Expansion:
                 key = _key(view, name)
                 self._uses[key] += 1
                 if key not in self._parts:
-                    node = published.marked(self.parsed[view.version.sql], view.version)
+                    node = published.attach_bindings(self.parsed[view.version.sql], view.version)
                     node = node.replace(is_postgres=bool(node.is_postgres), is_view=True)
                     node = node if name.as_of is None else tables_read.read_at(node, name.as_of)
                     self.add(node, view)
                     self._parts[key] = _Part(view, node)
             return table
 
-        tables_read.mapped(query, note)
+        tables_read.map_tables(query, note)
 
-    def expanded(self, query: Query, prefix: str) -> Query:
+    def expand_query(self, query: Query, prefix: str) -> Query:
         """Replaces the views in the query with subqueries or CTEs."""
         hidden = _ctes([query, *(part.node for part in self.parts)])
         own = {
@@ -190,12 +190,12 @@ class _Expansion:
         }
         made: dict[str, Query] = {}
         for key, part in self._parts.items():
-            made[key] = self._placed(part.node, part.pinned, names, made)
+            made[key] = self._place_views(part.node, part.pinned, names, made)
         entries = [_cte(name, self._parts[key], made[key]) for key, name in names.items()]
-        node = self._placed(query, None, names, made)
+        node = self._place_views(query, None, names, made)
         return node.replace(ctes=(*entries, *node.ctes))
 
-    def _placed(
+    def _place_views(
         self,
         query: Query,
         within: Pinned | None,
@@ -221,7 +221,7 @@ class _Expansion:
                 binding=table.binding,
             )
 
-        return tables_read.mapped(query, place)
+        return tables_read.map_tables(query, place)
 
     def _meant(self, table: BaseTable, within: Pinned | None) -> tuple[Pinned | None, TableName]:
         """Returns the view that a table node refers to (None for a collection), and the table name.

@@ -56,7 +56,7 @@ class WordTest(Expression, frozen=True):
         between = tree.string(text_search.separator(self.phrase.words))
         in_json = tree.string(text_search.json_filter(self.phrase.words))
         strings = (
-            templates.filled(_STRINGS[form], subject, between, in_json)
+            templates.fill_template(_STRINGS[form], subject, between, in_json)
             if form in _STRINGS
             else subject
             for subject, form in zip(self.subjects, self.forms, strict=True)

@@ -22,7 +22,7 @@ from aggregator.execution.model import Cut, Prepared, Run
 from aggregator.execution.queries import Queries
 from aggregator.execution.zoned_results import in_zone
 from aggregator.planning.incremental import ADDED, KEPT, REMOVED, STALE
-from aggregator.reads.direct_finish import DirectFinish, finished
+from aggregator.reads.direct_finish import DirectFinish, finish_result
 from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import POSITION, AsOf, TableName
 from aggregator.subscriptions import changes, small_partials
@@ -216,7 +216,7 @@ class Evaluation:
     def _finished_directly(self, partials: pa.Table) -> pa.Table | None:
         if self._plan.direct is None or exceeds(partials, SMALL_BYTES):
             return None
-        result = finished(*self._plan.direct, partials)
+        result = finish_result(*self._plan.direct, partials)
         return None if result is None else in_zone(result, self._plan.instants, self._run.zone)
 
     async def _rows(self, prepared: Prepared) -> pa.Table:

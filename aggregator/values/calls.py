@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from aggregator.statement import instants
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.signatures import Argument, Choice, choose, is_generic, overloads
@@ -73,7 +73,7 @@ class Rules(dict[str, tuple[Rule, int]]):
         return add
 
 
-def finished(context: Context, call: Call, result: Type | None) -> Value:
+def finish_call(context: Context, call: Call, result: Type | None) -> Value:
     """Coerces the arguments that are not generic. ``result`` is None if the catalog has it."""
     return by_signature(context, call, result, checked=True)
 
@@ -112,7 +112,7 @@ def _chosen(
     is_coerced = any(map(coercions.is_flexible, call.arguments))
     made = []
     for value, parameter in zip(call.arguments, parameters, strict=True):
-        passed = value if parameter is None else _passed(context, call, value, parameter)
+        passed = value if parameter is None else _pass_argument(context, call, value, parameter)
         is_time = parameter is not None and parameter.kind is Kind.TIME
         if is_time and is_coerced and value.literal and (key := text_times.key_of(value.literal)):
             passed = _time_argument(context, value.literal, key)
@@ -149,7 +149,7 @@ def _time_argument(context: Context, text: str, moment: str) -> Value:
     return Value(tree.cast(instants.time_literal(text, moment), "TIMESTAMP"), types.TIMESTAMP)
 
 
-def _passed(context: Context, call: Call, value: Value, parameter: Type) -> Value:
+def _pass_argument(context: Context, call: Call, value: Value, parameter: Type) -> Value:
     if value.kind is Kind.NULL:
         needs_type = value.type.sql == NULL_TYPE and parameter.kind is Kind.TIME
         return Value(tree.cast(value.node, "TIMESTAMP"), parameter) if needs_type else value
@@ -200,7 +200,9 @@ def _number_or_time(
     if as_number.kind is as_time.kind:
         return Value(tree.first_of([as_number.node, as_time.node]), as_number.type)
     marks = [
-        Value(filled(_ONE_IF_TIME, coercions.text(one)), types.NUMBER) if one in unclear else one
+        Value(fill_template(_ONE_IF_TIME, coercions.text(one)), types.NUMBER)
+        if one in unclear
+        else one
         for one in call.arguments
     ]
     node = unless_null(
@@ -218,4 +220,4 @@ def unless_null(result: Expression, evidence: Expression, message: str) -> Expre
     fails = "CAST(CASE WHEN a1 IS NOT NULL THEN a2 END AS BOOLEAN)"
     # DuckDB would drop a CASE whose branches are all the literal NULL, and the cast with it.
     template = f"coalesce(a0, CASE WHEN {fails} THEN a0 END)"
-    return filled(template, result, evidence, tree.string(f"Alder: {message}"))
+    return fill_template(template, result, evidence, tree.string(f"Alder: {message}"))

@@ -13,7 +13,7 @@ from typing import Final
 from aggregator.functions.allowed import VOLATILE
 from aggregator.statement import instants
 from aggregator.statement.instants import TextTime
-from aggregator.statement.templates import Template, filled
+from aggregator.statement.templates import Template, fill_template
 from aggregator.values import time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, named_type, position_of
@@ -63,22 +63,22 @@ def is_flexible(value: Value) -> bool:
     return value.type.is_dynamic or (value.kind is Kind.TEXT and value.literal is None)
 
 
-def typed(value: Value) -> Value:
+def narrow_type(value: Value) -> Value:
     """A value from stored lists in the one type that it always has; any other value as it is."""
     scalar = value.type.scalar
     if not scalar:
         return value
-    node = value.typed or tree.cast(filled(_UNQUOTED, json(value)), scalar)
+    node = value.typed or tree.cast(fill_template(_UNQUOTED, json(value)), scalar)
     return Value(node, value.type.typed, value.parts if len(value.parts) > 1 else {})
 
 
-def ordered(value: Value) -> Value:
+def coerce_for_order(value: Value) -> Value:
     """The value in the type that decides its order; see ``Type.ordered``."""
-    return value if value.type.ordered.is_dynamic else typed(value)
+    return value if value.type.ordered.is_dynamic else narrow_type(value)
 
 
 def from_typed(node: Expression, known: Type) -> Value:
-    """The inverse of :func:`typed`, for a value of the type ``known``."""
+    """The inverse of :func:`narrow_type`, for a value of the type ``known``."""
     whole = _to_json(node) if known.sql == "JSON" else tree.cast(node, known.sql)
     return Value(whole, known, typed=node if can_repeat(node) else None)
 
@@ -102,7 +102,7 @@ def sent_string(value: Value) -> Value | None:
     """A mixed value where it was sent as a string or a time; None if it never is."""
     string = replace(types.TEXT, origins=value.type.origins)
     if not value.parts:
-        node = filled(_JSON_STRING, json(value))
+        node = fill_template(_JSON_STRING, json(value))
         return Value(node, string)
     times = [tree.cast(one, "VARCHAR") for one in parts_of(value, Kind.TIME).values()]
     found = [*parts_of(value, Kind.TEXT).values(), *times]
@@ -115,7 +115,7 @@ def sent_rest(value: Value) -> Expression | None:
         return tree.first_of([*filter(None, [value.parts.get("JSON")]), _to_json(interval)])
     if value.parts or value.type.scalar not in {"", "BOOLEAN"}:
         return value.parts.get("JSON")
-    return filled(_JSON_REST, json(value))
+    return fill_template(_JSON_REST, json(value))
 
 
 def parts_of(value: Value, kind: Kind) -> dict[str, Expression]:
@@ -135,13 +135,13 @@ def json(value: Value) -> Expression:
             nodes = [without_zeros(one) if "DECIMAL" in sql else one for sql, one in pairs]
         return tree.first_of(nodes)
     if value.type.decimals:
-        return filled(_JSON_OF_DECIMALS, value.node)
+        return fill_template(_JSON_OF_DECIMALS, value.node)
     return tree.cast(value.node, "JSON") if value.type.is_dynamic else _to_json(value.node)
 
 
 def without_zeros(number: Expression) -> Expression:
     """The JSON of a decimal without trailing zeros, so that a whole one is an integer."""
-    return filled(WITHOUT_ZEROS, number)
+    return fill_template(WITHOUT_ZEROS, number)
 
 
 def _to_json(node: Expression) -> Expression:
@@ -153,16 +153,16 @@ def text(value: Value) -> Expression:
     if value.kind is Kind.TEXT:
         return value.node
     if value.typed and value.type.scalar != "DOUBLE":
-        return text(typed(value))
+        return text(narrow_type(value))
     if value.parts:
         parts = (Value(one, named_type(sql)) for sql, one in value.parts.items())
         return tree.first_of([text(one) for one in parts])
     if value.kind is Kind.MIXED and not value.type.explicit:
-        return filled(_JSON_TEXT, json(value))
+        return fill_template(_JSON_TEXT, json(value))
     return tree.cast(value.node, "VARCHAR")
 
 
-def _parsed(
+def _parse_parts(
     value: Value,
     kind: Kind,
     sql_type: str,
@@ -175,27 +175,27 @@ def _parsed(
         return value.node
     origins = value.type.origins or types.UNKNOWN_ORIGIN
     if value.type.scalar == "VARCHAR":
-        value = typed(value)
+        value = narrow_type(value)
     elif value.type.typed.kind is kind:
-        node = typed(value).node
+        node = narrow_type(value).node
         return node if value.type.scalar == sql_type else tree.cast(node, sql_type)
     if not value.parts:
         is_text = value.kind is Kind.TEXT
-        string = value.node if is_text else filled(_UNQUOTED, json(value))
-        return filled(template(origins), string)
+        string = value.node if is_text else fill_template(_UNQUOTED, json(value))
+        return fill_template(template(origins), string)
     found = [tree.cast(one, sql_type) for one in parts_of(value, kind).values()]
-    found += [filled(template(origins), one) for one in parts_of(value, Kind.TEXT).values()]
+    found += [fill_template(template(origins), one) for one in parts_of(value, Kind.TEXT).values()]
     return tree.first_of(found or [null(sql_type)])
 
 
 def number(value: Value) -> Expression:
     """The value as a DOUBLE, if it is a number or parses as one."""
-    return _parsed(value, Kind.NUMBER, "DOUBLE", lambda _: NUMBER_OF_TEXT)
+    return _parse_parts(value, Kind.NUMBER, "DOUBLE", lambda _: NUMBER_OF_TEXT)
 
 
 def exact_integer(value: Value) -> Expression:
     """The value as a HUGEINT, if it is an integer. Large integers lose no digits."""
-    return filled(_INTEGER_OF_TEXT, text(value))
+    return fill_template(_INTEGER_OF_TEXT, text(value))
 
 
 def integer(value: Value, sql_type: str = "BIGINT") -> Expression:
@@ -203,8 +203,8 @@ def integer(value: Value, sql_type: str = "BIGINT") -> Expression:
     if not (is_flexible(value) or value.type.coerced):
         return value.node
     if value.type.scalar == "BIGINT":
-        return tree.cast(typed(value).node, sql_type, attempt=True)
-    whole = filled(_WHOLE.format(sql_type), number(value))
+        return tree.cast(narrow_type(value).node, sql_type, attempt=True)
+    whole = fill_template(_WHOLE.format(sql_type), number(value))
     if value.type.coerced:
         return whole
     return tree.first_of([tree.cast(exact_integer(value), sql_type, attempt=True), whole])
@@ -217,7 +217,7 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
     """
     if not is_flexible(value):
         return value
-    value = typed(value) if value.type.scalar == "VARCHAR" else value
+    value = narrow_type(value) if value.type.scalar == "VARCHAR" else value
     is_zoned = bool(context.zone) and time_zones.has_instants(context, value)
     sql_type = "TIMESTAMP_NS" if exact else "TIMESTAMP"
     local = time_zones.local_condition(context, value.type.origins) if is_zoned else ""
@@ -235,7 +235,7 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
             return "CASE WHEN a0 IS NULL THEN NULL::TIMESTAMP END"
         return text_times.timestamp_sql("a0", spellings, local)
 
-    node, known = _parsed(value, Kind.TIME, sql_type, template), named_type(sql_type)
+    node, known = _parse_parts(value, Kind.TIME, sql_type, template), named_type(sql_type)
     if value.kind is Kind.TEXT and not exact and isinstance(node, Template):
         # This lets the planner derive a range of strings from a range of times.
         node = TextTime(node.sql, node.arguments)
@@ -248,8 +248,8 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
 def boolean(value: Value) -> Expression:
     """A dynamic value as a BOOLEAN, if it is one or parses as one."""
     if not value.type.is_dynamic or value.type.scalar == "BOOLEAN":
-        return typed(value).node
-    return tree.cast(filled(_UNQUOTED, json(value)), "BOOLEAN", attempt=True)
+        return narrow_type(value).node
+    return tree.cast(fill_template(_UNQUOTED, json(value)), "BOOLEAN", attempt=True)
 
 
 def as_list(value: Value) -> Value:
@@ -260,7 +260,7 @@ def as_list(value: Value) -> Value:
     return Value(tree.cast(json(value), "JSON[]", attempt=True), listed, elements=value.elements)
 
 
-def packed(members: Mapping[str, Value], whole: Value | None = None) -> Value:
+def pack_struct(members: Mapping[str, Value], whole: Value | None = None) -> Value:
     """A struct or tuple of these members. It is NULL where ``whole`` is NULL."""
     is_tuple = any(map(position_of, members))
     arguments = tuple(member.node for member in members.values())
@@ -290,7 +290,7 @@ def to(context: Context, value: Value, target: Type) -> Value:
         return value
     match target.kind:
         case Kind.NUMBER if value.type.wide and value.type.scalar:
-            return typed(value)
+            return narrow_type(value)
         case Kind.NUMBER:
             coerced = "DOUBLE" not in value.parts or value.type.schema is not None
             return Value(number(value), Type(Kind.NUMBER, "DOUBLE", coerced=coerced))

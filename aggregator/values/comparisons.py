@@ -12,7 +12,7 @@ from typing import Final
 
 from aggregator.statement import instants, placeholders, templates
 from aggregator.statement.placeholders import Placeholder
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, nested, ordering, time_zones, types, wide_numbers
 from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
@@ -45,13 +45,13 @@ def is_equality(operator: str) -> bool:
     return operator not in _MIRRORED
 
 
-def compared(context: Context, operator: str, left: Value, right: Value) -> Expression:
+def compare_values(context: Context, operator: str, left: Value, right: Value) -> Expression:
     """``left operator right``, where the operator is a sign such as ``<=``."""
     if left.literal is not None and right.literal is not None:
         return tree.comparison(operator, left.node, right.node)
     if left.is_string_literal:
-        return compared(context, _MIRRORED.get(operator, operator), right, left)
-    left, right = _typed([left, right], is_equality(operator))
+        return compare_values(context, _MIRRORED.get(operator, operator), right, left)
+    left, right = _narrow_types([left, right], is_equality(operator))
     if isinstance(right.node, Placeholder) and right.is_string_literal:
         return tree.comparison(operator, left.node, right.node)
     if operator in _NULL_SAFE and right.literal is not None:
@@ -66,7 +66,7 @@ def compared(context: Context, operator: str, left: Value, right: Value) -> Expr
     return by_keys(context, operator, left, right, as_one=False)
 
 
-def _typed(values: Sequence[Value], equality: bool) -> Sequence[Value]:
+def _narrow_types(values: Sequence[Value], equality: bool) -> Sequence[Value]:
     """Values from stored lists in their own types, if all values are then of one kind."""
     if not any(one.type.scalar for one in values):
         return values
@@ -76,7 +76,7 @@ def _typed(values: Sequence[Value], equality: bool) -> Sequence[Value]:
     if Kind.BOOLEAN in kinds and any(one.is_string_literal for one in values):
         return values
     return (
-        [coercions.typed(one) for one in values]
+        [coercions.narrow_type(one) for one in values]
         if len(kinds) == 1 and Kind.MIXED not in kinds
         else values
     )
@@ -96,16 +96,16 @@ def by_keys(
     left, right = wide_numbers.operands(context, left, right)
     target = comparison_type(context, left.type, right.type, equality)
     if target.kind is Kind.NUMBER and target.wide and not as_one:
-        return wide_numbers.compared(context, operator, left, right, target)
+        return wide_numbers.compare_keys(context, operator, left, right, target)
     left, right = (key(context, one, target, equality) for one in (left, right))
     return tree.comparison(operator, *time_zones.operands(context, left, right))
 
 
-def between(context: Context, value: Value, bounds: Sequence[Value]) -> Expression:
+def compare_between(context: Context, value: Value, bounds: Sequence[Value]) -> Expression:
     """``value BETWEEN lower AND upper``. It stays a BETWEEN if nothing is coerced."""
-    value, *bounds = _typed([value, *bounds], False)
+    value, *bounds = _narrow_types([value, *bounds], False)
     pairs = list(zip((AT_LEAST, _AT_MOST), bounds, strict=True))
-    made = [compared(context, operator, value, bound) for operator, bound in pairs]
+    made = [compare_values(context, operator, value, bound) for operator, bound in pairs]
     plain = [tree.comparison(operator, value.node, bound.node) for operator, bound in pairs]
     # A time in a string becomes a cast, which is no longer the plain bound.
     is_cast = any(
@@ -118,7 +118,7 @@ def between(context: Context, value: Value, bounds: Sequence[Value]) -> Expressi
 
 def among(context: Context, value: Value, others: Sequence[Value]) -> Expression:
     """``value IN (others)``."""
-    value, *others = _typed([value, *others], True)
+    value, *others = _narrow_types([value, *others], True)
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if literals and any(isinstance(option, Placeholder) for option in options):
@@ -130,7 +130,7 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
         return tree.one_of(value.node, options)
     if are_numbers and (found := wide_numbers.among(context, value, others)):
         return found
-    made = [compared(context, EQUAL, value, one) for one in others]
+    made = [compare_values(context, EQUAL, value, one) for one in others]
     plain = [tree.comparison(EQUAL, value.node, option) for option in options]
     if made == plain and not wide_numbers.meet_floats(context, [value, *others]):
         return tree.one_of(value.node, options)
@@ -184,7 +184,7 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
     if Kind.NULL in (target.kind, value.kind):
         return value
     if value.type.typed.kind is target.kind:
-        value = coercions.typed(value)
+        value = coercions.narrow_type(value)
     if target.kind is Kind.LIST and (inner := target.element) is not None:
         listed = coercions.as_list(value)
         if listed.kind is not Kind.LIST:
@@ -223,14 +223,14 @@ def _equal_text(value: Value) -> Expression:
     if value.kind is Kind.INTERVAL:
         return ordering.interval_text(value.node)
     if value.type.is_dynamic:
-        return filled(_EQUAL_JSON, coercions.json(value))
+        return fill_template(_EQUAL_JSON, coercions.json(value))
     return ordering.number_text(value.type.sql, value.node) or coercions.text(value)
 
 
 def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> Expression:
     """Orders numbers with numbers, lists and objects by their elements, and the rest as strings."""
     if target := wide_numbers.comparison_type(context, left.type, right.type):
-        found = [wide_numbers.compared(context, operator, left, right, target)]
+        found = [wide_numbers.compare_keys(context, operator, left, right, target)]
     else:
         found = [tree.comparison(operator, *map(coercions.number, (left, right)))]
     if left.type.numeric or right.type.numeric:
@@ -270,7 +270,7 @@ def _among_literals(
     string = coercions.text(value)
     if times and (template := _time_key(context, value, list(times))):
         keys = [tree.string(one) for one in times.values()]
-        found.append(tree.one_of(filled(template, string), keys))
+        found.append(tree.one_of(fill_template(template, string), keys))
     return tree.first_of([*found, tree.one_of(string, options)])
 
 
@@ -297,7 +297,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
     if value.as_interval is not None and number is None:
         return tree.comparison(operator, value.as_interval, literal)
     if (value.kind is Kind.NUMBER or value.type.numeric) and number is not None:
-        return compared(context, operator, value, _number(number))
+        return compare_values(context, operator, value, _number(number))
     if value.kind is Kind.TIME and moment is not None:
         if context.zone and (
             text_times.has_offset(text) or context.sql_type(value) in types.WITH_ZONE
@@ -316,13 +316,13 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
         found.append(tree.comparison(operator, interval, length))
     if number is not None and value.kind is Kind.MIXED:
         sent = _sent_numbers(value, [_number(number)])
-        found += [compared(context, operator, one, _number(number)) for one in sent]
+        found += [compare_values(context, operator, one, _number(number)) for one in sent]
     string = coercions.text(value)
     as_text = tree.comparison(operator, string, literal)
     template = moment and _time_key(context, value, [text])
     if not (moment and template):
         return tree.first_of([*found, as_text])
-    as_time = filled(template, string)
+    as_time = fill_template(template, string)
     found.append(tree.comparison(operator, as_time, tree.string(moment)))
     exact = tree.first_of([*found, as_text])
     origins = value.type.string_origins | {text_times.spellings_of_text(text)}
@@ -390,8 +390,10 @@ def _sent_numbers(value: Value, literals: Sequence[Value]) -> list[Value]:
         parts = coercions.parts_of(value, Kind.NUMBER).items()
         return [Value(node, types.named_type(sql)) for sql, node in parts]
     if all(wide_numbers.is_small(one.node) for one in literals):
-        return [Value(filled(_JSON_DOUBLE, coercions.json(value)), types.named_type("DOUBLE"))]
-    return [Value(filled(_JSON_NUMBER, coercions.json(value)), types.WIDE_NUMBERS)]
+        return [
+            Value(fill_template(_JSON_DOUBLE, coercions.json(value)), types.named_type("DOUBLE"))
+        ]
+    return [Value(fill_template(_JSON_NUMBER, coercions.json(value)), types.WIDE_NUMBERS)]
 
 
 def _number(text: str) -> Value:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import reduce
 
 from aggregator.statement.access import MemberRead
-from aggregator.statement.bounded_functions import with_bounds
+from aggregator.statement.bounded_functions import limit_sizes
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.scope import Bindings
 from aggregator.values.types import NULL, OTHER, Origin, Type, engine_type, list_of
@@ -144,7 +144,7 @@ class Context:
 
         self.measure(node)
         # DuckDB evaluates constant arguments while it binds a call.
-        probe = with_bounds(over_columns(node, frozenset()))
+        probe = limit_sizes(over_columns(node, frozenset()))
         sql = to_sql(probe)
         known = {quote(name): sql_type for name, sql_type in sorted(columns.items()) if sql_type}
         if known:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.statement import instants
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
     nested,
@@ -22,7 +22,7 @@ from aggregator.values import (
     types,
     wide_numbers,
 )
-from aggregator.values.calls import Call, Rules, by_signature, finished, unless_null
+from aggregator.values.calls import Call, Rules, by_signature, finish_call, unless_null
 from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind, Type
@@ -45,9 +45,9 @@ def canonical_name(name: str) -> str:
     return (known[0].alias_of or name) if known else name
 
 
-def called(context: Context, call: Call) -> Value:
+def coerce_call(context: Context, call: Call) -> Value:
     """The call with coerced arguments, and its type. Raises AlderError(WRONG_TYPE)."""
-    rule, arguments_min = _RULES.get(call.name, (time_calls.called, 0))
+    rule, arguments_min = _RULES.get(call.name, (time_calls.coerce_call, 0))
     return (rule if len(call.arguments) >= arguments_min else by_signature)(context, call)
 
 
@@ -60,13 +60,13 @@ def _first(context: Context, call: Call) -> Value:
 @_RULES.register("any_value first last first_value last_value nth_value")
 def _passes_on(context: Context, call: Call) -> Value:
     value = _first(context, call)
-    return finished(context, call.having(value), value.type)
+    return finish_call(context, call.having(value), value.type)
 
 
 @_RULES.register("list")
 def _collects(context: Context, call: Call) -> Value:
     value = _first(context, call)
-    return finished(context, call.having(value), types.list_of(value.type))
+    return finish_call(context, call.having(value), types.list_of(value.type))
 
 
 @_RULES.register("lag lead")
@@ -75,7 +75,7 @@ def _shifts(context: Context, call: Call) -> Value:
     result = value.type
     others[1:] = time_zones.in_one_column(context, [value, *others[1:]])[1:]
     if len(others) == 2 and result.has_dynamic:
-        nodes, result = nested.unified(context, [value, others[1]])
+        nodes, result = nested.unify_values(context, [value, others[1]])
         value, others[1] = (Value(one, result) for one in nodes)
     elif len(others) == 2:
         # DuckDB casts the default to the type of the value.
@@ -96,14 +96,14 @@ def _groups(context: Context, call: Call) -> Value:
     if call.name == "histogram" and len(call.arguments) > 1:
         return by_signature(context, call.having(_number_if_mixed(context, value)))
     if call.name == "count":
-        return finished(context, call.having(ordering.distinct_key(context, value)), None)
+        return finish_call(context, call.having(ordering.distinct_key(context, value)), None)
     if call.name in _KEY_COUNTS:
         keys = [ordering.group_key(context, one) for one in call.arguments]
-        return finished(context, call.having(*keys), None)
-    value = coercions.typed(value) if call.name == "histogram" else value
+        return finish_call(context, call.having(*keys), None)
+    value = coercions.narrow_type(value) if call.name == "histogram" else value
     key = ordering.group_key(context, value, True)
     results = {"mode": key.type, "approx_top_k": types.list_of(key.type)}
-    return finished(context, call.having(key), results.get(call.name))
+    return finish_call(context, call.having(key), results.get(call.name))
 
 
 def _number_if_mixed(context: Context, value: Value) -> Value:
@@ -114,15 +114,15 @@ def _number_if_mixed(context: Context, value: Value) -> Value:
 def _extreme(context: Context, call: Call) -> Value:
     value = call.arguments[0]
     if len(call.arguments) > 1:
-        key, unpack = ordering.packed(context, value, call.name == "max")
-        found = finished(context, call.having(key), types.list_of(key.type))
+        key, unpack = ordering.pack_sort_key(context, value, call.name == "max")
+        found = finish_call(context, call.having(key), types.list_of(key.type))
         return context.mapped(found, unpack)
     if value.kind is Kind.MIXED:
         return ordering.extreme(
             context, value, lambda one: Value(call.build([one]), one.type), call.name == "max"
         )
-    key, unpack = ordering.packed(context, value)
-    node = instants.converted_like(key.node, call.build([time_zones.unconverted(key)]))
+    key, unpack = ordering.pack_sort_key(context, value)
+    node = instants.converted_like(key.node, call.build([time_zones.strip_conversion(key)]))
     return unpack(Value(node, key.type))
 
 
@@ -147,7 +147,7 @@ def _quantile(context: Context, call: Call) -> Value:
         value = wide_numbers.as_numbers(context, value)
     else:
         value = _number_if_mixed(context, value)
-    key, unpack = ordering.packed(context, value)
+    key, unpack = ordering.pack_sort_key(context, value)
     node = call.build([key, *call.arguments[1:]])
     if _has_no_schema(call.arguments[0]):
         lengths = Value(tree.function("strlen", coercions.text(call.arguments[0])), types.BIGINT)
@@ -165,12 +165,15 @@ def _median_time(context: Context, call: Call, lower: Value) -> Value:
     value = call.arguments[0]
     if not text_times.has_times(context.spellings(value.type.origins)):
         return lower
-    time, least = (time_zones.unconverted(coercions.time(context, one)) for one in (value, lower))
+    time, least = (
+        time_zones.strip_conversion(coercions.time(context, one)) for one in (value, lower)
+    )
     no_time = Value(
-        filled("CASE WHEN a0 IS NULL THEN strlen(a1) END", time.node, value.node), types.BIGINT
+        fill_template("CASE WHEN a0 IS NULL THEN strlen(a1) END", time.node, value.node),
+        types.BIGINT,
     )
     middle, others = (call.build([one]) for one in (time, no_time))
-    node = filled(_BETWEEN, lower.node, least.node, middle, others)
+    node = fill_template(_BETWEEN, lower.node, least.node, middle, others)
     return Value(node, lower.type.with_origins(types.UNKNOWN_ORIGIN))
 
 
@@ -178,7 +181,7 @@ def _unless_numbers(values: Sequence[Value]) -> Sequence[Value]:
     """Values from stored lists in their own type, if they are all strings or all booleans."""
     kinds = {one.type.ordered.kind for one in values} - {Kind.NULL}
     is_typed = kinds in ({Kind.TEXT}, {Kind.BOOLEAN})
-    return [coercions.typed(one) for one in values] if is_typed else values
+    return [coercions.narrow_type(one) for one in values] if is_typed else values
 
 
 def _has_no_schema(value: Value) -> bool:
@@ -207,7 +210,7 @@ def _sums(context: Context, call: Call) -> Value:
         return by_signature(context, call)
     number = coercions.to(context, value, types.NUMBER)
     json = value.parts.get("JSON") or coercions.json(value)
-    truth = filled("CASE a0::VARCHAR WHEN 'true' THEN 1 WHEN 'false' THEN 0 END", json)
+    truth = fill_template("CASE a0::VARCHAR WHEN 'true' THEN 1 WHEN 'false' THEN 0 END", json)
     return by_signature(
         context, call.having(Value(tree.first_of([number.node, truth]), number.type))
     )
@@ -249,8 +252,8 @@ def _one_of(context: Context, call: Call) -> Value:
             else _keeping_origins(context, one, target)
             for one in values
         ]
-    nodes, common = nested.unified(context, values)
-    pairs = [ordering.packed(context, Value(one, common)) for one in nodes]
+    nodes, common = nested.unify_values(context, values)
+    pairs = [ordering.pack_sort_key(context, Value(one, common)) for one in nodes]
     keys = [key for key, _ in pairs]
     found = pairs[0][1](Value(call.build(keys), keys[0].type))
     if all(map(_has_no_schema, call.arguments)):
@@ -266,15 +269,15 @@ def _keeping_origins(context: Context, value: Value, target: Type) -> Value:
     return found
 
 
-def _printed(context: Context, value: Value) -> Value:
+def _print_value(context: Context, value: Value) -> Value:
     is_mixed = value.type.is_dynamic or value.parts
     return coercions.to(context, value, types.TEXT) if is_mixed else value
 
 
 @_RULES.register("concat_ws string_agg hive_partition_component")
 def _joins_strings(context: Context, call: Call) -> Value:
-    values = [_printed(context, one) for one in call.arguments]
-    return finished(context, call.having(*values), types.TEXT)
+    values = [_print_value(context, one) for one in call.arguments]
+    return finish_call(context, call.having(*values), types.TEXT)
 
 
 @_RULES.register("printf format")
@@ -301,13 +304,13 @@ def _concatenates(context: Context, call: Call) -> Value:
     )
     if are_lists or call.name == "list_concat":
         lists = [coercions.as_list(one) for one in call.arguments]
-        nodes, common = nested.unified(context, lists)
+        nodes, common = nested.unify_values(context, lists)
         return Value(call.build([Value(one, common) for one in nodes]), common)
     if call.name == "+":
         return by_signature(context, call)
     is_text = call.name == "concat" or any(one.kind is not Kind.OTHER for one in values)
-    printed = [_printed(context, one) for one in call.arguments]
-    return finished(context, call.having(*printed), types.TEXT if is_text else None)
+    printed = [_print_value(context, one) for one in call.arguments]
+    return finish_call(context, call.having(*printed), types.TEXT if is_text else None)
 
 
 @_RULES.register("//", 2)
@@ -321,7 +324,7 @@ def _divides(context: Context, call: Call) -> Value:
         return found
     context.measure(found.node)
     whole = "CASE WHEN a0 = trunc(a0) AND a1 = trunc(a1) THEN trunc(a0 // a1) ELSE a0 // a1 END"
-    return Value(filled(whole, *(one.node for one in numbers)), found.type)
+    return Value(fill_template(whole, *(one.node for one in numbers)), found.type)
 
 
 @_RULES.register("list_aggregate", 2)
@@ -343,4 +346,4 @@ def _aggregates_list(context: Context, call: Call) -> Value:
             return call.build([transformed(elements.source, variable, first), name, *rest])
 
         inner = Call(canonical_name(known[0].name), [element, *others], build, call.describe)
-        return called(context, inner)
+        return coerce_call(context, inner)

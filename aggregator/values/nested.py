@@ -11,7 +11,7 @@ from functools import partial, reduce
 from typing import Final
 
 from aggregator.statement import templates
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, number_columns, time_zones, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, position_of
@@ -51,7 +51,7 @@ def member(context: Context, value: Value, key: str) -> Value:
         if warning := schema.warning(key):
             context.warn(warning)
         key, _ = schema.member(key)
-        return replace(_extracted(value, key, None), type=value.type.member(key))
+        return replace(_extract_member(value, key, None), type=value.type.member(key))
     if is_map_of_members(value):
         return element(context, value, Value(tree.string(key), types.TEXT, literal=key))
     fields = value.type.fields()
@@ -60,7 +60,7 @@ def member(context: Context, value: Value, key: str) -> Value:
         node = tree.operation("MEMBER", value.node, tree.string(key))
         return Value(node, types.EXPLICIT_JSON)
     if value.type.is_dynamic:
-        return _extracted(value, name or key, fields.get(name or key))
+        return _extract_member(value, name or key, fields.get(name or key))
     if value.kind is Kind.NULL:
         return value
     if position := position_of(key):
@@ -73,14 +73,14 @@ def member(context: Context, value: Value, key: str) -> Value:
     return Value(node, context.engine_type(node).made_from([value.type]))
 
 
-def _extracted(value: Value, key: str, known: Type | None) -> Value:
+def _extract_member(value: Value, key: str, known: Type | None) -> Value:
     pointer = tree.string(paths.json_pointer([key]))
     document = coercions.json(value)
     if known is None or known.kind is Kind.OBJECT:
-        return Value(filled(_MEMBER, document, pointer), known or types.JSON)
+        return Value(fill_template(_MEMBER, document, pointer), known or types.JSON)
     if known.has_dynamic or "BLOB" in known.sql or known.kind is Kind.NULL:
         extracted = replace(types.JSON, element=known.element and types.JSON, schema=known.schema)
-        return Value(filled(_MEMBER, document, pointer), extracted)
+        return Value(fill_template(_MEMBER, document, pointer), extracted)
     # Leaves check the spellings of a path only if they read its column.
     known = known.with_origins(types.UNKNOWN_ORIGIN)
     if known.kind is Kind.LIST:
@@ -110,8 +110,8 @@ def element(context: Context, value: Value, index: Value) -> Value:
         if int(found[1]) in names:
             return member(context, value, names[int(found[1])])
     if value.type.is_dynamic and index.kind is Kind.TEXT:
-        pointer = filled("'/' || replace(replace(a0, '~', '~0'), '/', '~1')", index.node)
-        return Value(filled(_MEMBER, coercions.json(value), pointer), types.JSON)
+        pointer = fill_template("'/' || replace(replace(a0, '~', '~0'), '/', '~1')", index.node)
+        return Value(fill_template(_MEMBER, coercions.json(value), pointer), types.JSON)
     if value.kind is Kind.OBJECT:
         return Value(coercions.null("JSON"), types.named_type(NULL_TYPE))
     if value.kind is Kind.OTHER and "key" in value.type.fields():
@@ -122,7 +122,8 @@ def element(context: Context, value: Value, index: Value) -> Value:
         document = coercions.json(value)
         context.measure(document)
         return Value(
-            filled(_ELEMENT, document, index.node), value.type.extracted.made_from([value.type])
+            fill_template(_ELEMENT, document, index.node),
+            value.type.extracted.made_from([value.type]),
         )
     listed = coercions.as_list(value)
     elements = Elements.of(listed, coercions.can_repeat(index.node))
@@ -150,12 +151,12 @@ def map_key(context: Context, value: Value, key: Value) -> Value:
     known = value.type.fields()["key"]
     if known.sql == "JSON" and known.schema and key.kind is Kind.TEXT:
         context.measure(value.node)
-        return Value(filled(_STRING_KEY, key.node, value.node), known)
+        return Value(fill_template(_STRING_KEY, key.node, value.node), known)
     is_numeric = known.kind is Kind.NUMBER and key.literal is None
     exact = (
         is_numeric
         and not wide_numbers.is_small(key.node)
-        and wide_numbers.converted(context, key, known)
+        and wide_numbers.convert_exactly(context, key, known)
     )
     return exact or coercions.to(context, key, known)
 
@@ -166,13 +167,15 @@ def _may_be_string(value: Value) -> bool:
     return not value.type.tags or not value.type.tags.isdisjoint({"string", OTHER})
 
 
-def sliced(context: Context, value: Value, bounds: Sequence[Value]) -> Value:
+def slice_list(context: Context, value: Value, bounds: Sequence[Value]) -> Value:
     """``value[begin:end:step]``."""
     nodes = [coercions.integer(one) for one in bounds]
     if value.type.typed.kind is Kind.TEXT and not value.type.is_absent:
         return Value(tree.operation("SLICE", coercions.text(value), *nodes), types.TEXT)
     if _may_be_string(value):
-        value = Value(filled(_NO_STRING, coercions.json(value)), replace(value.type, sql="JSON"))
+        value = Value(
+            fill_template(_NO_STRING, coercions.json(value)), replace(value.type, sql="JSON")
+        )
     elements = Elements.of(coercions.as_list(value), coercions.can_repeat(*nodes))
     return context.listed(elements.over(tree.operation("SLICE", elements.source.node, *nodes)))
 
@@ -203,7 +206,7 @@ def members(context: Context, value: Value) -> dict[str, Value]:
 def as_struct(context: Context, value: Value) -> Value:
     """An object as a struct of its members. Any other value is returned as it is."""
     is_object = value.type.is_dynamic and value.type.fields() and value.type.element is None
-    return coercions.packed(members(context, value), value) if is_object else value
+    return coercions.pack_struct(members(context, value), value) if is_object else value
 
 
 def with_members(
@@ -224,12 +227,12 @@ def with_members(
         exists = value.kind is Kind.MIXED or matching(name, own) is not None
         return member(context, value, name) if exists else _NULL
 
-    return coercions.packed(
+    return coercions.pack_struct(
         {name: change(paired(name), one) for name, one in fields.items()}, value
     )
 
 
-def unified(context: Context, values: Sequence[Value]) -> tuple[list[Expression], Type]:
+def unify_values(context: Context, values: Sequence[Value]) -> tuple[list[Expression], Type]:
     """Converts values of which any may be the result, such as the branches of a CASE, to one type.
 
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
@@ -238,7 +241,7 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[Expression]
     if context.is_postgres and len({one.type.sql for one in values if one.kind is Kind.NUMBER}) > 1:
         values = [_widening(one) for one in values]
     if any(one.type.has_schema for one in values):
-        values = [sized(context, one) for one in values]
+        values = [size_numbers(context, one) for one in values]
     common = types.common_type(one.type for one in values)
     if common.kind is Kind.TIME:
         return [coercions.time(context, one).node for one in values], common
@@ -250,7 +253,7 @@ def unified(context: Context, values: Sequence[Value]) -> tuple[list[Expression]
     ):
         return [one.node for one in values], common
     common = _as_json(common)
-    nodes = [_converted(context, one, common).node for one in values]
+    nodes = [_convert_value(context, one, common).node for one in values]
     for node in nodes:
         context.measure(node)
     return nodes, common
@@ -273,16 +276,16 @@ def one_of(
     context: Context, values: Sequence[Value], build: Callable[[list[Expression]], Expression]
 ) -> Value:
     """The result of CASE or COALESCE, which ``build`` makes from values of one type."""
-    nodes, common = unified(context, values)
+    nodes, common = unify_values(context, values)
     node = build(nodes)
     if not (common.scalar and coercions.can_repeat(node)):
         return Value(node, common)
-    typed = build([tree.cast(coercions.typed(one).node, common.scalar) for one in values])
+    typed = build([tree.cast(coercions.narrow_type(one).node, common.scalar) for one in values])
     context.measure(typed)
     return Value(node, common, typed=typed)
 
 
-def sized(context: Context, value: Value) -> Value:
+def size_numbers(context: Context, value: Value) -> Value:
     """A number, or a list of numbers, with the type that it would have in a stored list."""
     if value.type.innermost.kind is not Kind.NUMBER:
         return value
@@ -303,7 +306,7 @@ def _as_json(known: Type) -> Type:
     return known
 
 
-def _converted(context: Context, value: Value, target: Type) -> Value:
+def _convert_value(context: Context, value: Value, target: Type) -> Value:
     if value.kind is Kind.NULL or not target.has_dynamic:
         return value
     if target.is_dynamic:
@@ -311,9 +314,9 @@ def _converted(context: Context, value: Value, target: Type) -> Value:
             return value
         return Value(coercions.json(value), target)
     if value.kind is Kind.LIST and (inner := target.element) is not None:
-        return context.mapped(value, lambda one: _converted(context, one, inner))
+        return context.mapped(value, lambda one: _convert_value(context, one, inner))
     if value.kind is Kind.STRUCT:
         return with_members(
-            context, value, target.fields(), lambda one, to: _converted(context, one, to)
+            context, value, target.fields(), lambda one, to: _convert_value(context, one, to)
         )
     return value

@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
     comparisons,
@@ -14,7 +14,7 @@ from aggregator.values import (
     types,
     wide_numbers,
 )
-from aggregator.values.calls import Call, Rules, by_signature, finished, refusal
+from aggregator.values.calls import Call, Rules, by_signature, finish_call, refusal
 from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
@@ -27,7 +27,7 @@ RULES: Final = Rules()
 
 @RULES.register("list_value array_value")
 def _makes_list(context: Context, call: Call) -> Value:
-    nodes, common = nested.unified(context, call.arguments)
+    nodes, common = nested.unify_values(context, call.arguments)
     if any(one.type.sql == "VARIANT" for one in call.arguments):
         nodes = [tree.cast(one, "VARIANT") for one in nodes]
         common = replace(common, sql="VARIANT") if common.schema else types.VARIANT
@@ -39,7 +39,7 @@ def _makes_list(context: Context, call: Call) -> Value:
 def _makes_struct(context: Context, call: Call) -> Value:
     positions = types.tuple_of(one.type for one in call.arguments).fields()
     names = call.labels if call.name == "struct_pack" else positions
-    struct = coercions.packed(dict(zip(names, call.arguments, strict=True)))
+    struct = coercions.pack_struct(dict(zip(names, call.arguments, strict=True)))
     return replace(struct, node=call.build(call.arguments))
 
 
@@ -68,7 +68,7 @@ def _extracts(context: Context, call: Call) -> Value:
 
 @RULES.register("list_slice", 3)
 def _slices(context: Context, call: Call) -> Value:
-    return nested.sliced(context, call.arguments[0], call.arguments[1:])
+    return nested.slice_list(context, call.arguments[0], call.arguments[1:])
 
 
 @RULES.register("unnest")
@@ -131,7 +131,7 @@ def _string_or_list(context: Context, call: Call) -> Value:
     if _may_be_list(value.type):
         # An object is neither a list nor a string. Beside lists, its JSON text would pass for one.
         either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 WHEN 'OBJECT' THEN NULL ELSE a2 END"
-    node = filled(either, coercions.json(value), listed.node, as_text.node)
+    node = fill_template(either, coercions.json(value), listed.node, as_text.node)
     return Value(node, as_text.type)
 
 
@@ -158,7 +158,7 @@ def _searches(context: Context, call: Call) -> Value:
 def _deduplicates(context: Context, call: Call) -> Value:
     lists = [coercions.as_list(one) for one in call.arguments]
     nodes, common = (
-        nested.unified(context, lists) if len(lists) > 1 else ([lists[0].node], lists[0].type)
+        nested.unify_values(context, lists) if len(lists) > 1 else ([lists[0].node], lists[0].type)
     )
     keys = [ordering.group_key(context, Value(one, common)) for one in nodes]
     return Value(call.build(keys), types.NUMBER if call.name == "list_unique" else keys[0].type)
@@ -173,10 +173,10 @@ def _sorts(context: Context, call: Call) -> Value:
     )
     if call.name == "list_grade_up":
         keys = context.mapped(listed, lambda one: ordering.sort_key(context, one, descending))
-        return finished(context, call.having(keys), None)
-    keys = context.mapped(listed, lambda one: ordering.packed(context, one, descending)[0])
-    _, unpack = ordering.packed(context, element_example(listed), descending)
-    return context.mapped(finished(context, call.having(keys), keys.type), unpack)
+        return finish_call(context, call.having(keys), None)
+    keys = context.mapped(listed, lambda one: ordering.pack_sort_key(context, one, descending)[0])
+    _, unpack = ordering.pack_sort_key(context, element_example(listed), descending)
+    return context.mapped(finish_call(context, call.having(keys), keys.type), unpack)
 
 
 @RULES.register("list_resize", 2)
@@ -185,7 +185,7 @@ def _resizes(context: Context, call: Call) -> Value:
     listed = coercions.as_list(listed)
     result = listed.type.made_from([listed.type]) if padding else listed.type
     if padding and (listed.type.has_dynamic or padding[0].type.has_dynamic):
-        filler = nested.sized(context, padding[0])
+        filler = nested.size_numbers(context, padding[0])
         result = types.list_of(types.common_json([listed.type.extracted, filler.type]))
         listed = context.mapped(listed, lambda one: Value(coercions.json(one), types.JSON))
         padding = [Value(coercions.json(one), types.JSON) for one in padding]

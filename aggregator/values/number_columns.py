@@ -6,7 +6,7 @@ That is the case in CASE, COALESCE, VALUES and set operations, whose common type
 from collections.abc import Sequence
 from typing import Final
 
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.types import Kind
@@ -57,10 +57,10 @@ def comparable(context: Context, values: Sequence[Value]) -> Sequence[Value]:
         return values
 
     def checked(value: Value) -> Value:
-        known = wide_numbers.sized(context, value).type
+        known = wide_numbers.size_numbers(context, value).type
         is_exact = bool(known.sql) and not wide_numbers.is_float(context, Value(value.node, known))
         if not is_exact or wide_numbers.is_narrow(context, known):
             return value
-        return Value(filled(_UNLESS_ROUNDED.format(known.sql), value.node), known)
+        return Value(fill_template(_UNLESS_ROUNDED.format(known.sql), value.node), known)
 
     return [checked(one) if one in numbers else one for one in values]

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin
@@ -80,13 +80,13 @@ def time_key(context: Context, origins: frozenset[Origin]) -> str:
 def text_key(context: Context, string: Expression, origins: frozenset[Origin]) -> Expression:
     """The sort key of a string, among strings with these origins."""
     key = time_key(context, origins)
-    return filled(f"coalesce({key}, a0)", string) if key else string
+    return fill_template(f"coalesce({key}, a0)", string) if key else string
 
 
 def number_text(sql_type: str, node: Expression) -> Expression | None:
     """The text of a float or decimal, which is the same for equal numbers; None for other types."""
     if sql_type == "DOUBLE":
-        return filled(EQUAL_DOUBLE, node)
+        return fill_template(EQUAL_DOUBLE, node)
     if not sql_type.startswith("DECIMAL"):
         return None
     return tree.cast(coercions.without_zeros(tree.function("to_json", node)), "VARCHAR")
@@ -94,25 +94,25 @@ def number_text(sql_type: str, node: Expression) -> Expression | None:
 
 def interval_text(node: Expression) -> Expression:
     """The text of an interval in days and hours, which is the same for equal intervals."""
-    return filled(_CANONICAL_INTERVAL, node)
+    return fill_template(_CANONICAL_INTERVAL, node)
 
 
 def tokens(json: Expression) -> Expression:
     """The sort key of a JSON list, object or boolean."""
-    return filled(_TOKENS, json)
+    return fill_template(_TOKENS, json)
 
 
 def rest_key(value: Value, rest: Expression) -> Expression:
     """The sort key of ``rest``, which is the value's :func:`coercions.sent_rest`."""
     if interval := value.parts.get("INTERVAL"):
-        rest = tree.first_of([filled(f"{_INTERVAL_US}::VARCHAR::JSON", interval), rest])
+        rest = tree.first_of([fill_template(f"{_INTERVAL_US}::VARCHAR::JSON", interval), rest])
     return tokens(rest)
 
 
 def _string_of(value: Value) -> Value | None:
     """A mixed value where it is a string that does not parse as a number."""
     string = coercions.sent_string(value)
-    return string and Value(filled(_NO_NUMBER, string.node), string.type)
+    return string and Value(fill_template(_NO_NUMBER, string.node), string.type)
 
 
 def _ranks(context: Context, value: Value) -> list[Expression | None]:
@@ -131,7 +131,7 @@ def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
 
     Numbers come first in both directions, so the key of a mixed value depends on ``descending``.
     """
-    value = coercions.ordered(value)
+    value = coercions.coerce_for_order(value)
     if value.type.is_plain:
         return value
     if value.kind is Kind.TEXT:
@@ -145,14 +145,14 @@ def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
         if value.kind is Kind.STRUCT and keys == list(members):
             return value
         names = types.tuple_of(one.type for one in keys).fields()
-        return coercions.packed(dict(zip(names, keys, strict=True)), value)
+        return coercions.pack_struct(dict(zip(names, keys, strict=True)), value)
     if not value.type.has_dynamic:
         return value
     if value.kind is not Kind.MIXED:
         value = Value(coercions.json(value), types.JSON)
     absent = (None, coercions.null("VARCHAR"), tokens(coercions.null("JSON")))
     ranks = [one or other for one, other in zip(_ranks(context, value), absent, strict=True)]
-    row = filled(_GREATEST_FIRST if descending else "row(a0, a1, a2)", *filter(None, ranks))
+    row = fill_template(_GREATEST_FIRST if descending else "row(a0, a1, a2)", *filter(None, ranks))
     return Value(tree.when(_is_present(value), row), types.OTHER)
 
 
@@ -171,7 +171,7 @@ def orders(context: Context, order: Order, value: Value) -> list[Order]:
     return terms
 
 
-def packed(
+def pack_sort_key(
     context: Context, value: Value, descending: bool = False
 ) -> tuple[Value, Callable[[Value], Value]]:
     """The sort key together with the value, and the function that takes the value out again.
@@ -180,9 +180,9 @@ def packed(
     """
     if value.kind is Kind.TEXT and (key := time_key(context, value.type.origins)):
         # One string, because leaves have fast kernels for the extremes of strings.
-        node = filled(f"coalesce({key} || a0, a0 || chr(0))", value.node)
+        node = fill_template(f"coalesce({key} || a0, a0 || chr(0))", value.node)
         return Value(node, types.TEXT), lambda one: Value(
-            filled(_UNPACKED_TEXT, one.node), value.type
+            fill_template(_UNPACKED_TEXT, one.node), value.type
         )
     order = sort_key(context, value, descending)
     if order is value:
@@ -190,10 +190,10 @@ def packed(
     carried, result = value.node, value.type
     if value.type.is_dynamic:
         carried = tree.cast(coercions.json(value), "VARCHAR")
-    pair = filled("struct_pack(k := a0, v := a1)", order.node, carried)
+    pair = fill_template("struct_pack(k := a0, v := a1)", order.node, carried)
 
     def unpack(one: Value) -> Value:
-        node = filled("a0['v']", one.node)
+        node = fill_template("a0['v']", one.node)
         if value.type.is_dynamic:
             node = tree.cast(node, "JSON")
         return Value(tree.cast(node, "VARIANT") if result.sql == "VARIANT" else node, result)
@@ -209,16 +209,16 @@ def extreme(
     ``aggregate`` applies ``max`` to an expression if ``greatest`` is true, else ``min``.
     """
     if not value.type.ordered.is_dynamic:
-        key, unpack = packed(context, coercions.typed(value))
+        key, unpack = pack_sort_key(context, coercions.narrow_type(value))
         return coercions.from_typed(unpack(aggregate(key)).node, replace(value.type, sql="VARIANT"))
     found = [wide_numbers.extreme(context, value, aggregate, greatest)]
     if string := coercions.sent_string(value):
-        key, unpack = packed(context, string)
+        key, unpack = pack_sort_key(context, string)
         found.append(unpack(aggregate(key)).node)
     if rest := coercions.sent_rest(value):
         key_and_text = "CASE WHEN a1 IS NOT NULL THEN row(a0, a1::VARCHAR) END"
-        pair = filled(key_and_text, rest_key(value, rest), rest)
-        found.append(filled("a0[2]::JSON", aggregate(Value(pair, types.OTHER)).node))
+        pair = fill_template(key_and_text, rest_key(value, rest), rest)
+        found.append(fill_template("a0[2]::JSON", aggregate(Value(pair, types.OTHER)).node))
     return Value(tree.first_of([tree.cast(one, "VARIANT") for one in found]), _variant(value))
 
 
@@ -241,14 +241,14 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
     if value.kind is Kind.MIXED and not value.type.explicit:
         node = _canonical(value)
         if keep_type and value.type.sql == "VARIANT" and not value.type.decimals:
-            return Value(filled(_TO_VARIANT, node), value.type)
+            return Value(fill_template(_TO_VARIANT, node), value.type)
         return Value(node, replace(value.type, sql="JSON"), typed=value.typed)
     if value.kind is Kind.LIST and value.type.has_dynamic:
         return context.mapped(value, lambda one: group_key(context, one, True))
     if value.kind is Kind.STRUCT and value.type.has_dynamic:
         members = nested.members(context, value).items()
         keys = {name: group_key(context, one, True) for name, one in members}
-        value = coercions.packed(keys, value)
+        value = coercions.pack_struct(keys, value)
     is_whole = not (value.parts or value.member or value.as_interval)
     return value if is_whole else Value(value.node, value.type)
 
@@ -266,7 +266,7 @@ def _canonical(value: Value) -> Expression:
     parts = {value.type.scalar: value.typed} if value.typed else value.parts
     if not parts:
         template = _CANONICAL_DECIMAL if value.type.decimals else _CANONICAL_JSON
-        return filled(template, coercions.json(value))
+        return fill_template(template, coercions.json(value))
     found = [
         tree.cast(text, "JSON")
         if (text := number_text(sql, one))

@@ -4,7 +4,7 @@ import re
 from dataclasses import replace
 from typing import Final
 
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, time_zones, types
 from aggregator.values.calls import Call, by_signature
 from aggregator.values.context import Context
@@ -22,7 +22,7 @@ _CLOCK: Final = r"\d\d?:\d\d(:\d\d(\.\d+)?)?"
 _TIME_OF_DAY: Final = f"CASE WHEN regexp_full_match(a0, '{_CLOCK}') THEN try_cast(a0 AS TIME) END"
 
 
-def called(context: Context, call: Call) -> Value:
+def coerce_call(context: Context, call: Call) -> Value:
     """The call with coerced arguments, and its type. Other functions go by their signatures."""
     match call.name, call.arguments:
         case "timezone", [zone, value] if coercions.is_flexible(value):
@@ -93,4 +93,4 @@ def _may_be_time_of_day(context: Context, value: Value) -> bool:
 def _time_of_day(value: Value) -> Value:
     if value.kind is Kind.TIME_OF_DAY:
         return value
-    return Value(filled(_TIME_OF_DAY, coercions.text(value)), types.named_type("TIME"))
+    return Value(fill_template(_TIME_OF_DAY, coercions.text(value)), types.named_type("TIME"))

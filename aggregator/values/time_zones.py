@@ -12,7 +12,7 @@ from typing import Final
 from aggregator.statement import instants
 from aggregator.statement.instants import Instant
 from aggregator.statement.scope import CLOCK_COLUMNS
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin, Type, named_type
@@ -60,11 +60,11 @@ def from_utc(value: Value) -> Value:
     return Value(instants.from_utc(value.node, value.type.sql), zoned)
 
 
-def unconverted(value: Value) -> Value:
+def strip_conversion(value: Value) -> Value:
     """The timestamp in UTC that a value was converted from; any other value as it is."""
     if not isinstance(value.node, Instant):
         return value
-    return Value(instants.unconverted(value.node), stored_type(value.type))
+    return Value(instants.strip_conversion(value.node), stored_type(value.type))
 
 
 def in_utc(local: Expression) -> Expression:
@@ -77,11 +77,11 @@ def operands(context: Context, left: Value, right: Value) -> tuple[Expression, E
     if not context.zone or Kind.TIME not in (left.kind, right.kind):
         return left.node, right.node
     if all(isinstance(one.node, Instant) for one in (left, right)):
-        return instants.unconverted(left.node), instants.unconverted(right.node)
+        return instants.strip_conversion(left.node), instants.strip_conversion(right.node)
     if _is_bound_of(context, right, left):
-        return instants.unconverted(left.node), in_utc(right.node)
+        return instants.strip_conversion(left.node), in_utc(right.node)
     if _is_bound_of(context, left, right):
-        return in_utc(left.node), instants.unconverted(right.node)
+        return in_utc(left.node), instants.strip_conversion(right.node)
     left, right = _beside_nanoseconds(context, [left, right])
     return left.node, right.node
 
@@ -218,7 +218,7 @@ def _in_utc(context: Context, texts: Sequence[str]) -> list[str]:
         return list(texts)
     # One call for all, because a list may have thousands of times.
     joined = tree.string(",".join(key[:_SECONDS_LENGTH] for key in local.values()))
-    seconds = str(context.evaluator.constant_text(filled(_UTC_TEXTS, joined))).split(",")
+    seconds = str(context.evaluator.constant_text(fill_template(_UTC_TEXTS, joined))).split(",")
     found = {
         text: f"{utc}{key[_SECONDS_LENGTH:-1].rstrip('0').rstrip('.')}Z"
         for (text, key), utc in zip(local.items(), seconds, strict=True)

@@ -14,7 +14,7 @@ from typing import Final
 
 from aggregator.statement import memberships, templates
 from aggregator.statement.placeholders import Placeholder
-from aggregator.statement.templates import filled
+from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
@@ -92,14 +92,14 @@ def operands(context: Context, left: Value, right: Value) -> tuple[Value, Value]
         return left, right
     if is_small(left.node) or is_small(right.node):
         return _as_constant(left), _as_constant(right)
-    return sized(context, left), sized(context, right)
+    return size_numbers(context, left), size_numbers(context, right)
 
 
 def _as_constant(value: Value) -> Value:
     return replace(value, type=value.type.holding(frozenset())) if is_small(value.node) else value
 
 
-def sized(context: Context, value: Value) -> Value:
+def size_numbers(context: Context, value: Value) -> Value:
     """A number, or a list of numbers, with its SQL type."""
     kind, text = tree.literal(value.node) or ("", "")
     if kind == "INTEGER" and len(text) > _DIGITS_MAX:
@@ -197,7 +197,7 @@ def terms(value: Value, target: Type) -> list[Expression]:
 
 def _parts(value: Value) -> list[Value]:
     """The stored columns that may hold a value's numbers; the value itself if it has none."""
-    value = coercions.typed(value)
+    value = coercions.narrow_type(value)
     parts = [Value(one, types.named_type(sql)) for sql, one in value.parts.items()]
     return [one for one in parts if one.kind in {Kind.NUMBER, Kind.TEXT}] or [value]
 
@@ -210,19 +210,23 @@ def _terms(value: Value, with_fraction: bool) -> list[Expression]:
         is_long = value.type.sql in {"", *_LONGEST} or has_long_fractions(value.type)
         double = tree.cast(tree.cast(double, "VARCHAR") if is_long else double, "DOUBLE")
         is_decimal = is_exact and value.type.sql not in types.INTEGERS
-        integer = filled(OF_DECIMAL if is_decimal else _OF_NUMBER, value.node)
+        integer = fill_template(OF_DECIMAL if is_decimal else _OF_NUMBER, value.node)
     else:
         is_text = value.kind is Kind.TEXT
         digits = (
-            filled(_OF_TEXT, value.node) if is_text else filled(_OF_JSON, coercions.json(value))
+            fill_template(_OF_TEXT, value.node)
+            if is_text
+            else fill_template(_OF_JSON, coercions.json(value))
         )
-        integer = tree.first_of([digits, filled(_OF_NUMBER, double)])
-    found = [double, filled(_INTEGER, double, integer)]
+        integer = tree.first_of([digits, fill_template(_OF_NUMBER, double)])
+    found = [double, fill_template(_INTEGER, double, integer)]
     if not with_fraction:
         return found
-    fraction = filled(_FRACTION, value.node if is_exact else double)
+    fraction = fill_template(_FRACTION, value.node if is_exact else double)
     if value.type.decimals:
-        fraction = tree.first_of([filled(_JSON_FRACTION, double, coercions.json(value)), fraction])
+        fraction = tree.first_of(
+            [fill_template(_JSON_FRACTION, double, coercions.json(value)), fraction]
+        )
     return [*found, fraction]
 
 
@@ -233,13 +237,13 @@ def key(context: Context, value: Value, target: Type) -> Value:
         nodes = terms(one, target)
         fields = ", ".join(f"{name} := a{at}" for at, name in enumerate("dif"[: len(nodes)]))
         template = f"CASE WHEN a0 IS NOT NULL THEN struct_pack({fields}) END"
-        return Value(filled(template, *nodes), types.OTHER)
+        return Value(fill_template(template, *nodes), types.OTHER)
 
     if coercions.can_repeat(value.node):
         context.measure(value.node)
         return packed(value)
     listed = Value(tree.function("list_value", value.node), types.list_of(value.type))
-    return Value(filled("a0[1]", context.mapped(listed, packed).node), types.OTHER)
+    return Value(fill_template("a0[1]", context.mapped(listed, packed).node), types.OTHER)
 
 
 def extreme(
@@ -262,12 +266,12 @@ def extreme(
 def _of_key(node: Expression, target: Type) -> Expression:
     """The number that a key stands for, as a VARIANT."""
     if target.sql != _DECIMAL_KEY.sql:
-        return filled(_OF_KEY, node)
+        return fill_template(_OF_KEY, node)
     is_long = "a0['i'] = 0::BIGNUM AND a0['f'] <> a0['d']::VARCHAR::DECIMAL(38,22)"
-    return filled(f"CASE WHEN {is_long} THEN a0['f']::VARIANT ELSE {_OF_KEY} END", node)
+    return fill_template(f"CASE WHEN {is_long} THEN a0['f']::VARIANT ELSE {_OF_KEY} END", node)
 
 
-def compared(
+def compare_keys(
     context: Context, operator: str, left: Value, right: Value, target: Type
 ) -> Expression:
     """Compares keys term by term, so that DuckDB can join by the first and often stop there."""
@@ -299,7 +303,7 @@ def among(context: Context, value: Value, options: Sequence[Value]) -> Expressio
     integers = [tree.integer(int(one)) for one in wide if one and one == int(one)]
     if len(integers) < len(wide) or not coercions.can_repeat(value.node):
         return None
-    value = sized(context, value)
+    value = size_numbers(context, value)
     is_exact = value.kind is Kind.NUMBER and value.type.sql not in _FLOATS
     if is_exact and all(one and abs(one) < _DECIMAL_END for one in wide):
         if not any(is_float(context, one) for one in options):
@@ -338,19 +342,21 @@ def is_float(context: Context, value: Value) -> bool:
     kind, text = tree.literal(value.node) or ("", "")
     if kind or value.kind is Kind.NULL:
         return kind == "NUMERIC" and "e" in text.lower()
-    return sized(context, value).type.innermost.typed.sql in _FLOATS
+    return size_numbers(context, value).type.innermost.typed.sql in _FLOATS
 
 
-def converted(context: Context, value: Value, target: Type) -> Value | None:
+def convert_exactly(context: Context, value: Value, target: Type) -> Value | None:
     """The value in a numeric type, where that has it exactly; None if DuckDB's cast is enough."""
-    value = sized(context, value)
+    value = size_numbers(context, value)
     known = value.kind in KINDS and comparison_type(context, value.type, target)
     if not known or not coercions.can_repeat(value.node):
         return None
     double, integer, *_ = terms(value, known)
-    text = filled(f"CASE WHEN {_IS_NARROW} THEN a0::VARCHAR ELSE a1::VARCHAR END", double, integer)
+    text = fill_template(
+        f"CASE WHEN {_IS_NARROW} THEN a0::VARCHAR ELSE a1::VARCHAR END", double, integer
+    )
     cast = Value(templates.cast(text, target.sql, attempt=True), target)
-    return Value(tree.when(compared(context, "=", value, cast, known), cast.node), target)
+    return Value(tree.when(compare_keys(context, "=", value, cast, known), cast.node), target)
 
 
 def as_numbers(context: Context, value: Value) -> Value:

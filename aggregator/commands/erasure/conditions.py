@@ -34,7 +34,7 @@ def text_condition(node: Expression, depth: int = 0) -> TextCondition:
         is_and = isinstance(node, And)
         return TextCondition(all_of=parts) if is_and else TextCondition(any_of=parts)
     if tree.function_name(node) == "~~":
-        names, values = _compared(tree.arguments(node))
+        names, values = _read_comparison(tree.arguments(node))
         # The dialects differ in what a backslash means.
         if names[-1:] != ["_doc"] or not values or "\\" in values[0]:
             return TextCondition()
@@ -92,11 +92,13 @@ def member(document: object, name: str) -> object:
 
 def _equalities(node: Expression) -> tuple[list[str], list[str]]:
     if isinstance(node, Comparison) and node.operator == "=":
-        return max(_compared([node.left, node.right]), _compared([node.right, node.left]))
-    return _compared(operands) if (operands := tree.operands(node, "IN")) else ([], [])
+        return max(
+            _read_comparison([node.left, node.right]), _read_comparison([node.right, node.left])
+        )
+    return _read_comparison(operands) if (operands := tree.operands(node, "IN")) else ([], [])
 
 
-def _compared(operands: Sequence[Expression]) -> tuple[list[str], list[str]]:
+def _read_comparison(operands: Sequence[Expression]) -> tuple[list[str], list[str]]:
     """The name of the first operand if it is a column, and the strings and integers after it."""
     literals = filter(None, map(tree.literal, operands[1:]))
     values = [text for kind, text in literals if kind in {"STRING", "INTEGER"}]

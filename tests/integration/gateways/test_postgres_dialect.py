@@ -287,12 +287,12 @@ def plan(connection, sql):
 def test_conditions_keep_their_indexes(pg, monkeypatch, zone, condition, term):
     terms = []
 
-    def fragment(*arguments, real=fragments.fragment):
+    def fragment(*arguments, real=fragments.build_fragment):
         made = real(*arguments)
         terms.extend(f"{one.path} {one.operator}" for one in made.terms)
         return made
 
-    monkeypatch.setattr(fragments, "fragment", fragment)
+    monkeypatch.setattr(fragments, "build_fragment", fragment)
     pg.execute(f"SET TIME ZONE '{zone}'")
     pg.execute(f"SELECT id FROM {'docs' if 'j.' in term else 't'} WHERE {condition}")
     assert term in terms

@@ -129,7 +129,7 @@ class Alder:
     async def _prepared(self, sql, store):
         parsed = await self._statements.statement(sql)
         if any(name in VIEWS for name in parsed.tables):
-            parsed = await self._statements.expanded(parsed, self._views)
+            parsed = await self._statements.expand_views(parsed, self._views)
         while (pivot := parsed.open_pivot) is not None:
             plan = await self._planned(await self._statements.values_query(pivot, parsed), store)
             values = self._result(plan, store)[0].to_pylist()

@@ -16,7 +16,7 @@ from waiting import WAIT_S_MAX, until
 
 from aggregator.engine import engine as finishing
 from aggregator.planning.planner import Planner
-from aggregator.reads.direct_finish import finished
+from aggregator.reads.direct_finish import finish_result
 from aggregator.reads.distribution import Distribution
 from aggregator.reads.plan import Plan
 from aggregator.statement import security
@@ -142,7 +142,7 @@ class Asker:
             table = finishing.run(self._engine, session, plan.sql, [source], {})
         answer = Answer(rows_of(table), scans)
         if sole and answer.by_kernels and plan.direct is not None:
-            direct = finished(*plan.direct, partials)
+            direct = finish_result(*plan.direct, partials)
             if direct is not None:
                 assert direct.schema.equals(table.schema, check_metadata=True)
                 told = sorted(rows_of(direct), key=repr), sorted(answer.rows, key=repr)

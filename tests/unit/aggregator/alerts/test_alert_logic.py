@@ -12,7 +12,7 @@ import pyarrow as pa
 import pytest
 from aggregator_model import Cluster
 
-from aggregator.alerts.query import defined, rows_of
+from aggregator.alerts.query import define_query, rows_of
 from aggregator.alerts.transitions import HASH, NO_KEYS, NO_ROWS, Rows, transition
 from aggregator.alerts.webhooks import Webhooks
 from aggregator.commands.alert_replay import STEPS_MAX, ReplayAlert
@@ -58,7 +58,7 @@ def run_of(sql):
 
 @pytest.mark.parametrize("sql", KEYS)
 def test_the_default_key(cluster, sql):
-    work = defined(cluster.aggregator.subscriptions.resources.queries, run_of(sql), None)
+    work = define_query(cluster.aggregator.subscriptions.resources.queries, run_of(sql), None)
     if KEYS[sql] == REFUSED:
         with pytest.raises(AlderError, match="add KEY"):
             cluster.run(work)
@@ -70,7 +70,7 @@ def test_the_default_key(cluster, sql):
 def test_the_stored_hash_of_a_key_does_not_change(cluster):
     queries = cluster.aggregator.subscriptions.resources.queries
     run = run_of("SELECT v::DOUBLE AS v, NULL AS n, g FROM t")
-    definition = cluster.run(defined(queries, run, None))
+    definition = cluster.run(define_query(queries, run, None))
     rows = cluster.run(rows_of(queries, definition, cluster.run(queries.answer(run)).result))
     assert rows.keys.tolist() == [int.from_bytes(hashlib.sha256(b'67="x",76=1,').digest()[:8])]
 

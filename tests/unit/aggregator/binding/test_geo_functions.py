@@ -10,7 +10,7 @@ from geo_model import POINTS, SPELLINGS, Point, distance_m, in_box, in_polygons,
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from aggregator.binding.geo_functions import expanded
+from aggregator.binding.geo_functions import bind_geo_call
 from aggregator.functions import wkt
 from aggregator.functions.geo_shapes import RADIUS_M, box_around
 from alder.errors import AlderError, Reason
@@ -132,7 +132,7 @@ def test_a_value_that_is_always_an_object_is_read_from_its_columns(members, coor
         return tree.column(key), members[key]
 
     call = parse_expression("geo_within_box(p, 1, 2, 3, 4)")
-    condition = expanded(call, typed)
+    condition = bind_geo_call(call, typed)
     assert tree.last_names(condition) == members.keys()
     texts = [to_sql(one) for one in tree.conjuncts(condition)]
     assert f"({coordinate} BETWEEN 1.0 AND 3.0)" in texts

@@ -372,11 +372,11 @@ def test_a_split_aggregate_that_would_change_a_type_is_rejected() -> None:
         conditions=[],
     )
     types = Types()
-    assert types.finished(split, [("n", "BIGINT")]) is not None
+    assert types.finish_split(split, [("n", "BIGINT")]) is not None
     other = replace(split, direct_sql="SELECT sum(n)::BIGINT AS s FROM rows")
-    assert types.finished(other, [("n", "BIGINT")]) is None
+    assert types.finish_split(other, [("n", "BIGINT")]) is None
     unbound = replace(split, outer_sql="SELECT __groups.nothing AS s FROM __groups")
-    assert types.finished(unbound, [("n", "BIGINT")]) is None
+    assert types.finish_split(unbound, [("n", "BIGINT")]) is None
     types.close()
 
 

@@ -54,7 +54,7 @@ def evaluator():
 
 def folded(evaluator, condition):
     node = parse_statement(f"SELECT {condition}").node
-    return Folding(FIELDS.get, evaluator).folded(node).items[0]
+    return Folding(FIELDS.get, evaluator).fold_constants(node).items[0]
 
 
 def terms_of(node):

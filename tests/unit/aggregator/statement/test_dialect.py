@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from aggregator.statement import tables_read
-from aggregator.statement.dialect import parsed, rewritten
+from aggregator.statement.dialect import parse_dialect, rewritten
 from aggregator.statement.table_name import POSITION, TIMESTAMP, AsOf, TableName
 from alder.errors import AlderError, Reason
 
@@ -55,12 +55,12 @@ EV_T = TableName("ev", as_of=T).encode()
     ],
 )
 def test_table_names_carry_version_and_as_of(sql: str, expected: list[str]) -> None:
-    found = tables_read.tables(parsed(sql).node)
+    found = tables_read.tables(parse_dialect(sql).node)
     assert sorted(found) == sorted(expected)
 
 
 def test_aliases_conditions_and_literals_are_unchanged() -> None:
-    node = parsed("SELECT 'v@2' FROM ev AS OF POSITION 'log/0:12' AS e, a").node
+    node = parse_dialect("SELECT 'v@2' FROM ev AS OF POSITION 'log/0:12' AS e, a").node
     assert node.source.left.alias == "e"
     assert node.items[0].text == "v@2"
 
@@ -92,17 +92,17 @@ def test_lines_and_columns_in_messages_stay_right(moment: str) -> None:
     messages = []
     for sql in (written, shown):
         with pytest.raises(AlderError) as caught:
-            parsed(sql)
+            parse_dialect(sql)
         messages.append(str(caught.value))
     assert messages[0] == messages[1]
     same_line = written.replace("\n", " ")
     with pytest.raises(AlderError, match=f"line 1, column {same_line.index(']') + 1}"):
-        parsed(same_line)
+        parse_dialect(same_line)
 
 
 def test_a_cte_cannot_have_an_as_of() -> None:
     with pytest.raises(AlderError, match="can't have a version or an AS OF"):
-        tables_read.tables(parsed("WITH c AS (FROM ev) FROM c AS OF TIMESTAMP '2026'").node)
+        tables_read.tables(parse_dialect("WITH c AS (FROM ev) FROM c AS OF TIMESTAMP '2026'").node)
 
 
 names = st.text(alphabet="abc_1", min_size=1, max_size=5)

@@ -11,7 +11,7 @@ from leaf_model import push, rows_bytes
 from lookup_model import Asker
 
 from aggregator.engine.engine import Engine, EngineSettings, Input, run
-from aggregator.reads.direct_finish import finished
+from aggregator.reads.direct_finish import finish_result
 from alder.v1 import leaf_pb2
 from leaf.service import Leaf
 
@@ -275,7 +275,7 @@ def test_rows_are_finished_as_the_engine_would(tmp_path: Path) -> None:
             if plan.plan_class != "b" or plan.direct is None:
                 continue
             rows, _ = await asker.ask(plan, True)
-            told = finished(*plan.direct, rows)
+            told = finish_result(*plan.direct, rows)
             read = plan.reads[0]
             inputs = [Input(read.table, read.columns, rows)]
             with engine.session() as session:
