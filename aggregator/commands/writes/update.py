@@ -30,7 +30,7 @@ from alder.conversion.documents import Document, TypedDocument, batches
 from alder.sql.tokens import Token
 from alder_common.records.row_deletions import RowDeletion
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Select, Subquery
+from alder_common.syntax.nodes import Cast, Expression, Lambda, Select, Subquery
 
 _FORM: Final = "UPDATE NAME [ALIAS] SET FIELD = VALUE, ... [WHERE ...]"
 _PARSED_BYTES: Final = 256 << 10
@@ -125,7 +125,8 @@ class Update:
         if casts := fields.casts_to_declared():
             parsed = await server.queries.statement(f"SELECT {', '.join(casts.values())}")
             assert isinstance(parsed.statement.node, Select)
-            nodes = dict(zip(casts, parsed.statement.node.items, strict=True))
+            items = [item for item in parsed.statement.node.items if isinstance(item, Cast)]
+            nodes = dict(zip(casts, items, strict=True))
             values = [_with_casts(one, alias, nodes) for one in values]
         kept = KeptTypes.of(fields.schema, changed)
         others = *locations, *map(tree.column, ("_doc", "_log_time")), *kept.columns()
@@ -141,17 +142,14 @@ class Update:
         return columns.parameter_types([items], list(map(fields.at, changed)))
 
 
-def _with_casts(node: Expression, alias: str, casts: Mapping[str, Expression]) -> Expression:
+def _with_casts(node: Expression, alias: str, casts: Mapping[str, Cast]) -> Expression:
     """Puts the table's own columns into their casts."""
     if isinstance(node, Subquery | Lambda):
         return node
     *table, name = tree.names_of(node) or [""]
     key = paths.matching(name, casts)
     if key and [one.lower() for one in table] in ([], [alias.lower()]):
-        return tree.named(
-            tree.replace_outermost(casts[key], ColumnRef, lambda _: tree.named(node, "")),
-            node.alias,
-        )
+        return Cast(tree.named(node, ""), casts[key].type, alias=node.alias)
     return tree.map_operands(node, lambda child: _with_casts(child, alias, casts))
 
 
