@@ -6,6 +6,7 @@ literal at that offset, and every other character of the two texts must be equal
 
 import re
 from collections.abc import Hashable, Mapping, Sequence
+from string import digits
 from typing import Final, Generic, TypeVar
 
 from aggregator.planning.shapes import Shape
@@ -17,7 +18,7 @@ from alder_common.syntax.parsing import Statement
 T = TypeVar("T")
 SQL_CHARACTERS_MAX: Final = 8 << 10
 """Texts are compared on the event loop."""
-_LITERAL: Final = re.compile(r"('(?:[^']|'')*+'|(?<![\w.$])[0-9]++(?:\.[0-9]++)?(?![\w.]))")
+_LITERAL: Final = re.compile(r"('(?:[^']|'')*+'|(?:-|(?<![\w.$]))[0-9]++(?:\.[0-9]++)?(?![\w.]))")
 _Pieces = tuple[str, ...]
 """The text around the literals."""
 _Varying = Mapping[int, int]
@@ -63,9 +64,10 @@ def _split_text(sql: str) -> tuple[_Pieces, list[str]]:
 
 
 def _build_key(pieces: _Pieces, literals: Sequence[str], varying: _Varying) -> Hashable:
-    fixed: list[str | bool] = [*literals]
+    fixed = [*literals]
     for position in varying.values():
-        fixed[position] = literals[position][0] == "'"
+        # A quote or a sign can join the characters before it, as in `!=-1`.
+        fixed[position] = literals[position][0].strip(digits)
     return pieces, tuple(fixed)
 
 
@@ -84,6 +86,7 @@ def _find_varying(literals: Sequence[str], statement: Statement, shape: Shape) -
     starts: dict[int | None, int] = {
         match.start() if text.isascii() else len(text[: match.start()].encode()): position
         for position, match in enumerate(matches)
+        if not text[match.start() - 1].isalpha()  # After an E, backslashes are escapes.
     }
     positions, copied = {}, set()
     for constant, offset in statement.literals:

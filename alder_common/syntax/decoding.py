@@ -60,6 +60,7 @@ _NULLS: Final[dict[str, Literal["", "FIRST", "LAST"]]] = {
 _MATERIALIZED: Final = {
     "CTE_MATERIALIZE_DEFAULT": None, "CTE_MATERIALIZE_ALWAYS": True, "CTE_MATERIALIZE_NEVER": False,
 }  # fmt: skip
+_NOWHERE: Final = (1 << 64) - 1
 _UNITS: Final = ("ROWS", "RANGE", "GROUPS")
 
 
@@ -86,6 +87,8 @@ class Decoder:
 
     def decode(self, text: str) -> list[Query] | SyntaxFault:
         """The statements of a text. Raises AlderError(UNSUPPORTED) for what Alder does not know."""
+        if not text:  # DuckDB can't write an error that quotes half a character, as for x'é'.
+            return SyntaxFault("a literal contains a character that is not allowed in it", None)
         parsed = json.loads(text, object_hook=self._check_fields)
         if parsed["error"]:
             offset = int(parsed["position"]) if "position" in parsed else None
@@ -270,9 +273,7 @@ class Decoder:
             case "OPERATOR":
                 made = nodes.Operator(_OPERATORS[node["type"]], self._expressions(node["children"]))
             case "CAST":
-                made = nodes.Cast(
-                    decode(node["child"]), self._type(node["type_expr"]), node["try_cast"]
-                )
+                made = self._cast(node)
             case "TYPE":
                 made = self._type(node)
             case "BETWEEN":
@@ -350,6 +351,14 @@ class Decoder:
                 for order in orders
             ]
         )
+
+    def _cast(self, node: _Json) -> nodes.Cast:
+        child, written = self._expression(node["child"]), node["type_expr"]
+        if isinstance(child, Constant) and self.literals[-1][1] == _NOWHERE:
+            # The string of `TIMESTAMP '…'` has no offset. It usually follows one space.
+            end = written["query_location"] + written["query_location_length"]
+            self.literals[-1] = child, end + 1
+        return nodes.Cast(child, self._type(written), node["try_cast"])
 
     def _type(self, node: _Json) -> nodes.TypeName:
         return nodes.TypeName(

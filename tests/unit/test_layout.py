@@ -20,3 +20,13 @@ def test_no_test_file_is_imported() -> None:
     files = list((ROOT / "tests").rglob("*.py"))
     assert Path(__file__) in files
     assert [str(file) for file in files if importing.search(file.read_text())] == []
+
+
+def test_only_the_syntax_package_sees_the_json_of_the_parser() -> None:
+    """All other code gets typed nodes, and so can't reach into a tree by key."""
+    using = re.compile(r"json_(de)?serialize_sql|\bsyntax_nodes\b|syntax\.decoding")
+    files = [
+        file for package in ROOT.glob("*/__init__.py") for file in package.parent.rglob("*.py")
+    ]
+    folders = {file.parent for file in files if using.search(file.read_text())}
+    assert folders == {ROOT / "alder_common" / "syntax"}

@@ -14,6 +14,8 @@ from aggregator.gather import decisions
 from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import Aggregate
 from aggregator.planning.finishing_sql import Types
+from aggregator.predicates.model import Columns
+from aggregator.predicates.where import Where
 from aggregator.service import AggregatorSettings
 from alder.catalog.model import LOG_SOURCE, Snapshot
 from alder.catalog.positions import PositionVector
@@ -21,6 +23,7 @@ from alder.cli.errors import CommandError, one_sentence_errors
 from alder.conversion.arrow_ipc import join_chunks
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, log_pb2, quarantine_pb2, query_pb2
+from alder_common.syntax.parsing import parse_select
 
 DOCUMENTS = [{"n": n, "type": "ab"[n % 2]} for n in range(30)]
 
@@ -362,20 +365,20 @@ def test_a_shard_without_position_has_no_cut() -> None:
 def test_a_split_aggregate_that_would_change_a_type_is_rejected() -> None:
     split = Split(
         table="partials",
-        leaf_sql="SELECT sum(n) EXPORT_STATE AS a0 FROM rows",
-        probe_sql="SELECT n AS p0 FROM rows",
-        direct_sql="SELECT sum(n) AS s FROM rows",
-        outer_sql="SELECT __groups.a0 AS s FROM __groups",
+        leaf=parse_select("SELECT sum(n) EXPORT_STATE AS a0 FROM rows"),
+        probes=parse_select("SELECT n AS p0").items,
+        whole=parse_select("SELECT sum(n) AS s FROM rows"),
+        outer=parse_select("SELECT __groups.a0 AS s FROM __groups"),
         keys=(),
         distinct_keys=(),
         aggregates=(Aggregate("sum", "a0", ("p0",)),),
-        conditions=[],
+        where=Where([], [], [], True, Columns({}.get)),
     )
     types = Types()
     assert types.finish_split(split, [("n", "BIGINT")]) is not None
-    other = replace(split, direct_sql="SELECT sum(n)::BIGINT AS s FROM rows")
+    other = replace(split, whole=parse_select("SELECT sum(n)::BIGINT AS s FROM rows"))
     assert types.finish_split(other, [("n", "BIGINT")]) is None
-    unbound = replace(split, outer_sql="SELECT __groups.nothing AS s FROM __groups")
+    unbound = replace(split, outer=parse_select("SELECT __groups.nothing AS s FROM __groups"))
     assert types.finish_split(unbound, [("n", "BIGINT")]) is None
     types.close()
 

@@ -33,11 +33,14 @@ STATEMENTS = (
     "SELECT n + {} FROM c WHERE n <> {} AND b = true ORDER BY n LIMIT 5",
     "SELECT s FROM c WHERE t > {} AND n = {}",
     "SELECT n FROM c WHERE s IN (SELECT s FROM c WHERE n = {}) AND s >= {}",
+    "SELECT count(*) FROM c WHERE t BETWEEN {} AND {} AND s <> {}",
+    "SELECT t FROM c WHERE t IN ({}, {}) AND f <= {}",
     "SELECT count(s) FILTER (n = {}) FROM c WHERE f = {} HAVING count(*) > {}",
 )
 VALUES = st.one_of(
     st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"]), max_size=12),
     st.sampled_from(["it's", '"', "\\", "alder value 0", "2024-01-01", "%", ""]),
+    st.sampled_from(["2024-02-30", "2024-01-01 10:00:00.5", "2024-01-01T10:00+02:00", "12", "1.5"]),
     st.integers(-(1 << 62), 1 << 62),
     st.sampled_from([0, -1, 1 << 53, 8_731_559_204_610_000]),
 )
@@ -116,6 +119,17 @@ def test_a_filled_plan_equals_one_made_for_its_values(
         expected = asking.outcome(written, [])
     assert asking.outcome(written, []) == expected
     assert asking.outcome(with_parameters, values[:count]) == expected
+
+
+@pytest.mark.parametrize("column", ["n", "f", "s", "t"])
+def test_a_filled_plan_equals_one_made_for_its_decimals_and_times(asking, column):
+    times = ["2024-01-01", "2024-01-01 10:00:00.123456", "2024-01-01 10:00:00+02", "2024-02-30"]
+    numbers = ["1.5", "-0.10", "2.0", "0.1234567890123456789", "9007199254740993.0", "1e3"]
+    for value in [*numbers, *(f"TIMESTAMP '{time}'" for time in times)]:
+        sql = f"SELECT count(*) FROM c WHERE {column} >= {value} AND s = 'x'"
+        with without_templates():
+            expected = asking.outcome(sql, [])
+        assert asking.outcome(sql, []) == expected
 
 
 def test_one_plan_serves_all_values_of_a_kind(asking: Asking) -> None:

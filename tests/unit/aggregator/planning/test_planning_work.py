@@ -1,0 +1,59 @@
+"""Counts the work of planning."""
+
+import cProfile
+import pstats
+
+import pytest
+from asked_shard import calls_of
+from planner_model import Planning
+
+from aggregator.planning import plan_cache
+from alder_common.sql import text_search
+
+CALLS_MAX = 4_000
+
+
+@pytest.fixture
+def planning():
+    planning = Planning({"c": [{"s": "a", "m": "timed out", "n": 1, "f": 1.5}]})
+    yield planning
+    planning.close()
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT count(*) FROM c WHERE match(m, '{}')",
+        "SELECT s, count(*) FROM c WHERE match(m, '{}') GROUP BY 1 ORDER BY 2 DESC LIMIT 10",
+        "SELECT * FROM c WHERE match(m, '{}') ORDER BY n DESC LIMIT 10",
+    ],
+)
+def test_a_match_is_planned_in_few_calls(planning, monkeypatch, sql):
+    planning.plan(sql.format("warm"))
+    profile, run = cProfile.Profile(), planning.threads.run
+    monkeypatch.setattr(planning.threads, "run", lambda call: run(lambda: profile.runcall(call)))
+    [read] = planning.plan(sql.format("refused")).reads
+    assert [term.operator for term in read.fragment.terms] == [text_search.OPERATOR]
+    assert 100 < pstats.Stats(profile).total_calls < CALLS_MAX
+
+
+@pytest.mark.parametrize(
+    ("condition", "written"),
+    [
+        ("s = 'v{}'", "'v{}'"),
+        ("n BETWEEN {}00 AND 999", "{}00"),
+        ("f > {}.25", "{}.25"),
+        ("_time >= TIMESTAMP '2026-01-0{} 10:00:00'", "2026-01-0{} 10:00:00"),
+        ("_time >= '2026-01-0{}T10:00:00+02:00'", "2026-01-0{} 08:00:00"),
+        ("_time < '2026-01-0{}'", "2026-01-0{}"),
+        ("n = 1.5 AND match(m, 'out') AND s = 'v{}'", "'v{}'"),
+    ],
+)
+def test_new_values_are_not_bound(planning, monkeypatch, condition, written):
+    sql = f"SELECT n FROM c WHERE {condition}"
+    planning.plan(sql.format(1))
+    binds = calls_of(monkeypatch, plan_cache, "bind")
+    for number in range(2, 5):
+        [read] = planning.plan(sql.format(number)).reads
+        assert written.format(number) in read.fragment.sql
+    assert binds == []
