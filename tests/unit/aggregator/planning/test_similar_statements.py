@@ -98,3 +98,10 @@ def test_new_values_are_not_parsed(parse, monkeypatch):
     assert parses == []
     parse(sql.format("first", 1, "2026-01-01", 6))
     assert len(parses) == 1
+
+
+@pytest.mark.parametrize("name", ["TIMESTAMP ", '"TIMESTAMP"'])
+def test_escapes_are_read_in_a_string_that_follows_a_type(parse, name):
+    for text in ("2026-01-01", "2026-01-0\\x32", "2026-01-01\\"):
+        sql = f"SELECT n FROM c WHERE t > {name}E'{text}'"
+        assert parse(sql) == parse(sql, is_fresh=True)
