@@ -27,15 +27,9 @@ def default_key(
         )
 
     def selects_varying(node: Node) -> bool:
+        items: Sequence[Expression] = node.aggregates if isinstance(node, Pivot) else ()
         if isinstance(node, Select):
-            node = node.replace(where=None, having=None, qualify=None)
-        items = (
-            node.items
-            if isinstance(node, Select)
-            else node.aggregates
-            if isinstance(node, Pivot)
-            else ()
-        )
+            node, items = node.replace(where=None, having=None, qualify=None), node.items
         return any(map(varies, items)) or any(map(selects_varying, tree.children(node)))
 
     def aggregates_rows(item: Node) -> bool:

@@ -315,7 +315,7 @@ def _value(evaluator: Evaluator, literal: Expression, name: str = "") -> query_p
                     "'text', TRUE, FALSE, NULL, DATE '2026-01-31' or TIMESTAMP '2026-01-31 "
                     "12:00:00'",
                 )
-            if isinstance(literal, Cast) and literal.type.name == "DATE":
+            if isinstance(literal, Cast) and literal.type.name.upper() == "DATE":
                 found.date_value = moment_us // _DAY_US
             else:
                 found.timestamp_us_value = moment_us
@@ -368,6 +368,6 @@ def _fill_defaults(
 def _moment_us(evaluator: Evaluator, literal: Expression) -> int | None:
     """A DATE or TIMESTAMP literal in microseconds since 1970; None for any other expression."""
     match literal:
-        case Cast(Constant(), TypeName("DATE" | "TIMESTAMP"), False):
+        case Cast(Constant(), TypeName(name), False) if name.upper() in {"DATE", "TIMESTAMP"}:
             return evaluator.moment_us(literal)
     return None

@@ -257,7 +257,9 @@ def _option(reader: TokenReader, request: CreateCollectionRequest) -> None:
             case int() if name.endswith("_us"):
                 setattr(owner, name, parse_period(reader.text()))
             case int():
-                setattr(owner, name, int(reader.take().text))
+                if not (digits := reader.take().text).replace("_", "").isdecimal():
+                    raise ValueError("write a whole number without a sign or quotes")
+                setattr(owner, name, int(digits))
             case str():
                 setattr(owner, name, reader.text())
             case several:

@@ -30,7 +30,10 @@ def batches(rows: pa.Table) -> Iterator[documents.Batch]:
     Of several columns with one name, at most one has a value in each row.
     """
     if _are_documents(rows):
-        parts = pc.coalesce(*(one.cast(pa.string()) for one in rows.columns)).drop_null().chunks
+        try:
+            parts = pc.coalesce(*(one.cast(pa.string()) for one in rows.columns)).drop_null().chunks
+        except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+            raise invalid("a value of _doc must be JSON or its text; use to_json(...)") from error
         yield from map(whole, documents.batches(text for one in parts for text in one.to_pylist()))
         return
     if len(set(rows.column_names)) < rows.num_columns:
