@@ -118,6 +118,8 @@ def _preload() -> None:
 
 def _accept(listener: socket.socket) -> socket.socket:
     """Forks for each request, and returns in the child only."""
+    # multiprocessing blocks SIGTERM while it starts its tracker, which may have started us.
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while sys.stdin not in select.select([listener, sys.stdin], [], [])[0]:
         connection, _ = listener.accept()
