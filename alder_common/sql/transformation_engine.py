@@ -184,7 +184,9 @@ def _parse_transformation(sql: str) -> Query:
         if error.reason is not Reason.SYNTAX:
             raise unsupported(error.message) from error
         message = error.message
-    except (duckdb.Error, RecursionError) as error:
+    except RecursionError as error:
+        raise too_deep() from error
+    except duckdb.Error as error:
         message = _reason(error)
     raise AlderError(Reason.SYNTAX, f"the transformation can't be parsed: {message}")
 

@@ -21,7 +21,7 @@ from bench.world import World
 
 EVENTS: Final = 200_000
 """Planning does not depend on the number of rows, and few rows make it a larger share."""
-STARTS: Final = 3
+STARTS: Final = 5
 VALUES: Final = 300
 _SELECTIVE: Final = {
     "one order": "SELECT step, happened, kind FROM events WHERE order_id = {0} ORDER BY step",
