@@ -91,7 +91,15 @@ class _PlanRequest:
         }
 
 
-_Outcome = Callable[[Fillings], Plan] | Missing | frozenset[int]
+@dataclass(frozen=True, slots=True)
+class _Guess:
+    """A plan that holds only if the strings at ``paths`` turn out to have no spellings."""
+
+    paths: frozenset[StringPath]
+    fill: Callable[[Fillings], Plan]
+
+
+_Outcome = Callable[[Fillings], Plan] | _Guess | Missing | frozenset[int]
 """A plan for any values of its placeholders, what must be fetched, or the misfit placeholders."""
 
 
@@ -195,9 +203,18 @@ class PlanCache:
                 if lasts and key:
                     self._plans.put(key, built, parsed.weight)
                 outcome = built
-            if not isinstance(outcome, frozenset):
+            if isinstance(outcome, _Guess):
+                known = spec.known_spellings()
+                found = [known[name].paths.get(path) for name, path in outcome.paths]
+                if None in found:
+                    return Missing(spellings=outcome.paths)
+                if not any(found):
+                    return outcome.fill(fillings)
+                self._plans.remove(key)
+            elif isinstance(outcome, frozenset):
+                fillings = {at: filling for at, filling in fillings.items() if at not in outcome}
+            else:
                 return outcome if isinstance(outcome, Missing) else outcome(fillings)
-            fillings = {at: filling for at, filling in fillings.items() if at not in outcome}
 
     def _build(self, spec: _PlanRequest, fillings: Fillings) -> tuple[_Outcome, bool]:
         """Plans with a placeholder for each filling. Also returns whether that may be cached."""
@@ -206,18 +223,17 @@ class PlanCache:
             with self._threads.evaluator.in_zone(spec.zone):
                 bound = self._bind(spec, fillings, assumptions)
                 statistics = tuple(dict.fromkeys(bound.bindings.missing_statistics))
-                if statistics or assumptions.missing:
-                    # Fetching spellings may leave the key as it is.
-                    return Missing(
-                        statistics, frozenset(assumptions.missing)
-                    ), not assumptions.missing
-                nodes = tree.walk(bound.node)
+                nodes, missing = tree.walk(bound.node), frozenset(assumptions.missing)
                 reads_clock = security.reads_clock(nodes)
+                if statistics or assumptions.needs_missing or (missing and reads_clock):
+                    # Fetching spellings may leave the key as it is.
+                    return Missing(statistics, missing), not missing
                 misfits = shapes.find_misfits(nodes, bound.bindings.field_of)
                 if fillings and (misfits or reads_clock):
-                    return frozenset(fillings) if reads_clock else misfits, True
+                    return frozenset(fillings) if reads_clock else misfits, not missing
                 plan = self._build_plan(spec, bound, nodes, reads_clock)
-                return compile_template(plan) if fillings else lambda _: plan, not reads_clock
+                fill = compile_template(plan) if fillings else lambda _: plan
+                return _Guess(missing, fill) if missing else fill, not reads_clock
         except AlderError as error:
             if fillings:  # The error may be about a placeholder, and must quote the real values.
                 return frozenset(fillings), not assumptions.missing

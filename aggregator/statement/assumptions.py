@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from alder_common.catalog import members
 from alder_common.sql import integer_widths
 from alder_common.sql.inner_strings import structure_key
-from alder_common.sql.spellings import ANY, Spellings
+from alder_common.sql.spellings import ANY, NONE, Spellings
 
 StringPath = tuple[str, str]
 """A collection, by its table name in the statement, and a path in it."""
@@ -28,7 +28,8 @@ class Assumptions:
     """Gives spellings to the planner, and records which it used and which were missing.
 
     ``known`` omits the collections whose leaves can't report or check spellings. ``consulted``:
-    the paths whose flags in a structure the plan depends on.
+    the paths whose flags in a structure the plan depends on. ``needs_missing``: some missing
+    spellings could not be guessed.
 
     ``resolved``: the member paths that the statement reads by another spelling, and after a ``*``
     those that it expands. A view stores these, and they are ``published`` when it is read.
@@ -37,24 +38,34 @@ class Assumptions:
     known: Mapping[str, KnownSpellings] = field(default_factory=dict)
     used: dict[StringPath, Spellings] = field(default_factory=dict)
     missing: set[StringPath] = field(default_factory=set)
+    needs_missing: bool = False
     consulted: set[StringPath] = field(default_factory=set)
     resolved: dict[str, None] = field(default_factory=dict)
     published: set[str] = field(default_factory=set)
 
     def spellings(self, collection: str, path: str) -> Spellings:
-        """The spellings that the plan may assume for the strings at a path."""
+        """The spellings that the plan may assume for the strings at a path.
+
+        Most strings are neither times nor numbers, so that is the guess for missing spellings.
+        """
+        return self._look_up(collection, path, may_guess=True)
+
+    def _look_up(self, collection: str, path: str, may_guess: bool = False) -> Spellings:
         if collection not in self.known:
             return ANY
         found = self.known[collection].paths.get(path)
         if found is None:
             self.missing.add((collection, path))
-            return ANY
+            if not may_guess:
+                self.needs_missing = True
+                return ANY
+            found = NONE
         self.used[collection, path] = found
         return found
 
     def structure(self, collection: str, path: str) -> members.Structure | None:
         """The structure of the field that a path lies in; None if it is not known."""
-        found = self.spellings(collection, structure_key(members.field_path(path)))
+        found = self._look_up(collection, structure_key(members.field_path(path)))
         if found >= ANY:
             return None
         self.consulted.add((collection, path))
@@ -62,7 +73,7 @@ class Assumptions:
 
     def widths(self, collection: str, key: str) -> Spellings | None:
         """The flags under a key of :mod:`alder_common.sql.integer_widths`; None if unknown."""
-        found = self.spellings(collection, key)
+        found = self._look_up(collection, key)
         return None if found >= ANY else found
 
     def about_members(self, collection: str) -> dict[str, frozenset[str]]:

@@ -11,11 +11,12 @@ from aggregator.planning import plan_cache
 from alder_common.sql import text_search
 
 CALLS_MAX = 4_000
+TIME = "2026-01-01T10:00:00+02:00"
 
 
 @pytest.fixture
 def planning():
-    planning = Planning({"c": [{"s": "a", "m": "timed out", "n": 1, "f": 1.5}]})
+    planning = Planning({"c": [{"s": "a", "m": "timed out", "n": 1, "f": 1.5, "t": TIME}]})
     yield planning
     planning.close()
 
@@ -57,3 +58,15 @@ def test_new_values_are_not_bound(planning, monkeypatch, condition, written):
         [read] = planning.plan(sql.format(number)).reads
         assert written.format(number) in read.fragment.sql
     assert binds == []
+
+
+@pytest.mark.parametrize(("column", "count"), [("s", 1), ("t", 2)])
+def test_a_statement_is_bound_again_only_if_its_strings_have_times(
+    planning, monkeypatch, column, count
+):
+    sql = f"SELECT n FROM c ORDER BY {column} LIMIT 3"
+    binds = calls_of(monkeypatch, plan_cache, "bind")
+    first = planning.plan(sql)
+    assert len(binds) == count
+    planning.plans.forget()
+    assert planning.plan(sql) == first
