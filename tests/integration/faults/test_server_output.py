@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 from deployment import Deployment, cluster
@@ -98,11 +99,19 @@ def test_a_leaf_that_hangs_is_named_in_the_error(nodes: Deployment) -> None:
 
 
 def test_a_controller_outage_logs_two_lines(nodes: Deployment) -> None:
+    def outage(name: str, start: int = 0) -> list[dict]:
+        return lines(nodes, name, "membership")[start:]
+
+    def has_recovered(name: str, start: int) -> bool:
+        return any("the catalog works again" in line["message"] for line in outage(name, start))
+
+    # A leaf that hung in an earlier test may have lost its connection too, and logged that.
+    eventually(lambda: len(lines(nodes, "leaf-0", "following the catalog")) % 2 == 0, "its return")
+    earlier = {name: len(outage(name)) for name in ("leaf-0", "tailer-0", "aggregator")}
     nodes.restart("controller")
-    for name in ("leaf-0", "tailer-0", "aggregator"):
-        eventually(lambda name=name: lines(nodes, name, "the catalog works again"), "its return")
-        lost, _ = lines(nodes, name, "following the catalog")
-        assert "the controller can't be reached" in lost["message"]
-        assert [
-            line for line in lines(nodes, name, "membership") if "reached" in line["message"]
-        ] == [lost]
+    for name, start in earlier.items():
+        eventually(partial(has_recovered, name, start), "its return")
+        logged = [line["message"] for line in outage(name, start)]
+        lost, _ = [message for message in logged if "following the catalog" in message]
+        assert "the controller can't be reached" in lost
+        assert [message for message in logged if "reached" in message] == [lost]
