@@ -26,6 +26,7 @@ _FROM_JSON: Final = frozenset(
     {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
 )
 """Stored types in which every string inside a value has known spellings."""
+_NUMBER_LISTS: Final = frozenset({"list<int>", "list<float>", EMPTY_LIST})
 _TYPES_MAX: Final = 4096
 _INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)"})
 
@@ -177,15 +178,16 @@ class CollectionTable(Table):
             return replace(known, element=replace(known.element, schema=unknown))
         if known.kind is not Kind.MIXED or "json" not in self._names.members(entry)[1]:
             return known
-        source = self._reference.collection, entry.path
-        return replace(known, schema=MemberSchema(self._bindings.assumptions, frozenset({source})))
+        sources = frozenset({(self._reference.collection, entry.path)})
+        numeric = bool(entry.types) and {*entry.types} - {"json"} <= _NUMBER_LISTS
+        schema = MemberSchema(self._bindings.assumptions, sources, typed_lists_are_numeric=numeric)
+        return replace(known, schema=schema)
 
     def _json_type(self, entry: Field) -> Type:
         members, tags = self._names.members(entry)
         if entry.types and not members:
             origins = types.UNKNOWN_ORIGIN if entry.overflow else frozenset({JSON_SCALARS})
-            are_numbers = {"list<int>", "list<float>", EMPTY_LIST}.issuperset(entry.types)
-            element = types.WIDE_NUMBERS if are_numbers else types.JSON
+            element = types.WIDE_NUMBERS if _NUMBER_LISTS.issuperset(entry.types) else types.JSON
             return replace(types.JSON, origins=origins, element=element)
         if not members:
             # A field with stored columns is read from the document if it has very long numbers.

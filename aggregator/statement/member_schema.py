@@ -71,11 +71,13 @@ class MemberSchema:
     A structure is fetched only when a method needs it, and leaves then check that its answer still
     holds. ``sources``: the paths that the values come from; a union has several. ``is_complete``:
     False if there may be other values too, so that only the names of members are of use.
+    ``typed_lists_are_numeric``: the fields have no typed column for lists of strings or booleans.
     """
 
     assumptions: Assumptions
     sources: frozenset[StringPath]
     is_complete: bool = True
+    typed_lists_are_numeric: bool = False
 
     @property
     def is_member(self) -> bool:
@@ -96,6 +98,16 @@ class MemberSchema:
     def has_only(self, tag: str) -> bool:
         """True if the values that are known have this tag and no other."""
         return set[str]().union(*(one.tags for one in self._entries().values())) - _DETAILS == {tag}
+
+    def has_long_numbers(self) -> bool:
+        """True if the values have the flag OTHER, and it stands only for numbers beyond 64 bits.
+
+        A field and its elements also have that flag if some values are stored in typed columns.
+        """
+        flagged = [at for (_, at), one in self._entries().items() if members.OTHER in one.tags]
+        if not self.typed_lists_are_numeric:
+            flagged = [path.removesuffix(members.ELEMENTS) for path in flagged]
+        return bool(flagged) and all(map(members.is_member, flagged))
 
     def used_sources(self) -> frozenset[StringPath]:
         """The sources that have had values."""
@@ -165,7 +177,8 @@ class MemberSchema:
     def merged(self, other: "MemberSchema") -> "MemberSchema":
         """Describes the values of both."""
         is_complete = self.is_complete and other.is_complete
-        return MemberSchema(self.assumptions, self.sources | other.sources, is_complete)
+        numeric = self.typed_lists_are_numeric and other.typed_lists_are_numeric
+        return MemberSchema(self.assumptions, self.sources | other.sources, is_complete, numeric)
 
     def _check_published(self, path: str) -> None:
         """Keeps an appended document from changing what a name in a view means."""
@@ -193,4 +206,4 @@ class MemberSchema:
         return self.tags() is not None and not any(one.is_open for one in self._entries().values())
 
     def _below(self, sources: Iterable[StringPath]) -> "MemberSchema":
-        return MemberSchema(self.assumptions, frozenset(sources), self._is_closed())
+        return replace(self, sources=frozenset(sources), is_complete=self._is_closed())

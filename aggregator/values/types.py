@@ -345,7 +345,7 @@ def member_type(schema: MemberSchema) -> Type:
         schema=schema,
         scalar=_common_scalar({members.SCALARS.get(tag, "") for tag in tags}, wide),
         wide=wide,
-        numeric=tags <= {"int", "float"},
+        numeric=tags <= {"int", "float", *([members.OTHER] if schema.has_long_numbers() else [])},
     )
 
 

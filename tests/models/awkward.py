@@ -65,14 +65,11 @@ class Field:
     def kinds(self, documents):
         """The types that a server knows the path to hold.
 
-        In a list, strings and integers beyond 64 bits count as mixed values. Those of 39
-        digits always do.
+        In a list, strings count as mixed values. Outside of lists, integers of 39 digits do.
         """
         found = values.kinds(map(self.of, documents))
-        if self.keys[-1] == "longest":
-            return values.MIXED
-        is_known = found == {"number"} and self.keys[-1] != "huge"
-        return values.MIXED if "items" in self.keys and not is_known else found
+        is_known = found == {"number"} if "items" in self.keys else self.keys[-1] != "longest"
+        return found if is_known else values.MIXED
 
 
 FIELDS = [

@@ -63,6 +63,27 @@ def test_conditions(admin, condition, ids):
     assert sorted(admin.execute(f"SELECT id FROM t WHERE {condition}")) == [(n,) for n in ids]
 
 
+@pytest.mark.parametrize("member", ["items[1].n", "items[1].ns[1]", "ns[1]"])
+def test_a_member_with_integers_beyond_64_bits_is_compared_as_a_number(admin, member):
+    pairs = [(2**64, "3"), (2**64 + 1, str(2**64)), (7, "word"), (2**64, str(2**64 + 1))]
+    documents = [{"s": s, "ns": [n], "items": [{"n": n, "ns": [n]}]} for n, s in pairs]
+    admin.execute("CREATE TABLE IF NOT EXISTS lists")
+    sql = f"SELECT DISTINCT s, s < {member} FROM lists"
+    found = admin.execute(sql, min_positions=admin.append("lists", documents)).fetchall()
+    assert dict(found) == {"3": True, str(2**64): True, "word": None, str(2**64 + 1): False}
+
+
+def test_long_integers_in_a_list_are_mixed_values_once_strings_join_them(admin):
+    admin.execute("CREATE TABLE late_lists")
+    sql = "SELECT s < ns[1] FROM late_lists ORDER BY s"
+    for document, expected in [
+        ({"s": "3", "ns": [2**64]}, [(True,)]),
+        ({"s": "a", "ns": ["b"]}, [(False,), (True,)]),
+    ]:
+        positions = admin.append("late_lists", [document])
+        assert admin.execute(sql, min_positions=positions).fetchall() == expected
+
+
 def test_an_asof_join(admin):
     sql = "SELECT a.id, b.id FROM t a ASOF JOIN t b ON a.n >= b.s ORDER BY 1"
     assert admin.execute(sql).fetchall() == [(1, 1), (2, 2)]
