@@ -533,7 +533,7 @@ def test_deleted_rows_stay_in_the_history(ask):
 def test_update_keeps_the_rest_of_a_document(ask):
     text = '{"n":%d,"exact":0.10000000000000000000001,"o":{"big":123456789012345678901234}}'
     ask("CREATE COLLECTION t")
-    ask("INSERT INTO t (_doc) VALUES (?)", [text % 1])
+    assert ask("INSERT INTO t (_doc) VALUES (?), (NULL)", [text % 1])[0][0] == 1
     ask("UPDATE t SET n = n + ? WHERE n = ?", [4, 1])
     assert ask("SELECT _doc::VARCHAR FROM t") == [(text % 5,)]
     ask("CREATE TABLE m WITH (key = 'id', merge = true) AS SELECT 1 id, 2 n, {'a': 1} o")
