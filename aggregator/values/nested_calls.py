@@ -136,7 +136,9 @@ def _string_or_list(context: Context, call: Call) -> Value:
 
 
 def _may_be_list(known: Type) -> bool:
-    """True for a field or member that has lists or empty objects, unlike ``_doc``."""
+    """True for a field with lists or empty objects, unlike ``_doc``, or a member with lists."""
+    if known.schema and known.schema.is_member and known.tags:
+        return members.LIST in known.tags
     return known.element is not None or known.schema is not None
 
 

@@ -79,6 +79,13 @@ def as_number(value: Value, path: frozenset[str] = MIXED) -> Number | None:
     return None
 
 
+def length(value: Value, path: frozenset[str]) -> int | None:
+    """Counts a list's elements, or else characters. Beside lists, an object has no length."""
+    if value is None or (kind(value) == "object" and "list" in path):
+        return None
+    return len(value if kind(value) == "list" else as_text(value))
+
+
 def as_text(value: Value) -> str | None:
     """Coerces to a string."""
     match kind(value):

@@ -84,6 +84,15 @@ def test_long_integers_in_a_list_are_mixed_values_once_strings_join_them(admin):
         assert admin.execute(sql, min_positions=positions).fetchall() == expected
 
 
+def test_an_object_has_no_length_only_beside_lists(admin):
+    members = [{"a": {"k": 1}, "b": {"k": 1}}, {"a": "word", "b": [1, 2]}]
+    admin.execute("CREATE TABLE lengths")
+    positions = admin.append("lengths", [one | {"items": [one]} for one in members])
+    for parent in ("", "items[1]."):
+        sql = f"SELECT length({parent}a) AS n, length({parent}b) FROM lengths ORDER BY n"
+        assert admin.execute(sql, min_positions=positions).fetchall() == [(4, 2), (7, None)]
+
+
 def test_an_asof_join(admin):
     sql = "SELECT a.id, b.id FROM t a ASOF JOIN t b ON a.n >= b.s ORDER BY 1"
     assert admin.execute(sql).fetchall() == [(1, 1), (2, 2)]

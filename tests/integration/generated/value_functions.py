@@ -17,7 +17,6 @@ ARITHMETIC: Final[dict[str, Callable]] = {
 }
 OF_TEXTS: Final[dict[str, Callable]] = {
     "lower({})": str.lower,
-    "length({})": len,
     "substr({}, 1, 2)": lambda text: text[:2],
     "{} || '!'": lambda text: f"{text}!",
     "starts_with({}, '1')": lambda text: text.startswith("1"),

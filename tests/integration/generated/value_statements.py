@@ -119,6 +119,9 @@ class ValueStatements:
         one = self.conditions.field(
             able=lambda one: is_written_one_way(one) and (_is_column(one) or one.mix not in NUMERIC)
         )
+        if self._rng.random() < 0.2:
+            held = values.kinds(map(one.of, self._documents))
+            return self.computed({"length({})": int}, lambda sent: values.length(sent, held), one)
         return self.computed(OF_TEXTS, values.as_text, one)
 
     def of_times(self) -> ValueStatement:
