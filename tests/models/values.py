@@ -258,6 +258,16 @@ def average(values: Sequence[Value], path: frozenset[str] = MIXED) -> float | No
     return sum(numbers) / len(numbers) if numbers else None
 
 
+def average_time(values: Sequence[Value]) -> datetime | None:
+    """SQL's ``avg`` of a path that has times and no numbers."""
+    times = [time for one in values if (time := as_time(one)) is not None]
+    if not times:
+        return None
+    total = sum((one - min(times) for one in times), timedelta())
+    microseconds = total // timedelta.resolution
+    return min(times) + timedelta(microseconds=(2 * microseconds + len(times)) // (2 * len(times)))
+
+
 def median(values: Iterable[Value], path: frozenset[str] = MIXED) -> float | None:
     """SQL's ``median``; for an even count, the mean of the two middle values."""
     numbers = [number for one in values if (number := as_number(one, path)) is not None]

@@ -284,22 +284,24 @@ class ValueStatements:
         """Ranks, and aggregates over a window."""
         one, descending = self.conditions.field(), self._rng.random() < 0.5
         sent = {document["id"]: one.of(document) for document in self._documents}
-        keys = values.in_order(list(sent.values()), one.kinds, descending)
-        places = {number: values.order_key(value, one.kinds) for number, value in sent.items()}
+        # A member with only strings is ordered as strings, since no such mix is all numerals.
+        kinds = frozenset({"text"}) if values.kinds(sent.values()) == {"text"} else one.kinds
+        keys = values.in_order(list(sent.values()), kinds, descending)
+        places = {number: values.order_key(value, kinds) for number, value in sent.items()}
         if self._rng.random() < 0.5 and all(place != 2 for place, _ in keys):
             call = f"rank() OVER (ORDER BY {one.sql}{' DESC' * descending})"
             rows = [(number, keys.index(key) + 1) for number, key in places.items()]
         else:
             name, function = self._rng.choice(list((SUMS | EXTREMES).items()))
             call = f"{name.format(one.sql)} OVER (PARTITION BY part)"
+            of_times = name == "avg({})" and one.mix in {"times", "stamps"}
             parts = {document["id"]: document["part"] for document in self._documents}
-            rows = [
-                (
-                    number,
-                    function([sent[other] for other in sent if parts[other] == part], one.kinds),
+            rows = []
+            for number, part in parts.items():
+                own = [sent[other] for other in sent if parts[other] == part]
+                rows.append(
+                    (number, values.average_time(own) if of_times else function(own, kinds))
                 )
-                for number, part in parts.items()
-            ]
         return ValueStatement(f"SELECT id, {call} FROM docs", rows, False)
 
     def subqueries(self) -> ValueStatement:
