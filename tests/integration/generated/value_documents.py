@@ -46,19 +46,31 @@ Document = dict[str, Value]
 
 @dataclass(frozen=True)
 class Field:
-    """A path: its name in SQL, and the kinds of values that a server knows it to hold."""
+    """A path: its name in SQL, and the kinds of values that a server knows it to hold.
+
+    ``held``: the kinds that it really has. ``is_key``: its values have passed through DISTINCT.
+    """
 
     sql: str
     mix: str
     place: str
     kinds: frozenset[str]
+    held: frozenset[str] = MIXED
+    is_key: bool = False
+
+    @property
+    def order_kinds(self) -> frozenset[str]:
+        """A member with only strings is ordered as strings, since no such mix is all numerals."""
+        return self.held if self.held == {"text"} else self.kinds
 
     def of(self, document: Document) -> Value:
         """The value at this path in a document."""
         within = document if self.place == "" else document.get(self.place)
         if isinstance(within, list):
             within = within[0] if within else None
-        return within.get(self.mix) if isinstance(within, dict) else None
+        value = within.get(self.mix) if isinstance(within, dict) else None
+        is_whole = isinstance(value, float) and value.is_integer()
+        return int(value) if is_whole and self.is_key and self.kinds != {"number"} else value
 
 
 def generated(rng: random.Random, count: int) -> list[Document]:
@@ -88,7 +100,7 @@ def fields(documents: Sequence[Document]) -> list[Field]:
             field = Field(sql, mix, place, MIXED)
             held = kinds(map(field.of, documents))
             is_known = place != "items" or held == {"number"}
-            found.append(Field(sql, mix, place, held if is_known else MIXED))
+            found.append(Field(sql, mix, place, held if is_known else MIXED, held))
     return found
 
 

@@ -120,8 +120,7 @@ class ValueStatements:
             able=lambda one: is_written_one_way(one) and (_is_column(one) or one.mix not in NUMERIC)
         )
         if self._rng.random() < 0.2:
-            held = values.kinds(map(one.of, self._documents))
-            return self.computed({"length({})": int}, lambda sent: values.length(sent, held), one)
+            return self.computed({"length({})": int}, lambda v: values.length(v, one.held), one)
         return self.computed(OF_TEXTS, values.as_text, one)
 
     def of_times(self) -> ValueStatement:
@@ -137,7 +136,7 @@ class ValueStatements:
         call, function = self._rng.choice(list(calls.items()))
 
         def result(documents: Iterable[Document]) -> object:
-            return function([one.of(document) for document in documents], one.kinds)
+            return _aggregate(function, one, list(map(one.of, documents)))
 
         call = call.format(one.sql)
         if self._rng.random() < 0.5:
@@ -175,10 +174,10 @@ class ValueStatements:
         sql = f"SELECT id FROM docs ORDER BY {one.sql}{' DESC' * descending}"
         return ValueStatement(
             sql + f" LIMIT {limit}" * (limit < len(sent)),
-            [(key,) for key in values.in_order(sent, one.kinds, descending)[:limit]],
+            [(key,) for key in values.in_order(sent, one.order_kinds, descending)[:limit]],
             True,
             keys={
-                document["id"]: values.order_key(value, one.kinds)
+                document["id"]: values.order_key(value, one.order_kinds)
                 for document, value in zip(self._documents, sent, strict=True)
             },
         )
@@ -211,7 +210,9 @@ class ValueStatements:
     def having(self) -> ValueStatement:
         """A condition on an aggregate."""
         one, limit = self.conditions.field(NUMERIC), self._rng.choice([9, 12, 100, 251])
-        call, function = self._rng.choice(list({**SUMS, **EXTREMES}.items()))
+        # An average of times can't be compared with a number.
+        calls = EXTREMES if one.mix in _ONLY_TIMES else SUMS | EXTREMES
+        call, function = self._rng.choice(list(calls.items()))
         parts: dict[object, list[Value]] = {}
         for document in self._documents:
             parts.setdefault(document["part"], []).append(one.of(document))
@@ -220,7 +221,7 @@ class ValueStatements:
             [
                 (part,)
                 for part, held in parts.items()
-                if values.compare(">", function(held, one.kinds), limit)
+                if values.compare(">", _aggregate(function, one, held), limit)
             ],
             False,
         )
@@ -235,10 +236,6 @@ class ValueStatements:
     def derived(self) -> ValueStatement:
         """A statement of another kind, over a column of a subquery in FROM."""
         one = self.conditions.field()
-        inner = ValueStatements(self._rng, self._documents, [replace(one, sql="v")])
-        refused = _NOT_OF_NUMBERS if one.kinds == {"number"} else set()
-        kind = self._rng.choice(sorted(KINDS.keys() - _OF_DOCUMENTS - refused))
-        made = inner.of(kind)
         source = self._rng.choice(
             [
                 f"(SELECT id, part, {one.sql} AS v FROM docs) AS d",
@@ -247,6 +244,10 @@ class ValueStatements:
                 f"(WITH w AS (SELECT id, part, {one.sql} AS v FROM docs) SELECT * FROM w) AS d",
             ]
         )
+        column = replace(one, sql="v", is_key="DISTINCT" in source)
+        refused = _NOT_OF_NUMBERS if one.kinds == {"number"} else set()
+        kind = self._rng.choice(sorted(KINDS.keys() - _OF_DOCUMENTS - refused))
+        made = ValueStatements(self._rng, self._documents, [column]).of(kind)
         return replace(made, sql=made.sql.replace("FROM docs", f"FROM {source}"))
 
     def spellings(self) -> ValueStatement:
@@ -284,8 +285,7 @@ class ValueStatements:
         """Ranks, and aggregates over a window."""
         one, descending = self.conditions.field(), self._rng.random() < 0.5
         sent = {document["id"]: one.of(document) for document in self._documents}
-        # A member with only strings is ordered as strings, since no such mix is all numerals.
-        kinds = frozenset({"text"}) if values.kinds(sent.values()) == {"text"} else one.kinds
+        kinds = one.order_kinds
         keys = values.in_order(list(sent.values()), kinds, descending)
         places = {number: values.order_key(value, kinds) for number, value in sent.items()}
         if self._rng.random() < 0.5 and all(place != 2 for place, _ in keys):
@@ -294,14 +294,11 @@ class ValueStatements:
         else:
             name, function = self._rng.choice(list((SUMS | EXTREMES).items()))
             call = f"{name.format(one.sql)} OVER (PARTITION BY part)"
-            of_times = name == "avg({})" and one.mix in {"times", "stamps"}
             parts = {document["id"]: document["part"] for document in self._documents}
-            rows = []
-            for number, part in parts.items():
-                own = [sent[other] for other in sent if parts[other] == part]
-                rows.append(
-                    (number, values.average_time(own) if of_times else function(own, kinds))
-                )
+            rows = [
+                (number, _aggregate(function, one, [sent[at] for at in sent if parts[at] == part]))
+                for number, part in parts.items()
+            ]
         return ValueStatement(f"SELECT id, {call} FROM docs", rows, False)
 
     def subqueries(self) -> ValueStatement:
@@ -338,6 +335,12 @@ class ValueStatements:
     def of(self, kind: str) -> ValueStatement:
         """A random statement of this kind."""
         return KINDS[kind](self)
+
+
+def _aggregate(function: Callable, field: Field, held: Sequence[Value]) -> object:
+    if function is values.average and field.mix in _ONLY_TIMES:
+        return values.average_time(held)
+    return function(held, field.order_kinds if function in EXTREMES.values() else field.kinds)
 
 
 def _is_column(field: Field) -> bool:
@@ -385,6 +388,7 @@ KINDS: Final[dict[str, Callable[[ValueStatements], ValueStatement]]] = {
     "derived": ValueStatements.derived,
 }
 """The generator of each kind of statement."""
+_ONLY_TIMES: Final = {"times", "stamps"}
 _OF_DOCUMENTS: Final = {
     "choices",
     "derived",
