@@ -93,7 +93,7 @@ def _typed_like(call: Call, literal: Value, other: Value) -> Value:
 
 
 @RULES.of("+ - * / % mod(number, number|unknown|null)", "+ - * / % mod(unknown|null, number)")
-@RULES.of("& | #(int, int)")
+@RULES.of("& | #(int, int)", "#(int, unknown|null)", "#(unknown|null, int)")
 def _arithmetic(call: Call, left: Value, right: Value) -> Value:
     if left.kind is not types.Kind.NUMBER:
         left = _typed_like(call, left, right)
