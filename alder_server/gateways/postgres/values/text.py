@@ -2,8 +2,10 @@
 
 import re
 from collections.abc import Callable, Mapping
+from datetime import datetime
 from functools import cache
 from typing import Any, Final
+from zoneinfo import ZoneInfo
 
 import duckdb
 import numpy as np
@@ -25,6 +27,9 @@ _DAY_AFTER_LAST: Final = 2_932_897
 Within these bounds, Arrow formats dates the same way as PostgreSQL.
 """
 _DAY_US: Final = 86_400_000_000
+_QUARTER_HOUR_S: Final = 900
+_LISTED_RULES_END_US: Final = 2_114_380_800_000_000
+"""The start of 2037, the last year for which the time zone database lists each clock change."""
 _ANY_SCALE: Final = pa.decimal128(38, 18)
 """In PostgreSQL's dialect, the type of a ``numeric`` whose scale is not known."""
 _PLAIN_SCALE_MAX: Final = 6
@@ -107,13 +112,29 @@ def _local_timestamps(column: pa.Array) -> pa.Array:
     us = arrays.microseconds(column)
     known = (us > (_FIRST_DAY + 1) * _DAY_US) & (us < (_DAY_AFTER_LAST - 1) * _DAY_US)
     us = np.where(known, us, 0)
-    local = pc.local_timestamp(pa.array(us, pa.timestamp("us", column.type.tz)))
+    local = _local_times(us, column.type.tz)
     offsets, codes = np.unique(arrays.numbers(local, "i8") - us, return_inverse=True)
     clocks = pc.replace_substring_regex(_clock(np.abs(offsets)), "(:00)+$", "")
     zones = concatenated(pc.if_else(offsets < 0, "-", "+"), clocks).take(codes)
     written = concatenated(_without_zeros(local), zones)
     written = written if known.all() else pc.if_else(known, written, _timestamps(column))
     return arrays.with_nulls(written, column)
+
+
+def _local_times(us: NDArray[Any], zone: str) -> pa.Array:
+    """What the clocks of a time zone show at these instants."""
+    local = pc.local_timestamp(pa.array(us, pa.timestamp("us", zone)))
+    late = us >= _LISTED_RULES_END_US
+    if not late.any():
+        return local
+    # Arrow ignores the recurring rules that follow the listed changes, and so has no summer time.
+    # These rules change the clocks only on quarter hours.
+    quarters, places = np.unique(us[late] // (_QUARTER_HOUR_S * 10**6), return_inverse=True)
+    rules = ZoneInfo(zone)
+    starts = (datetime.fromtimestamp(one * _QUARTER_HOUR_S, rules) for one in quarters.tolist())
+    offsets = np.array([one.utcoffset() for one in starts], "timedelta64[us]").view("i8")
+    corrected = pa.array(us[late] + offsets[places], local.type)
+    return pc.replace_with_mask(local, pa.array(late), corrected)
 
 
 def _with_outliers(
