@@ -70,8 +70,8 @@ class Replicated(World):
 
         await until(holds)
 
-    async def one_lane(self) -> None:
-        await until(lambda: self.node._workload.log_lanes == 1)
+    async def has_lanes(self, count: int) -> None:
+        await until(lambda: self.node._workload.log_lanes == count)
 
     def check_rows(self, end: int) -> None:
         for one in self.collection.fed_replicas():
@@ -97,13 +97,15 @@ def test_a_split_feeds_old_and_new_shards_and_the_common_lane_reads_nothing_twic
         async with replicated() as world:
             halves = [(n, 1024 * (n - 2), 1024 * (n - 1), "a") for n in range(2, 6)]
             world.join(*halves)
+            # Until the tailer sees the new replicas, it has one lane, as it does after the merge.
+            await world.has_lanes(1 + len(halves))
             await world.fill(410, "ab")
             await world.tells(lambda told: told.next_offset == 410)
             told = await world.told()
             assert told.error == told.replica_error == ""
             for shard, *_ in halves:
                 world.open(shard, "a")
-            await world.one_lane()
+            await world.has_lanes(1)
             await world.fill(615, "ab")
             world.check_rows(615)
             stored = world.leaves["a"].shards
@@ -146,7 +148,7 @@ def test_a_failing_leaf_is_released_at_once_is_reported_and_catches_up() -> None
             assert told.error == ""
             world.leaves["b"].lose_last_pushes(2)
             world.leaves["b"].down = False
-            await world.one_lane()
+            await world.has_lanes(1)
             await world.fill(500, "ab")
             world.check_rows(500)
             told = await world.told()
@@ -196,7 +198,7 @@ def test_a_new_replica_gets_a_finished_file_and_a_paused_source_as_far_as_others
             world.join((0, 0, 2048, "c"))
             world.open(0, "c")
             await until(lambda: max(world.at("c")) >= 205 and world.at("c", "file1") == {2})
-            await until(lambda: world.node._workload.log_lanes == 0)
+            await world.has_lanes(0)
             assert world.at("abc") == {205}
 
     asyncio.run(main())
