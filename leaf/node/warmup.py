@@ -18,6 +18,7 @@ from leaf.engine.projection import TABLE
 from leaf.format.keyspace import Counters
 from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentResult, FragmentTools
+from leaf.rollups.syntax import parse_grouping
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.rows.tombstones import Tombstones
@@ -49,8 +50,9 @@ class _NoRows:
 def warm_up(tools: FragmentTools) -> list[FragmentResult]:
     """Runs a small aggregation twice: with Alder's own kernels, and with DuckDB.
 
-    Returns both results. Also opens a connection for streams.
+    Returns both results. Also opens a connection for streams, and the parser that rollups use.
     """
+    parse_grouping(_fragment())
     tools.engine.run(
         _NoRows(), f"SELECT * FROM {TABLE}", "SELECT count(*) FROM rows", Cancellation()
     )
