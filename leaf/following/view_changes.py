@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import pyarrow as pa
 
+from alder_common.records.sparse_columns import concat_rows
 from leaf.rows.tombstones import TombstoneBlock, Tombstones
 from leaf.segment.reader import Segment
 from leaf.snapshot.mapped_rows import mapped_tables
@@ -136,5 +137,4 @@ def _chunk(
     if new is None and len(parts) == 1:
         return parts[0]
     tables = [part.table for part in parts] + ([] if new is None else [new])
-    joined = pa.concat_tables(tables, promote_options="default")
-    return MemtableChunk(first_block, joined.combine_chunks(), parts)
+    return MemtableChunk(first_block, concat_rows(tables), parts)

@@ -23,7 +23,7 @@ from alder.catalog.field_types import arrow_type, split_column_name
 from alder.catalog.paths import child
 from alder.common_errors import corrupt
 from alder_common.records.row_layout import LAYOUT_START
-from leaf.format.frame import BASE_VERSION, FRAME_FORMAT, TYPED_VERSION
+from leaf.format.frame import BASE_VERSION, LAYOUTS_VERSION, TYPED_VERSION
 from leaf.format.page_lookup import Value
 
 _SPACE: Final = re.compile(r"[ \t\n\r]*")
@@ -149,7 +149,7 @@ class Template:
 def frame_version(templates: pa.Array) -> int:
     """The oldest frame version whose readers understand all these templates and row layouts."""
     if pc.starts_with(templates, LAYOUT_START).true_count:
-        return FRAME_FORMAT
+        return LAYOUTS_VERSION
     # Only the end of a placeholder matches this pattern: in literal text, quotes are escaped.
     are_typed = pc.match_substring_regex(templates, r'(time|short decimal)"\]')
     return TYPED_VERSION if are_typed.true_count else BASE_VERSION

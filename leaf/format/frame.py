@@ -18,12 +18,14 @@ from zlib_ng.zlib_ng import crc32
 from alder.common_errors import corrupt, unsupported
 from alder.errors import AlderError
 
-FRAME_FORMAT: Final = 7
-"""The newest frame version, for document templates that include a row layout.
+FRAME_FORMAT: Final = 8
+"""The newest frame version, for the metadata of a segment with sparse columns.
 
 Each block has the oldest version that it can, so that older releases refuse only what they would
 misread.
 """
+LAYOUTS_VERSION: Final = 7
+"""The version for document templates that include a row layout."""
 LISTS_VERSION: Final = 6
 """The version for the metadata of a segment that stores members of lists."""
 TYPED_VERSION: Final = 5

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import string_parts
+from alder_common.arrays.buffers import string_parts
 
 
 class GrowingArray:

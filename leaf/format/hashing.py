@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import string_parts
+from alder_common.arrays.buffers import string_parts
 
 _WORD_BYTES: Final = 8
 _BLOCK_ROWS: Final = 8192

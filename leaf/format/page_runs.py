@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import offsets_buffer
+from alder_common.arrays.buffers import offsets_buffer
 from leaf.format.floats import FLOAT_BYTES, scale_of
 from leaf.format.frame import all_unframed
 from leaf.format.integers import HEADER as INTEGER_HEADER

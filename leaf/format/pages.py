@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from alder.common_errors import corrupt
 from alder.conversion.arrow_ipc import from_bytes, to_bytes
 from alder.errors import AlderError
-from leaf.format.buffers import (
+from alder_common.arrays.buffers import (
     list_offsets,
     numbers_of,
     offsets_buffer,

@@ -25,7 +25,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
-from leaf.format.buffers import valid_rows
+from alder_common.arrays.buffers import valid_rows
 from leaf.format.frame import framed, framed_plain, unframed
 from leaf.format.integers import from_planes, planes_of
 from leaf.format.pages import decoding

@@ -12,7 +12,7 @@ from typing import Any, Final
 import orjson
 
 from alder.common_errors import unsupported
-from leaf.format.frame import BASE_VERSION, LISTS_VERSION, framed, unframed
+from leaf.format.frame import BASE_VERSION, FRAME_FORMAT, LISTS_VERSION, framed, unframed
 from leaf.format.zonemap import Zone
 
 _SUFFIX: Final = struct.Struct(">IBI")
@@ -32,6 +32,8 @@ _PARTS: Final = range(NGRAM_PAGE + 1)
 
 TEMPLATES: Final = "_template"
 """The name of the column that holds each row's template (see ``document_templates``)."""
+_SPARSE: Final = "\\sparse"
+"""The start of the paths of the columns that hold entries. No field can have such a path."""
 
 
 class Index(StrEnum):
@@ -132,7 +134,8 @@ class SegmentMeta:
 
     The segment's rows are sorted by the fields listed in ``cluster_by``, then by row id.
     ``last_row_ids`` has the segment's largest row id from each source partition. ``columns``
-    includes the member columns of the fields in ``lists``.
+    includes the member columns of the fields in ``lists``, and those of :func:`sparse_names`.
+    ``sparse`` has the number of entries by type and path, in the order in which they are stored.
     """
 
     rows: int
@@ -140,6 +143,7 @@ class SegmentMeta:
     columns: Mapping[str, ColumnMeta]
     cluster_by: tuple[str, ...] = ()
     lists: Mapping[str, ListsMeta] = field(default_factory=dict)
+    sparse: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
 
     def member_columns(self, path: str) -> list[str]:
         """The stored member columns of a field."""
@@ -147,9 +151,15 @@ class SegmentMeta:
         return [name for name in names if name in self.columns]
 
     def row_columns(self) -> list[str]:
-        """The columns other than member columns."""
-        members = {name for one in self.lists.values() for name in one.values}
-        return [name for name in self.columns if name not in members]
+        """The columns whose rows are those of the segment, and not elements or entries."""
+        others = {name for one in self.lists.values() for name in one.values}
+        others.update(*map(sparse_names, self.sparse))
+        return [name for name in self.columns if name not in others]
+
+
+def sparse_names(tag: str) -> tuple[str, str]:
+    """The stored columns for the sparse columns of one type: their values, and the row of each."""
+    return f"{tag}:{_SPARSE}", f"int:{_SPARSE} rows of {tag}"
 
 
 def suffix(column: int, part: int, page: int = 0) -> bytes:
@@ -186,9 +196,10 @@ def encode_meta(meta: SegmentMeta) -> bytes:
                 "columns": meta.columns,
                 "cluster_by": meta.cluster_by,
                 **({"lists": meta.lists} if meta.lists else {}),
+                **({"sparse": meta.sparse} if meta.sparse else {}),
             }
         ),
-        LISTS_VERSION if meta.lists else BASE_VERSION,
+        FRAME_FORMAT if meta.sparse else LISTS_VERSION if meta.lists else BASE_VERSION,
     )
 
 
@@ -207,6 +218,7 @@ def decode_meta(data: bytes, what: str) -> SegmentMeta:
             columns,
             tuple(fields["cluster_by"]),
             {path: _lists(entry) for path, entry in fields.get("lists", {}).items()},
+            {tag: _counts(entry) for tag, entry in fields.get("sparse", {}).items()},
         )
     except (orjson.JSONDecodeError, AttributeError, TypeError, KeyError, ValueError) as error:
         raise unsupported(
@@ -230,8 +242,8 @@ def _column(entry: Mapping[str, Any]) -> ColumnMeta:
 def _lists(entry: Mapping[str, Any]) -> ListsMeta:
     return ListsMeta(
         tuple(map(str, entry["structure"])),
-        {name: _count(count) for name, count in entry["values"].items()},
-        {path: _count(count) for path, count in entry["rows"].items()},
+        _counts(entry["values"]),
+        _counts(entry["rows"]),
         {path: tuple(map(_count, starts)) for path, starts in entry["starts"].items()},
     )
 
@@ -246,6 +258,10 @@ def _zone(entry: Mapping[str, Any]) -> Zone:
     _count(zone.rows)
     _count(zone.nulls)
     return zone
+
+
+def _counts(entry: Mapping[str, Any]) -> dict[str, int]:
+    return {name: _count(count) for name, count in entry.items()}
 
 
 def _count(value: object, least: int = 0) -> int:

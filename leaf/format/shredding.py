@@ -19,10 +19,10 @@ import pyarrow.compute as pc
 
 from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST
+from alder_common.arrays.buffers import numbers_of, single_array, string_parts, taken
+from alder_common.arrays.json_tokens import Mask, Numbers, Tokens, Values, slices, unescaped
 from alder_common.catalog import members
 from alder_common.catalog.members import LIST, OBJECT, OPEN, OTHER, POSITION, TEXT, WIDE, Structure
-from leaf.format.buffers import numbers_of, single_array, string_parts, taken
-from leaf.format.json_tokens import Mask, Numbers, Tokens, Values, slices, unescaped
 from leaf.rows.pushed_rows import column_type
 
 PATHS_MAX: Final = 1024

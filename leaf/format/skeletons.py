@@ -17,9 +17,17 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 from zlib_ng.zlib_ng import crc32
 
-from leaf.format.buffers import numbers_of, string_parts
+from alder_common.arrays.buffers import numbers_of, string_parts
+from alder_common.arrays.json_tokens import (
+    Bytes,
+    Mask,
+    Numbers,
+    padded,
+    slices,
+    stable_order,
+    text_parts,
+)
 from leaf.format.document_templates import Style, escaped, formatted_bytes
-from leaf.format.json_tokens import Bytes, Mask, Numbers, padded, slices, stable_order, text_parts
 from leaf.format.shredding import Found
 
 _MARK: Final = 1

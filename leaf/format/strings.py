@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import offsets_buffer, string_parts
+from alder_common.arrays.buffers import offsets_buffer, string_parts
 
 FIXED_BYTES_MAX: Final = 256
 _HEADER: Final = struct.Struct(">BH")

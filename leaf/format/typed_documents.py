@@ -20,8 +20,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder_common.arrays.buffers import single_array
 from alder_common.records.row_layout import LAYOUTS, Entry, Layout, columns_of, decode_layout
-from leaf.format.buffers import single_array
 from leaf.format.document_templates import SHORT_DIGITS_MAX, escaped, float_texts, time_texts
 from leaf.format.page_lookup import Value
 from leaf.format.pages import PAGE_ROWS

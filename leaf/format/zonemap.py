@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from leaf.format.buffers import numbers_of
+from alder_common.arrays.buffers import numbers_of
 from leaf.format.pages import is_integral
 
 STRING_CHARACTERS: Final = 32

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from leaf.format.buffers import valid_rows, validity
+from alder_common.arrays.buffers import valid_rows, validity
 from leaf.format.sorting import run_starts
 
 _ROW_BITS: Final = 32

@@ -22,6 +22,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder_common.arrays.buffers import list_offsets
 from alder_common.sql.geo_points import (
     LATITUDE_MAX,
     LATITUDE_PLACE,
@@ -30,7 +31,6 @@ from alder_common.sql.geo_points import (
     OPERATOR,
     Box,
 )
-from leaf.format.buffers import list_offsets
 from leaf.format.segment_meta import Index
 from leaf.indexes.base import Built, Candidates, Column, ColumnBlocks, ColumnIndex, Part, Scalar
 from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared

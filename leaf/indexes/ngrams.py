@@ -24,8 +24,8 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder_common.arrays.buffers import string_parts
 from leaf.format import keyspace
-from leaf.format.buffers import string_parts
 from leaf.format.frame import framed, unframed
 from leaf.format.segment_meta import NGRAM_PAGE, Block, Index, IndexMeta, suffix
 from leaf.indexes.base import Built, Candidates, Column, ColumnBlocks, ColumnIndex, Part, Scalar

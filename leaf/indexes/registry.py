@@ -50,6 +50,7 @@ _BY_TAG: Final[Mapping[str, tuple[Index, ...]]] = {
 SELECTIVE: Final = "selective"
 """Like ``auto``, but a column gets no index if all its values are frequent. It is for members: a
 row has several elements, so a frequent value leaves too many rows for the index to be used."""
+WORDS_ONLY: Final = NONE
 _RARE_SHARE: Final = 32
 Indexed = tuple[tuple[IndexMeta, ...], tuple[Block, ...]]
 """The metadata and the blocks of all indexes of a column."""

@@ -24,8 +24,8 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder_common.arrays.buffers import valid_rows
 from leaf.format import keyspace
-from leaf.format.buffers import valid_rows
 from leaf.format.frame import framed, unframed
 from leaf.format.pages import PAGE_ROWS, integers_of, is_integral
 from leaf.format.segment_meta import SORTED_PAGE, SORTED_TOP, Block, Index, IndexMeta, suffix

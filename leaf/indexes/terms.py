@@ -20,9 +20,9 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder_common.arrays.buffers import valid_rows
 from alder_common.sql import text_search
 from leaf.format import dictionary, keyspace, postings
-from leaf.format.buffers import valid_rows
 from leaf.format.postings import ROWS_PER_PAGE
 from leaf.format.segment_meta import (
     TERM_BITS,

@@ -13,9 +13,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder_common.arrays.buffers import string_parts, true_mask
 from alder_common.sql import text_folding, text_search
 from leaf.compiled import loops
-from leaf.format.buffers import string_parts, true_mask
 from leaf.indexes.text import evaluated
 
 Mask = NDArray[np.bool_]

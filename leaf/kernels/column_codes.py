@@ -17,9 +17,9 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder_common.arrays.buffers import true_mask, validity
 from alder_common.lru import LruCache
 from leaf.compiled import loops
-from leaf.format.buffers import true_mask, validity
 from leaf.kernels.global_dictionaries import Dictionaries, GlobalDictionary
 from leaf.kernels.grouping import Codes, Mask
 from leaf.kernels.numbering import TERMS_FEW, counts_of, numbered_values, used_terms

@@ -10,8 +10,8 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder_common.arrays.buffers import numbers_of, validity
 from leaf.compiled import loops
-from leaf.format.buffers import numbers_of, validity
 from leaf.format.dictionary import encode
 from leaf.format.pages import is_integral
 from leaf.format.zonemap import zone_of

@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import numbers_of, validity
+from alder_common.arrays.buffers import numbers_of, validity
 from leaf.kernels.grouping import Numbers, Reducer, Slot
 from leaf.scan.unsupported import Unsupported
 

@@ -75,7 +75,8 @@ def later_rows(tasks: Sequence[ScanTask], rows: int, columns: Sequence[str] = ()
         table = chunk.table
         # The text of a typed row is written from all its columns.
         if "_doc" not in columns:
-            table = table.select(["_birth", *filter(chunk.has, columns)])
+            names = ["_birth", *filter(chunk.has, columns)]
+            table = pa.table([chunk.column(name, None) for name in names], names)
         tables.append(table.slice(begin) if alive is None else table.take(alive[alive >= begin]))
     if not tables:
         return []

@@ -18,8 +18,8 @@ from numpy.typing import NDArray
 from alder.catalog.field_types import quote
 from alder.conversion.arrow_ipc import from_bytes
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import single_array
 from leaf.engine.projection import TABLE, engine_names
-from leaf.format.buffers import single_array
 from leaf.kernels.states import Values, values_of
 from leaf.scan.row_values import RowValue, ValueReader
 from leaf.scan.unsupported import Unsupported

@@ -18,10 +18,10 @@ from numpy.typing import NDArray
 
 from alder.catalog.field_types import ROW_COLUMN
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import single_array
 from alder_common.fragments.physical_plan import accepts_any_rows
 from leaf.engine.duckdb_pool import Engine
 from leaf.engine.projection import unnested_path
-from leaf.format.buffers import single_array
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.document_objects import is_object, objects_at
 from leaf.query.index_filter import CandidateRows

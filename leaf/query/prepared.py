@@ -11,11 +11,11 @@ import pyarrow as pa
 
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import single_array
 from alder_common.catalog import members
 from alder_common.catalog.schema import Schema
 from leaf.engine.input_tables import engine_inputs
 from leaf.engine.projection import Projection, projection, watched_columns, with_members
-from leaf.format.buffers import single_array
 from leaf.scan.checks import Check, key_check, term_checks
 from leaf.scan.conditions import conditions
 from leaf.scan.lookup_values import BoundColumn

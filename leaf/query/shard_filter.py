@@ -12,7 +12,7 @@ from typing import Final
 
 import numpy as np
 
-from leaf.format.buffers import single_array
+from alder_common.arrays.buffers import single_array
 from leaf.format.segment_meta import Index
 from leaf.query.alternatives import candidate_rows
 from leaf.query.index_filter import CandidateRows, IndexScope, stored_equality
@@ -106,4 +106,4 @@ class ShardFilter:
             return None
         if not chunk.has(equality.column):
             return np.empty(0, dtype=np.int64)
-        return np.flatnonzero(equality.of(single_array(chunk.table.column(equality.column))))
+        return np.flatnonzero(equality.of(single_array(chunk.column(equality.column, None))))

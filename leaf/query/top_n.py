@@ -20,8 +20,8 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import numbers_of, validity
 from leaf.engine.projection import Projection, reads_lists, unnested_path
-from leaf.format.buffers import numbers_of, validity
 from leaf.format.zonemap import Zone
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.model import FragmentTools

@@ -21,6 +21,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.positions import PartitionKey
 from alder_common.records.row_layout import LAYOUTS
+from alder_common.records.sparse_columns import packed_names
 from leaf.rows.pushed_rows import SYSTEM_COLUMNS
 from leaf.rows.value_hashes import SPREAD, Hashes, mixed, value_hashes
 
@@ -36,7 +37,7 @@ def digest_rows(seeds: Hashes, rows: pa.Table) -> int:
     documents, total = rows.column("_doc"), 0
     if rows.schema.get_field_index(LAYOUTS) >= 0:
         is_typed = rows.column(LAYOUTS).is_valid().to_numpy()
-        fields = [name for name in rows.column_names if name not in SYSTEM_COLUMNS]
+        fields = set(rows.column_names).difference(SYSTEM_COLUMNS, packed_names(rows))
         values = value_hashes(rows.select([LAYOUTS, *fields]))
         hashes = pair_hashes(seeds[is_typed], values[is_typed])
         (total,) = group_sums(hashes, np.zeros(len(hashes), np.int64), 1)

@@ -7,7 +7,7 @@ once. The code that stores and reads the rows does not check them again.
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache, lru_cache
+from functools import cache, cached_property, lru_cache
 from typing import Final
 
 import numpy as np
@@ -22,6 +22,13 @@ from alder.errors import AlderError
 from alder_common.catalog.schema import FirstSeen, Schema
 from alder_common.records.change_events import CHANGE, TRUNCATE
 from alder_common.records.row_layout import LAYOUTS, LAYOUTS_TYPE, decode_layout
+from alder_common.records.sparse_columns import (
+    TableColumns,
+    entries_of,
+    packed_names,
+    packed_tag,
+    packed_type,
+)
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.push_acceptance import PushHeader
 
@@ -59,7 +66,7 @@ QUARANTINE_SCHEMA: Final = pa.schema(
 _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PushedRows:
     """The validated rows of a push. ``table`` has all columns that will be stored.
 
@@ -97,26 +104,32 @@ class PushedRows:
 
     def new_columns(self, schema: Schema) -> list[str]:
         """Lists the pushed field columns that have a non-null value but are not in the schema."""
-        names = [name for name in self.table.column_names if name not in SYSTEM_COLUMNS]
+        names = [name for name in self._columns.names() if name not in SYSTEM_COLUMNS]
         new = [name for name in names if not schema.has_column(name)]
-        return [name for name in new if self.table.column(name).null_count < self.table.num_rows]
+        return [name for name in new if self._columns.first_row(name) is not None]
 
     def first_seen(self, push: PushHeader, columns: Iterable[str]) -> dict[str, FirstSeen]:
         """Finds the first pushed record that has a value for each field in the given columns."""
         found: dict[str, FirstSeen] = {}
         for place, name in enumerate(columns):
             _, path = split_column_name(name)
-            row = int(np.argmax(self.table.column(name).is_valid().to_numpy()))
+            row = self._columns.first_row(name) or 0
             log_time = self.table.column("_log_time")[row].cast(pa.int64()).as_py()
             offset = int(self.offsets[row])
             seen = FirstSeen(log_time, push.source, push.partition, offset, place)
             found[path] = min(found.get(path, seen), seen)
         return found
 
+    @cached_property
+    def _columns(self) -> TableColumns:
+        return TableColumns(self.table)
+
 
 @cache
 def column_type(name: str) -> pa.DataType:
     """The Arrow type of a stored column. Raises ValueError for an invalid column name."""
+    if (tag := packed_tag(name)) is not None:
+        return packed_type(tag)
     return (
         SYSTEM_COLUMNS[name] if name in SYSTEM_COLUMNS else arrow_type(split_column_name(name)[0])
     )
@@ -178,6 +191,9 @@ def parse_rows(
         raise _refused("a row is a deletion (it has no document), but the collection has no key")
     if any(table.column(name).null_count for name in kept if name in _FULL):
         raise _refused("the column _time, _log_time or _key is null in a row")
+    for paths, _, values in (entries_of(table[name]) for name in packed_names(table)):
+        if paths.null_count or values.null_count:
+            raise _refused("a packed column has an entry without a path or a value")
     for layouts in table.column(LAYOUTS).chunks if LAYOUTS in names else ():
         for layout in layouts.dictionary.to_pylist():
             _check_layout(layout)

@@ -14,9 +14,16 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import split_column_name
+from alder_common.arrays.buffers import (
+    converted,
+    numbers_of,
+    short_decimal,
+    single_array,
+    taken,
+    validity,
+)
 from alder_common.catalog import members
 from alder_common.records.row_layout import LAYOUTS
-from leaf.format.buffers import converted, numbers_of, short_decimal, single_array, taken, validity
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.shredding import member_type
 from leaf.indexes.row_sets import RowSet

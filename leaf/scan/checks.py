@@ -15,8 +15,8 @@ from numpy.typing import NDArray
 
 from alder.catalog.field_types import EMPTY_LIST, column_name
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import numbers_of, single_array, true_mask, validity
 from alder_common.catalog import members
-from leaf.format.buffers import numbers_of, single_array, true_mask, validity
 from leaf.format.pages import is_integral
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import is_id, parse_ids

@@ -10,9 +10,9 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from alder_common.arrays.buffers import offsets_buffer, taken, validity
 from alder_common.catalog import members
 from alder_common.fragments.flat_rows import ORDINALITY
-from leaf.format.buffers import offsets_buffer, taken, validity
 from leaf.rows.row_ids import Streams
 from leaf.scan.batches import BATCH_BYTES_MAX, CODED, Batch, Part
 from leaf.snapshot.selection import ColumnNeeds, MemberColumn, Rows, SelectedRows, list_paths

@@ -21,8 +21,8 @@ import pyarrow as pa
 
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import true_mask
 from leaf.engine.projection import Projection, reads_lists
-from leaf.format.buffers import true_mask
 from leaf.scan.batches import Batch, row_bytes
 from leaf.scan.checks import Check, Comparison, Mask, TermMatches, mask_by_terms, term_checks
 from leaf.scan.conditions import Condition, conditions

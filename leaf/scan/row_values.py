@@ -17,9 +17,9 @@ from numpy.typing import NDArray
 from alder.catalog.field_types import column_name, quote, single_sql_type
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import converted, single_array
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, Projection, engine_names, is_stored, projection
-from leaf.format.buffers import converted, single_array
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.scan.threads import ScanThreads

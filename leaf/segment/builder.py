@@ -5,7 +5,7 @@ compared with its input. Rows are sorted by the collection's clustering paths (`
 by row id. Columns in which every row is null are omitted.
 """
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -14,11 +14,12 @@ import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
 from alder.catalog.index_settings import AUTO, NONE, IndexSetting, wanted_kind
+from alder_common.arrays.buffers import single_array, string_parts, valid_rows, without_nulls
 from alder_common.catalog.members import is_member
 from alder_common.records.row_layout import LAYOUTS
+from alder_common.records.sparse_columns import SortedEntries, packed_tag
 from alder_common.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
-from leaf.format.buffers import single_array, string_parts, valid_rows, without_nulls
 from leaf.format.document_templates import frame_version
 from leaf.format.hashing import hash_strings
 from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS, encode_pages
@@ -32,16 +33,18 @@ from leaf.format.segment_meta import (
     ListsMeta,
     SegmentMeta,
     encode_meta,
+    sparse_names,
     suffix,
 )
 from leaf.format.shredding import list_columns, path_of
 from leaf.format.zonemap import Zone, zone_of, zone_of_codes
 from leaf.indexes.base import ROW_ID, Column
-from leaf.indexes.registry import SELECTIVE, indexed
+from leaf.indexes.registry import SELECTIVE, WORDS_ONLY, indexed
 from leaf.rows.pushed_rows import SYSTEM_COLUMNS
 from leaf.rows.row_ids import last_row_ids
 from leaf.segment.member_choice import columns_per_field, is_large, split_lists, text_bytes
 from leaf.segment.row_order import key_columns, row_order
+from leaf.segment.sparse_choice import pinned_paths, sorted_entries, with_sparse_packed
 from leaf.segment.template_search import templated
 
 PAGE_ROWS_MIN: Final = 16
@@ -78,21 +81,24 @@ def seal(
     # The rows of different partitions are interleaved, so this usually leaves them fully sorted.
     tables = sorted(tables, key=lambda one: one.column("_birth")[:1].to_pylist())
     table = pa.concat_tables(tables, promote_options="default")
+    table = with_sparse_packed(table, pinned_paths(cluster_by, indexes))
     row_ids = np.asarray(table.column("_birth"))
     if cluster_by or not (np.diff(row_ids) > 0).all():
         keys = [single_array(table[name]) for name in key_columns(cluster_by, table.column_names)]
         table = table.take(row_order(keys, row_ids))
-    blocks: list[Block] = []
-    columns: dict[str, ColumnMeta] = {}
+    entries = sorted_entries(table)
+    sparse, columns, blocks = seal_sparse(0, entries, WORDS_ONLY)
     # The chunks of a column are concatenated only when it is its turn, to save memory.
     arrays = {
         name: column
         for name, column in zip(table.column_names, table.columns, strict=True)
-        if column.null_count < table.num_rows
+        if column.null_count < table.num_rows and not packed_tag(name)
     }
     if "_doc" in arrays:
         fields = {name: arrays[name] for name in arrays if name not in SYSTEM_COLUMNS}
-        documents = templated(arrays.pop("_doc"), fields, arrays.pop(LAYOUTS, None))
+        # Rebuilding these documents would read many columns, each for a few rows.
+        as_text = [one.rows for one in entries.values()]
+        documents = templated(arrays.pop("_doc"), fields, arrays.pop(LAYOUTS, None), as_text)
         if documents.templates is not None:
             columns[TEMPLATES], parts = template_column(len(columns), documents.templates)
             blocks.extend(parts)
@@ -118,9 +124,8 @@ def seal(
         wanted = index_of(name, indexes)
         columns[name], parts = seal_column(len(columns), tag, single_array(values), wanted)
         blocks.extend(parts)
-    meta = SegmentMeta(
-        table.num_rows, tuple(last_row_ids(row_ids).tolist()), columns, tuple(cluster_by), lists
-    )
+    last = tuple(last_row_ids(row_ids).tolist())
+    meta = SegmentMeta(table.num_rows, last, columns, tuple(cluster_by), lists, sparse)
     blocks.append(meta_block(meta))
     return SealedSegment(table.num_rows, tuple(blocks))
 
@@ -159,6 +164,20 @@ def seal_lists(
         )
         blocks += own
     return split.meta, columns, blocks
+
+
+def seal_sparse(
+    number: int, entries: Mapping[str, SortedEntries], wanted: str
+) -> tuple[dict[str, dict[str, int]], dict[str, ColumnMeta], list[Block]]:
+    """Encodes sparse columns by type. Returns their counts of entries, and the stored columns."""
+    counts, columns, blocks = {}, dict[str, ColumnMeta](), list[Block]()
+    for tag, own in entries.items():
+        counts[tag] = {path: len(one) for path, one in own.ranges.items()}
+        values, rows = sparse_names(tag)
+        for name, array, kind in (values, own.values, wanted), (rows, pa.array(own.rows), NONE):
+            columns[name], parts = plain_column(number + len(columns), tag_of(name), array, kind)
+            blocks += parts
+    return counts, columns, blocks
 
 
 def seal_column(

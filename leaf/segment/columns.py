@@ -18,7 +18,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.buffers import converted, numbers_of, short_decimal, strings_at, taken
+from alder_common.arrays.buffers import converted, numbers_of, short_decimal, strings_at, taken
 from leaf.format.frame import unframed
 from leaf.format.page_lookup import PageLookup, Value, is_plain
 from leaf.format.page_runs import decode_pages

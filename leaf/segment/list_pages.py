@@ -12,8 +12,8 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from alder_common.arrays.json_tokens import offsets_of, ranges
 from alder_common.catalog.members import LIST, list_path
-from leaf.format.json_tokens import offsets_of, ranges
 from leaf.format.page_lookup import Value
 from leaf.format.pages import PAGE_ROWS, decoding
 from leaf.format.segment_meta import SegmentMeta

@@ -7,11 +7,11 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from alder_common.arrays.json_tokens import offsets_of
 from alder_common.catalog.members import LIST
 from leaf.format import shredding
-from leaf.format.json_tokens import offsets_of
 from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS
-from leaf.format.segment_meta import ListsMeta, SegmentMeta
+from leaf.format.segment_meta import ListsMeta, SegmentMeta, sparse_names
 from leaf.format.shredding import Shredded, path_of, table_of
 from leaf.format.skeletons import cuts_of, placeholder, skeletons
 
@@ -61,7 +61,7 @@ def large_fields(metas: Iterable[SegmentMeta]) -> list[str]:
     sizes: dict[str, int] = {}
     for meta in metas:
         for name, column in meta.columns.items():
-            if name.startswith("json:"):
+            if name.startswith("json:") and name not in sparse_names("json"):
                 field = path_of(name)
                 size = text_bytes(meta.rows, column.page_rows)
                 sizes[field] = sizes.get(field, 0) + (

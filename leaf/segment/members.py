@@ -12,11 +12,11 @@ from typing import Final, Protocol, TypeVar
 import numpy as np
 import pyarrow as pa
 
+from alder_common.arrays.buffers import converted, single_array, taken
+from alder_common.arrays.json_tokens import Numbers, offsets_of, ranges
 from alder_common.catalog.members import LIST, Structure, list_path
 from alder_common.sql.spellings import NONE, Spellings, merged, spellings_of
 from leaf.format import shredding
-from leaf.format.buffers import converted, single_array, taken
-from leaf.format.json_tokens import Numbers, offsets_of, ranges
 from leaf.format.shredding import Shredded, Sparse, member_type, table_of
 from leaf.indexes.base import ColumnIndex
 

@@ -16,9 +16,9 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder_common.arrays.json_tokens import offsets_of, ranges
 from alder_common.sql.spellings import NONE, Spellings, spellings_of
 from leaf.format import dictionary
-from leaf.format.json_tokens import offsets_of, ranges
 from leaf.format.pages import decode_page
 from leaf.format.segment_meta import TEMPLATES, Block, ColumnMeta
 from leaf.format.shredding import value_type
@@ -126,7 +126,7 @@ def merge_row_ids(
     ``dropped`` lists, for each input segment, the rows to leave out. Raises AlderError(CORRUPT) for
     a damaged page, as do all functions in this module that read pages.
     """
-    found = [np.asarray(_pages("_birth", part, what)) for part in parts]
+    found = [np.asarray(decoded_pages("_birth", part, what)) for part in parts]
     segments = np.repeat(np.arange(len(found), dtype=np.uint16), [len(part) for part in found])
     rows = np.concatenate([np.arange(len(part), dtype=np.uint32) for part in found])
     row_ids = np.concatenate(found)
@@ -150,7 +150,7 @@ def merge_elements(
 
     The order is computed only if ``is_ordered``.
     """
-    own = [_pages(name, part, what).fill_null(0) for part in parts]
+    own = [decoded_pages(name, part, what).fill_null(0) for part in parts]
     lengths = _ordered(pa.int64(), own, parts, order).fill_null(0)
     counts, elements = np.asarray(lengths), None
     if is_ordered:
@@ -217,7 +217,7 @@ def _values(name: str, parts: Sequence[ColumnPart], order: Order | Runs, what: s
     kind = value_type(name)
     arrays = []
     for part in parts:
-        values = _pages(name, part, what)
+        values = decoded_pages(name, part, what)
         if part.meta is not None and part.meta.coded:
             values = _terms(part, what).take(values)
         arrays.append(values)
@@ -232,7 +232,7 @@ def _encoded(
     union = dictionary.encode(pa.concat_arrays(own))
     bounds = pairwise(accumulate(map(len, own), initial=0))
     arrays = [
-        union.codes[begin:end].take(_pages(name, part, what))
+        union.codes[begin:end].take(decoded_pages(name, part, what))
         for part, (begin, end) in zip(parts, bounds, strict=True)
     ]
     return dictionary.Encoded(union.terms, _ordered(pa.int32(), arrays, parts, order))
@@ -286,7 +286,7 @@ def _all_coded(parts: Sequence[ColumnPart]) -> bool:
     return all(part.meta is None or part.meta.coded for part in parts)
 
 
-def _pages(name: str, part: ColumnPart, what: str) -> pa.Array:
+def decoded_pages(name: str, part: ColumnPart, what: str) -> pa.Array:
     """Decodes the loaded pages of a column in one input segment into a single array.
 
     For a dictionary-encoded column, the array holds the codes.

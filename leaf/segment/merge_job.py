@@ -33,11 +33,12 @@ from leaf.format.segment_meta import (
     ListsMeta,
     SegmentMeta,
     decode_meta,
+    sparse_names,
     suffix,
 )
 from leaf.format.shredding import path_of, table_of
 from leaf.format.zonemap import Zone
-from leaf.indexes.registry import has_index, partwise
+from leaf.indexes.registry import WORDS_ONLY, has_index, partwise
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.builder import index_of, member_index_of, meta_block, tag_of
 from leaf.segment.files import BlockWriter
@@ -52,9 +53,11 @@ from leaf.segment.merge_columns import (
     merge_row_ids,
 )
 from leaf.segment.merge_lists import Input, PreparedLists, merged_meta, prepared
+from leaf.segment.merge_sparse import SparseInput, merge_entries, prepare_sparse
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.segment.row_order import key_columns
+from leaf.segment.sparse_choice import pinned_paths
 
 RUN_BYTES_MAX: Final = 8 << 20
 """The size of the stored pages that are merged in one step."""
@@ -110,7 +113,9 @@ def merge_stored(
         Input(decode_meta(block(segment, META_SUFFIX), what), partial(block, segment))
         for segment in plan.inputs
     ]
-    return _Merge(inputs, what, plan, writer, compute).run(opened, workers)
+    pinned = pinned_paths(plan.cluster_by, plan.indexes)
+    inputs, sparse, paths = prepare_sparse(inputs, opened, pinned, compute)
+    return _Merge(inputs, what, plan, writer, compute).run(opened, sparse, paths, workers)
 
 
 class _Merge:
@@ -130,13 +135,26 @@ class _Merge:
         self._metas = [one.meta for one in inputs]
         self._writer = writer
 
-    def run(self, opened: Callable[[int], Segment], workers: int) -> SegmentEntry | None:
+    def run(
+        self,
+        opened: Callable[[int], Segment],
+        sparse_inputs: Sequence[SparseInput],
+        sparse_paths: Mapping[str, Sequence[str]],
+        workers: int,
+    ) -> SegmentEntry | None:
         plan, parts = self._plan, self._parts("_birth")
         names = dict.fromkeys(name for meta in self._metas for name in meta.row_columns())
         row_ids = self._compute(merge_row_ids, parts, self._keys(names), plan.dropped, self._what)
         if not len(order := row_ids.order):
             return None
         columns: dict[str, ColumnMeta] = {}
+        sparse: dict[str, dict[str, int]] = {}
+        for tag, paths in sparse_paths.items():
+            sources = [one for one in sparse_inputs if tag in one.stored.meta.sparse]
+            stored = [one.stored for one in sources]
+            merge = _Merge(stored, self._what, plan, self._writer, self._compute)
+            if counts := merge._add_entries(columns, tag, paths, sources, order):
+                sparse[tag] = counts
         lists: dict[str, ListsMeta] = {}
         for field in (fields := large_fields(self._metas)):
             del names[f"json:{field}"]
@@ -152,9 +170,31 @@ class _Merge:
         with ThreadPoolExecutor(workers, "leaf-merge") as threads:
             found = threads.map(merged, count(len(columns)), names)
             columns |= {name: meta for name, meta in zip(names, found, strict=True) if meta}
-        meta = SegmentMeta(len(order), row_ids.last_row_ids, columns, self._cluster_by, lists)
+        last = row_ids.last_row_ids
+        meta = SegmentMeta(len(order), last, columns, self._cluster_by, lists, sparse)
         self._writer.put([meta_block(meta)])
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
+
+    def _add_entries(
+        self,
+        columns: dict[str, ColumnMeta],
+        tag: str,
+        paths: Sequence[str],
+        sources: Sequence[SparseInput],
+        order: Order,
+    ) -> dict[str, int]:
+        """Merges the sparse columns of one type. Returns their numbers of entries by path."""
+        values, rows = sparse_names(tag)
+        parts = zip(sources, self._parts(rows), strict=True)
+        own = [(one.origin, one.stored.meta.sparse[tag], part) for one, part in parts]
+        merged = self._compute(merge_entries, len(columns), own, paths, order, self._what)
+        if merged is None:
+            return {}
+        columns[rows] = merged.rows
+        self._writer.put(merged.blocks)
+        if meta := self._column_in_runs(len(columns), values, merged.order, WORDS_ONLY):
+            columns[values] = meta
+        return merged.counts
 
     def _add_members(
         self, columns: dict[str, ColumnMeta], field: str, lists: PreparedLists

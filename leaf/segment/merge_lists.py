@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog.index_settings import NONE
-from leaf.format.buffers import single_array
+from alder_common.arrays.buffers import single_array
 from leaf.format.segment_meta import ColumnMeta, ListsMeta, SegmentMeta
 from leaf.format.shredding import list_columns, table_of, united
 from leaf.segment.builder import seal_lists

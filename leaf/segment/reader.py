@@ -5,6 +5,7 @@ leaf's cache.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
@@ -14,16 +15,17 @@ import xxhash
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
+from alder_common.arrays.buffers import numbers_of, validity
 from alder_common.sql.inner_strings import spellings_inside
 from alder_common.sql.spellings import Spellings, spellings_of
 from leaf.format import keyspace
-from leaf.format.buffers import numbers_of, validity
 from leaf.format.pages import PAGE_BYTES_TARGET
 from leaf.format.segment_meta import META_SUFFIX, TEMPLATES, Index, decode_meta
 from leaf.format.zonemap import Zone, joined_zone
 from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
 from leaf.indexes.row_sets import RowSet, no_rows, of_numbers
+from leaf.indexes.sparse import SparseIndex
 from leaf.indexes.terms import term_offsets
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import first_row_ids
@@ -34,6 +36,7 @@ from leaf.segment.documents import DOCUMENTS, DocumentReader
 from leaf.segment.list_pages import ListPages
 from leaf.segment.member_choice import large_fields
 from leaf.segment.page_cache import PageCache
+from leaf.segment.sparse_pages import SparseColumns, SparsePages
 from leaf.segment.stored_members import SegmentMembers
 
 _ROW_IDS_KEY = b"row ids"
@@ -61,20 +64,24 @@ class Segment:
         self.scope: Final = blocks.scope
         """A number that is unique to this opened segment, used as the prefix of its cache keys."""
         what = blocks.what("the metadata")
-        self._meta = decode_meta(blocks.block(keyspace.COLUMNS, META_SUFFIX), what)
-        self.rows: Final = self._meta.rows
+        self._meta = meta = decode_meta(blocks.block(keyspace.COLUMNS, META_SUFFIX), what)
+        self.rows: Final = meta.rows
         """The number of rows, including deleted and replaced ones."""
-        lists = self._meta.lists
-        lacks_members = len(large_fields([self._meta])) > len(lists)
-        self.needs_rebuild: Final = lacks_members or registry.needs_rebuild(self._meta)
+        lists = meta.lists
+        lacks_members = len(large_fields([meta])) > len(lists)
+        self.needs_rebuild: Final = lacks_members or registry.needs_rebuild(meta)
         """True if the segment must be rewritten before queries can use all its indexes."""
-        self.elements: Final = max(
-            (one.rows[path] for one in lists.values() for path in one.starts), default=0
-        )
-        """The largest number of elements of the stored lists at one path."""
-        self._pages = (
-            ListPages(blocks, self._meta) if lists else ColumnPages(blocks, self._meta.columns)
-        )
+        elements = [one.rows[path] for one in lists.values() for path in one.starts]
+        self.elements: Final = max([0, *elements, *(sum(n.values()) for n in meta.sparse.values())])
+        """The largest number of stored elements at one path, or of entries of one type."""
+        self.ordinary: Final = meta.row_columns()
+        """The names of the columns other than sparse ones and members."""
+        self.sparse: Final = SparseColumns(blocks, meta) if meta.sparse else None
+        """The sparse columns, if there are any. All other methods read them like any column."""
+        self._pages = ListPages(blocks, meta) if lists else ColumnPages(blocks, meta.columns)
+        if self.sparse is not None:
+            self._meta = replace(meta, columns=self.sparse)
+            self._pages = SparsePages(blocks, self._meta, self.sparse)
         self._documents = DocumentReader(blocks, self._pages, self._meta)
         self._indexes: dict[str, Sequence[ColumnIndex]] = {}
         self._last_mask = 0, np.empty(0, np.uint8)
@@ -176,7 +183,11 @@ class Segment:
         """Opens a column's indexes. The best index for equality comes first, the zone map last."""
         found = self._indexes.get(column)
         if found is None:
-            found = self._indexes[column] = self.blocks.indexes(column, self._meta.columns[column])
+            meta = self._meta.columns[column]
+            found = self.blocks.indexes(column, meta)
+            if (sparse := self.sparse) is not None and sparse.is_sparse(column):
+                found = SparseIndex(meta.values, lambda: sparse.entries(column)[0]), *found
+            self._indexes[column] = found
         return found
 
     def zones(self, column: str) -> Sequence[Zone]:
@@ -345,7 +356,8 @@ class Segment:
 
     def is_coded(self, name: str) -> bool:
         """True if a column is stored as codes of a dictionary."""
-        return name in self._meta.columns and self._meta.columns[name].coded
+        is_sparse = self.sparse is not None and self.sparse.is_sparse(name)
+        return not is_sparse and name in self._meta.columns and self._meta.columns[name].coded
 
     def dictionary(self, name: str) -> pa.Array:
         """The sorted distinct values of a dictionary-encoded column. Raises AlderError(CORRUPT)."""
@@ -360,9 +372,7 @@ class Segment:
         """Estimates, from the metadata, the memory that a scan needs for one value of a column."""
         meta = self._meta.columns.get(name)
         if name == DOCUMENTS and TEMPLATES in self._meta.columns:
-            return 2 * sum(
-                self.row_bytes(one) for one in self._meta.row_columns() if one != DOCUMENTS
-            )
+            return 2 * sum(self.row_bytes(one) for one in self.ordinary if one != DOCUMENTS)
         if meta is None or meta.page_rows == meta.zone_rows or name.startswith("decimal"):
             return _CODED_BYTES if meta is not None and meta.coded else _NUMBER_BYTES
         return max(_NUMBER_BYTES, PAGE_BYTES_TARGET // meta.page_rows)

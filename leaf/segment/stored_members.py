@@ -5,9 +5,9 @@ from typing import Final
 
 import pyarrow as pa
 
+from alder_common.arrays.buffers import single_array
+from alder_common.arrays.json_tokens import Numbers
 from alder_common.sql.spellings import Spellings, spellings_of
-from leaf.format.buffers import single_array
-from leaf.format.json_tokens import Numbers
 from leaf.format.pages import PAGE_BYTES_TARGET
 from leaf.format.segment_meta import SegmentMeta
 from leaf.format.shredding import list_columns, list_texts, member_type

@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import split_column_name
-from leaf.format.buffers import single_array, validity
+from alder_common.arrays.buffers import single_array, validity
 from leaf.format.dictionary import Encoded
 from leaf.format.document_templates import Template, template_of
 from leaf.format.sorting import run_starts, sorted_pairs
@@ -64,17 +64,18 @@ def templated(
     documents: pa.ChunkedArray,
     fields: Mapping[str, pa.ChunkedArray],
     layouts: pa.ChunkedArray | None = None,
+    as_text: Sequence[Rows] = (),
 ) -> Documents:
     """Chooses how to store each document: as a template if possible, otherwise as text.
 
-    The layout of a row that has no text is stored as its template.
+    The layout of a row that has no text is stored as its template. Rows ``as_text`` get none.
     """
     if layouts is not None:
         layouts = single_array(layouts)
         documents = pc.if_else(layouts.is_null(), documents, None)
     has_texts = len(documents) - documents.null_count >= GROUP_ROWS_MIN
     needed = {name: single_array(values) for name, values in fields.items() if has_texts}
-    numbers, templates = _Search(documents, needed).run()
+    numbers, templates = _Search(documents, needed).run(as_text)
     texts = [template.encode() for template in templates]
     if layouts is not None:
         numbers[validity(layouts)] = len(texts) + np.asarray(layouts.indices.drop_null())
@@ -102,10 +103,13 @@ class _Search:
         self._templates: dict[Template, int] = {}
         self._bytes = self._failures = 0
 
-    def run(self) -> tuple[Rows, Sequence[Template]]:
+    def run(self, skipped: Sequence[Rows]) -> tuple[Rows, Sequence[Template]]:
         """Runs the search. Returns each row's template number (-1 for none), and the templates."""
         lengths = pc.binary_length(self._documents).fill_null(DOCUMENT_BYTES_MAX + 1)
-        candidates = np.flatnonzero(np.asarray(lengths) <= DOCUMENT_BYTES_MAX)
+        is_candidate = np.asarray(lengths) <= DOCUMENT_BYTES_MAX
+        for rows in skipped:
+            is_candidate[rows] = False
+        candidates = np.flatnonzero(is_candidate)
         for rows in _groups(self._fields, candidates, len(self._documents)):
             if not self._within_limits():
                 break

@@ -25,6 +25,7 @@ from zlib_ng.zlib_ng import crc32
 from alder.common_errors import corrupt, unsupported
 from alder.conversion.arrow_ipc import exceeds, from_bytes, to_bytes
 from alder_common.records.row_layout import LAYOUTS
+from alder_common.records.sparse_columns import TableColumns, concat_rows, packed_names
 from leaf.format.typed_documents import written_documents
 from leaf.format.zonemap import Zone, joined_zone, zone_of
 from leaf.rows.row_ids import last_row_ids
@@ -34,8 +35,8 @@ from leaf.snapshot.mapped_rows import MappedRows
 from leaf.snapshot.tail_members import TailMembers
 
 _HEADER: Final = struct.Struct(">BIqqI")
-TAIL_FORMAT: Final = 2
-"""The version of a block with row layouts. Other blocks have version 1."""
+TAIL_FORMAT: Final = 3
+"""The version of a block with packed columns. Others have 2 if they have row layouts, else 1."""
 _NUMBERS: Final = itertools.count()
 MERGED_BYTES_MAX: Final = 16 << 20
 """Chunks are merged only up to this size. Beyond it, merging costs more than queries gain."""
@@ -58,7 +59,8 @@ class TailBlock:
         """Serializes the block for storage, with a header and a checksum."""
         compression = "lz4" if exceeds(self.table, COMPRESSED_BYTES_MIN) else None
         payload = to_bytes(self.table, compression)
-        version = TAIL_FORMAT if self.table.schema.get_field_index(LAYOUTS) >= 0 else 1
+        has_layouts = self.table.schema.get_field_index(LAYOUTS) >= 0
+        version = TAIL_FORMAT if packed_names(self.table) else 2 if has_layouts else 1
         head = _HEADER.pack(version, self.stream, self.from_offset, self.to_offset, 0)
         checksum = crc32(payload, crc32(head))
         return head[:-4] + checksum.to_bytes(4, "big") + payload
@@ -103,6 +105,7 @@ class MemtableChunk:
         self.number: Final = next(_NUMBERS)
         self.first_block: Final = first_block
         self.table: Final = table
+        self.columns: Final = TableColumns(table)
         self.file: Final = file
         self.rows: Final[int] = table.num_rows
         self._row_ids: Final = np.ascontiguousarray(table.column("_birth").to_numpy())
@@ -111,7 +114,7 @@ class MemtableChunk:
         begin = 0
         for part in parts:
             if part._members is not None:
-                self._members = self._members or TailMembers(table)
+                self._members = self._members or TailMembers(self.columns)
                 self._members.reuse(part._members, begin)
             begin += part.rows
 
@@ -122,24 +125,24 @@ class MemtableChunk:
 
     def has(self, column: str) -> bool:
         """True if the chunk's table has a column with the given name."""
-        return bool(self.table.schema.get_field_index(column) >= 0)
+        return self.columns.has(column)
 
     def column(self, name: str, rows: NDArray[np.int64] | None) -> pa.ChunkedArray:
         """Reads a column that the chunk has, in the given rows or in all."""
         if name == "_doc" and self.has(LAYOUTS):
             return written_documents(self.table if rows is None else self.table.take(rows))
-        column = self.table.column(name)
+        column = self.columns.column(name)
         return column if rows is None else column.take(pa.array(rows))
 
     def members(self, field: str) -> Members:
         """The members of a field's lists. The chunk need not have the field."""
-        self._members = self._members or TailMembers(self.table)
+        self._members = self._members or TailMembers(self.columns)
         return self._members.of(field)
 
     def bounds(self, column: str) -> Zone:
         """The row count, null count, minimum and maximum of a column, which the chunk must have."""
         if column not in self._bounds:
-            zones = [zone_of(values) for values in self.table.column(column).chunks]
+            zones = [zone_of(values) for values in self.columns.column(column).chunks]
             self._bounds[column] = joined_zone(zones)
         return self._bounds[column]
 
@@ -202,5 +205,5 @@ def appended(
     parts = (*tail[begin:], chunk)
     if len(parts) < MERGED_CHUNKS_MIN:
         return (*tail, chunk)
-    merged = pa.concat_tables([part.table for part in parts], promote_options="default")
-    return (*tail[:begin], MemtableChunk(parts[0].first_block, merged.combine_chunks(), parts))
+    merged = concat_rows(part.table for part in parts)
+    return (*tail[:begin], MemtableChunk(parts[0].first_block, merged, parts))

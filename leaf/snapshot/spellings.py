@@ -123,7 +123,7 @@ class StoredSpellings:
             found = reduce(merged, (one.spellings for one in parts), NONE)
             rows = sum(one.rows for one in parts)
             if rows < chunk.rows and chunk.has(column):
-                new = chunk.table.column(column).slice(rows)
+                new = chunk.columns.column(column).slice(rows)
                 found = merged(found, _examined(column, new, member))
             examined.append(_Examined(chunk.first_block, chunk.rows, found))
         self._tails.put((view.replica, column, member), examined)

@@ -8,8 +8,9 @@ from typing import Final
 
 import pyarrow as pa
 
-from leaf.format.buffers import single_array, string_parts
-from leaf.format.json_tokens import Numbers
+from alder_common.arrays.buffers import single_array, string_parts
+from alder_common.arrays.json_tokens import Numbers
+from alder_common.records.sparse_columns import TableColumns
 from leaf.format.shredding import list_columns, list_texts, run_bounds
 from leaf.segment.members import Members, Piece
 from leaf.segment.page_cache import PageCache
@@ -24,8 +25,8 @@ _CACHE_BYTES_MIN: Final = 1 << 20
 class TailMembers:
     """The members of all fields of a chunk. Thread-safe."""
 
-    def __init__(self, table: pa.Table) -> None:
-        self._table = table
+    def __init__(self, columns: TableColumns) -> None:
+        self._columns = columns
         self._members: dict[str, Members] = {}
         self._kept: dict[str, dict[int, Piece]] = {}
         """For each field, the large pieces by their first row."""
@@ -43,9 +44,7 @@ class TailMembers:
         return self._members[field]
 
     def _opened(self, field: str) -> Members:
-        table = self._table
-        names = [name for name in list_columns(field) if table.schema.get_field_index(name) >= 0]
-        columns = [table.column(name) for name in names]
+        columns = list(map(self._columns.column, filter(self._columns.has, list_columns(field))))
 
         def texts(rows: Numbers | range) -> pa.Array:
             own = [
@@ -57,7 +56,7 @@ class TailMembers:
         pieces = dict(self._kept.get(field, {}))
         kept = dict(pieces)
         ends = [0, *(row + piece.rows for row, piece in kept.items())]
-        for gap in list(map(range, ends, [*kept, table.num_rows])):
+        for gap in list(map(range, ends, [*kept, self._columns.table.num_rows])):
             offsets, _ = string_parts(new := texts(gap))
             for begin, end in pairwise(run_bounds(new)):
                 size = int(offsets[end] - offsets[begin])

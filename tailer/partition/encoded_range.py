@@ -17,6 +17,7 @@ from alder.conversion.arrow_ipc import from_bytes, to_memory
 from alder.v1 import common_pb2
 from alder_common.catalog.schema import first_seen_fields
 from alder_common.messages.push import ShardRows
+from alder_common.records.sparse_columns import packed_tag
 from tailer.partition import events
 from tailer.rows.routing import rows_by_shard, take_rows
 from tailer.rows.row_builder import Rows
@@ -100,7 +101,7 @@ def without_empty_columns(table: pa.Table) -> pa.Table:
     kept = [
         name
         for name, column in zip(table.column_names, table.columns, strict=True)
-        if name.startswith("_") or column.null_count < table.num_rows
+        if column.null_count < table.num_rows or (name.startswith("_") and not packed_tag(name))
     ]
     return table if len(kept) == table.num_columns else table.select(kept)
 

@@ -14,14 +14,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.catalog.field_types import split_column_name
 from alder.conversion.arrow_ipc import exceeds
 from alder_common.catalog.schema import FirstSeen
 from alder_common.catalog.slots import slots_of_offsets
 from alder_common.records import patch_modes
 from alder_common.records.change_events import CHANGE
 from alder_common.records.row_layout import LAYOUTS
+from alder_common.records.sparse_columns import unpack
 from tailer.decode import Decoded, JsonDecoder, TableDecoder
-from tailer.decode.engine import Engine
 from tailer.decode.json.sent_types import with_sent_types
 from tailer.decode.typed.json_columns import has_json_columns
 from tailer.decode.typed.layouts import row_layouts
@@ -67,6 +68,11 @@ class RowSpec:
     is_sole: bool = False
     collection: str = ""
 
+    def is_special(self, column: str) -> bool:
+        """True if the builder reads the values of a column."""
+        paths = self.key_path, self.time_path, self.shard_by_path
+        return split_column_name(column)[1] in (*paths, self.version_path, self.deleted_path)
+
 
 @dataclass(frozen=True, slots=True)
 class Rows:
@@ -105,7 +111,7 @@ class RowBuilder:
         self._settings = settings
         self._decoder = decoder
         self._tables = TableDecoder(decoder)
-        self._engine = Engine()
+        self._engine = decoder.engine
         self._rules = rules_of(spec.rules, spec.envelope)
         self._has_rows = False
 
@@ -157,13 +163,18 @@ class RowBuilder:
     def _decode(self, raw: RawBatch) -> tuple[Decoded, pa.Array]:
         if isinstance(raw.records, pa.Table):
             return self._decode_typed(raw.records)
-        decoded = self._decoder.decode(raw.records, repairs=self._rules.repairs_json)
+        spec = self._spec
+        # A leaf reads the columns of a change event, to restore the values that it omits.
+        decoded = self._decoder.decode(
+            raw.records, repairs=self._rules.repairs_json, packs=not spec.envelope
+        )
+        decoded = replace(decoded, batch=unpack(decoded.batch, spec.is_special))
         docs = decoded.texts(raw.records)
         if len(decoded.kept) < len(docs):
             docs = docs.take(pa.array(decoded.kept))
         docs = docs.cast(pa.string())
         # With patches, the leaf decodes the merged document from its text, without declared types.
-        if raw.types is not None and not self._spec.merge:
+        if raw.types is not None and not spec.merge:
             decoded = with_sent_types(decoded, docs, raw.types, self._engine)
         if raw.columns is not None:
             decoded = replace(decoded, batch=_beside(decoded, raw.columns))

@@ -4,14 +4,14 @@ Rows that are too long or not UTF-8 are rejected first. Rows that match a known 
 template, see ``shape``) are decoded next. The remaining rows are checked for depth and number of
 keys, and DuckDB extracts their values in one vectorised statement.
 
-Rows with rare or new keys fall back to the strict parser, which parses them one by one in Python.
-The decoder learns the new keys from those rows, and then retries the vectorised extraction on the
-remaining rows. The strict parser reads rows in input order, so only the input determines which
-fields get a column first.
+Some of the rows with rare or new keys go to the strict parser, which parses them one by one in
+Python. The decoder learns the keys from those rows, and then retries the extraction on the
+remaining rows. Many rows that are still left are flattened (``flatten``). The first row with a new
+path always goes to the strict parser. It reads rows in input order, so only the input determines
+which fields get a column first.
 """
 
-from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -26,6 +26,7 @@ from alder.catalog.field_types import column_name
 from tailer.decode.engine import Engine
 from tailer.decode.json.cells import LongCells
 from tailer.decode.json.extract import Extracted, extract, text_buffer
+from tailer.decode.json.flatten import flatten
 from tailer.decode.json.key_tree import Node, Plan, Structure
 from tailer.decode.json.quote_scan import Bytes, Positions, mark_nulls, scan, skip_space
 from tailer.decode.json.shape_matcher import Shapes
@@ -101,14 +102,19 @@ class Round:
     """
 
     def __init__(
-        self, limits: DecodeLimits, structure: Structure, fast_rows_min: int, distinct_paths: bool
+        self,
+        limits: DecodeLimits,
+        structure: Structure,
+        engine: Engine,
+        fast_rows_min: int,
+        distinct_paths: bool,
     ) -> None:
         self._distinct_paths = distinct_paths
         self._limits = limits
         self._fast_rows_min = max(1, fast_rows_min)
         self._structure = structure
         self._parser = StrictParser(limits, distinct_paths)
-        self._engine = Engine()
+        self._engine = engine
         # Matching row by row stays competitive for larger batches than parsing row by row. For 400
         # events of many shapes it takes 8 ms, and batch matching takes 17 ms.
         self._shapes = Shapes(structure, self._engine, self._fast_rows_min * 3 // 2)
@@ -127,26 +133,32 @@ class Round:
         parts: list[Part] = []
         first_seen: list[NewPath] = []
         repaired: dict[int, str] = {}
-        strict_count = 0
-        tries = 0
+        strict_count = tries = 0
+
+        def parse(rows: RowIndices) -> Part:
+            nonlocal strict_count
+            strict_count += len(rows)
+            return self._strict(texts, rows, refused, first_seen, repaired if repairs else None)
+
         while len(todo):
             done = self._fast(texts, todo[texts.fast[todo]])
             parts.extend(done)
-            done_count = sum(len(part.rows) for part in done)
+            if done_count := sum(len(part.rows) for part in done):
+                self._structure.observe(done_count)
             for part in done:
                 todo = np.setdiff1d(todo, part.rows, assume_unique=True)
-            left = np.count_nonzero(texts.fast[todo]) - _LEARN_ROWS
-            may_learn = tries < _LEARN_TRIES and left >= self._fast_rows_min
-            now = todo[: _LEARN_ROWS if may_learn else len(todo)]
-            parts.append(
-                self._strict(texts, now, refused, first_seen, repaired if repairs else None)
-            )
-            self._structure.observe(len(now) + done_count)
-            strict_count += len(now)
-            todo = todo[len(now) :]
-            tries += 1
+            left = np.count_nonzero(texts.fast[todo])
+            may_learn = tries < _LEARN_TRIES and not self._structure.is_sparse
+            if not may_learn or left - _LEARN_ROWS < self._fast_rows_min:
+                is_few = left < self._fast_rows_min
+                parts += [parse(todo)] if is_few else self._flattened(texts, todo, parse)
+                break
+            parts.append(parse(todo[:_LEARN_ROWS]))
+            todo, tries = todo[_LEARN_ROWS:], tries + 1
         part = interleave(parts)
-        self._shapes.learn(rest, np.setdiff1d(part.rows, list(repaired)) if repaired else part.rows)
+        if not self._structure.is_sparse:
+            intact = np.setdiff1d(part.rows, list(repaired)) if repaired else part.rows
+            self._shapes.learn(rest, intact)
         reasons.update((int(others[row]), reason) for row, reason in refused.items())
         part = interleave([shaped, Part(others[part.rows], part.columns)])
         first_seen = [one._replace(row=int(others[one.row])) for one in first_seen]
@@ -158,6 +170,8 @@ class Round:
 
         Only the rows at the indices in ``readable`` are tried.
         """
+        if self._structure.is_sparse:
+            return NOTHING
         whole = len(readable) == len(values)
         part = self._shapes.decode(values if whole else values.take(pa.array(readable)))
         return Part(readable[part.rows], part.columns)
@@ -224,13 +238,12 @@ class Round:
             for node, values in found.strings
             if values.null_count < len(values)
         }
-        sparse = LongCells()
+        sparse = []
         refused = np.zeros(len(rows), dtype=np.bool_)
         for node, column in found.cells:
             valid = len(column) - column.null_count
             if valid < max(_SPARSE_CELLS, len(column) // 8):
-                places = np.flatnonzero(column.is_valid().to_numpy(zero_copy_only=False))
-                sparse.add(node, places, column.drop_null())
+                sparse.append((node, column))
                 continue
             typed = type_cells(column, self._engine, null_marks=True)
             for tag, values in typed.columns.items():
@@ -240,11 +253,47 @@ class Round:
                 node.strings += len(strings) - strings.null_count
             if typed.refused is not None:
                 refused |= typed.refused
-        rare, rare_refused = sparse.columns(len(rows), self._engine, null_marks=True)
-        columns.update(rare)
-        if rare_refused is not None:
-            refused |= rare_refused
+        if sparse:
+            cells = LongCells.of_columns(sparse)
+            typed = type_cells(cells.texts, self._engine, null_marks=True)
+            columns.update(cells.columns(typed, len(rows), packs=False))
+            if typed.refused is not None:
+                refused[cells.rows[typed.refused]] = True
         return Part(rows, columns), refused if refused.any() else None
+
+    def _flattened(
+        self, texts: _Texts, rows: RowIndices, parse: Callable[[RowIndices], Part]
+    ) -> list[Part]:
+        """Decodes rows with any keys. ``parse`` decodes those that need the strict parser."""
+        fast = rows[texts.fast[rows]]
+        try:
+            found = flatten(texts.original.take(fast).cast(pa.string()), self._engine)
+            typed = type_cells(found.texts, self._engine, null_marks=False)
+        except duckdb.Error:
+            self._engine.reset()
+            return [parse(rows)]
+        is_done = ~found.failed
+        if typed.refused is not None:
+            is_done[found.rows[typed.refused]] = False
+        root = self._structure.root
+        is_new = np.asarray([not (node and node.seen) for node in found.nodes(root)], np.bool_)
+        new = np.flatnonzero(is_new[found.slots] & is_done[found.rows])
+        _, firsts = np.unique(found.slots[new], return_index=True)
+        is_done[found.rows[new[firsts]]] = False
+        parsed = parse(np.setdiff1d(rows, fast[is_done], assume_unique=True))
+        nodes = found.nodes(root)
+        is_field = np.asarray([bool(node and node.field) for node in nodes], np.bool_)
+        kept = is_done[found.rows]
+        if not (self._structure.overflow or is_field[found.slots[kept]].all()):
+            return [parsed, parse(fast[is_done])]  # The parser has refused the first row of a path.
+        kept &= is_field[found.slots]
+        counts = np.bincount(found.slots[kept]).tolist()
+        for node, count in zip(fields := [node or root for node in nodes], counts, strict=False):
+            node.atoms += count
+        self._structure.observe(count := int(np.count_nonzero(is_done)))
+        cells = LongCells(fields, found.slots, np.cumsum(is_done)[found.rows] - 1, found.texts)
+        columns = cells.columns(typed, count, self._structure.is_sparse, kept)
+        return [parsed, Part(fast[is_done], columns)]
 
     def _strict(
         self,
@@ -259,7 +308,9 @@ class Round:
         New paths are added to ``first_seen``. Only this method can find a new path, because the
         faster ways of decoding accept only rows whose paths are all known.
         """
-        found = _Cells({})
+        if not len(rows):
+            return NOTHING
+        found = _Cells()
         good: list[int] = []
         documents = texts.original.take(rows).cast(_text_type(texts.original)).to_pylist()
         for row, document in zip(rows.tolist(), documents, strict=True):
@@ -273,7 +324,8 @@ class Round:
                 places = enumerate(_paths("", members))
                 first_seen.extend(NewPath(path, row, at) for at, path in places if path in new)
             good.append(row)
-        return self._columns_of(np.asarray(good, dtype=np.int64), found, refused)
+        self._structure.observe(len(rows))
+        return self._columns_of(np.asarray(good, dtype=np.int64), found.collected(), refused)
 
     def _parse(self, document: str, row: int, repaired: dict[int, str] | None) -> Members:
         try:
@@ -303,20 +355,24 @@ class Round:
                     found.add(place, node, text_of(value))
         return new
 
-    def _columns_of(self, rows: RowIndices, found: "_Cells", refused: dict[int, str]) -> Part:
+    def _columns_of(self, rows: RowIndices, cells: LongCells, refused: dict[int, str]) -> Part:
         """Converts the JSON texts of all paths to typed columns in one step.
 
         If DuckDB fails, the rows are bisected to find the bad row, which is added to ``refused``.
         """
         try:
-            return Part(rows, found.columns(len(rows), self._engine))
+            typed = type_cells(cells.texts, self._engine, null_marks=False)
+            return Part(rows, cells.columns(typed, len(rows), self._structure.is_sparse))
         except duckdb.Error as error:
             self._engine.reset()
             if len(rows) == 1:
                 refused[int(rows[0])] = f"DuckDB cannot read it: {str(error).splitlines()[0]}"
                 return NOTHING
         half = len(rows) // 2
-        first, second = found.split(half)
+        nodes, slots, places, values = cells
+        at = int(places.searchsorted(half))
+        first = LongCells(nodes, slots[:at], places[:at], values[:at])
+        second = LongCells(nodes, slots[at:], places[at:] - half, values[at:])
         return interleave(
             [
                 self._columns_of(rows[:half], first, refused),
@@ -325,39 +381,23 @@ class Round:
         )
 
 
-@dataclass(frozen=True, slots=True)
 class _Cells:
-    """The values of documents that were parsed row by row, grouped by path.
+    """Collects the values of documents that are parsed row by row."""
 
-    For each path's node, ``by_node`` has the ascending row indices and the values' JSON texts.
-    """
+    def __init__(self) -> None:
+        self._nodes: dict[Node, int] = {}
+        self._slots: list[int] = []
+        self._rows: list[int] = []
+        self._texts: list[str] = []
 
-    by_node: dict[Node, tuple[list[int], list[str]]]
+    def add(self, row: int, node: Node, text: str) -> None:
+        self._slots.append(self._nodes.setdefault(node, len(self._nodes)))
+        self._rows.append(row)
+        self._texts.append(text)
 
-    def add(self, place: int, node: Node, text: str) -> None:
-        places, texts = self.by_node.setdefault(node, ([], []))
-        places.append(place)
-        texts.append(text)
-
-    def split(self, place: int) -> tuple["_Cells", "_Cells"]:
-        """Splits the values into two groups: the rows before index ``place``, and all other rows.
-
-        The rows of each group are numbered from 0.
-        """
-        before, after = _Cells({}), _Cells({})
-        for node, (places, texts) in self.by_node.items():
-            at = bisect_left(places, place)
-            before.by_node[node] = (places[:at], texts[:at])
-            after.by_node[node] = ([later - place for later in places[at:]], texts[at:])
-        return before, after
-
-    def columns(self, row_count: int, engine: Engine) -> dict[str, pa.Array]:
-        """Converts the values to typed columns, keyed by column name. Raises duckdb.Error."""
-        cells = LongCells()
-        for node, (places, texts) in self.by_node.items():
-            if places:
-                cells.add(node, np.asarray(places, np.int64), pa.array(texts, pa.string()))
-        return cells.columns(row_count, engine, null_marks=False)[0]
+    def collected(self) -> LongCells:
+        slots, rows = np.asarray(self._slots, np.int64), np.asarray(self._rows, np.int64)
+        return LongCells(list(self._nodes), slots, rows, pa.array(self._texts, pa.string()))
 
 
 def _paths(parent: str, members: Members) -> Iterator[str]:

@@ -7,71 +7,62 @@ Each typing call has a fixed cost. With one call per path, that cost would domin
 with hundreds of rare fields, for small batches, and for rows that are parsed one by one.
 """
 
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 
 from alder.catalog.field_types import column_name
-from tailer.decode.engine import Engine
+from alder_common.arrays.buffers import validity
+from alder_common.arrays.json_tokens import stable_order
+from alder_common.records.sparse_columns import Entries, packed_column, packed_name, spread
 from tailer.decode.json.key_tree import Node
-from tailer.decode.json.typed_columns import type_cells
+from tailer.decode.json.typed_columns import Typed
 from tailer.decode.model import Mask, RowIndices
 
 
-@dataclass(frozen=True, slots=True)
-class LongCells:
-    """The JSON values of several paths, collected so that one call can type them all.
+class LongCells(NamedTuple):
+    """The JSON values of several paths.
 
-    The three lists are parallel, with one entry per path. ``nodes`` has the path's node in the key
-    tree, ``rows`` the indices of the rows that have a value there, and ``texts`` the JSON texts of
-    those values (strings, no nulls).
+    The value ``texts[i]`` is in the row ``rows[i]``, at the path of the node ``nodes[slots[i]]``.
     """
 
-    nodes: list[Node] = field(default_factory=list)
-    rows: list[RowIndices] = field(default_factory=list)
-    texts: list[pa.Array] = field(default_factory=list)
+    nodes: Sequence[Node]
+    slots: RowIndices
+    rows: RowIndices
+    texts: pa.Array
 
-    def add(self, node: Node, rows: RowIndices, texts: pa.Array) -> None:
-        self.nodes.append(node)
-        self.rows.append(rows)
-        self.texts.append(texts)
+    @classmethod
+    def of_columns(cls, columns: Sequence[tuple[Node, pa.Array]]) -> "LongCells":
+        """Concatenates the values of at least one column of cells."""
+        rows = [np.flatnonzero(validity(column)) for _, column in columns]
+        return cls(
+            [node for node, _ in columns],
+            np.arange(len(rows)).repeat(list(map(len, rows))),
+            np.concatenate(rows),
+            pa.concat_arrays([column.drop_null() for _, column in columns]),
+        )
 
     def columns(
-        self, row_count: int, engine: Engine, *, null_marks: bool
-    ) -> tuple[dict[str, pa.Array], Mask | None]:
-        """Returns the typed columns by name, and a mask of the rows that have invalid JSON.
-
-        Each column has ``row_count`` rows. The mask is None if all values are valid. Raises
-        duckdb.Error.
-        """
-        if not self.nodes:
-            return {}, None
-        texts = pa.concat_arrays(self.texts)
-        rows = np.concatenate(self.rows)
-        slots = np.repeat(np.arange(len(self.nodes)), [len(piece) for piece in self.rows])
-        typed = type_cells(texts, engine, null_marks=null_marks)
+        self, typed: Typed, row_count: int, packs: bool, kept: Mask | bool = True
+    ) -> dict[str, pa.Array]:
+        """Separates the typed values that are ``kept`` by path. ``packs``: rare ones are packed."""
         columns: dict[str, pa.Array] = {}
+        is_packed = np.fromiter((packs and node.is_rare for node in self.nodes), np.bool_)
+        paths = pa.array([node.path for node in self.nodes]) if is_packed.any() else None
         for tag, values in typed.columns.items():
-            at = np.flatnonzero(values.is_valid().to_numpy(zero_copy_only=False))
-            for group in np.split(at, np.flatnonzero(np.diff(slots[at])) + 1):
-                node = self.nodes[slots[group[0]]]
-                if tag == "string":
-                    node.strings += len(group)
-                name = column_name(tag, node.path)
-                columns[name] = values.take(_places(rows[group], group, row_count))
-        if typed.refused is None:
-            return columns, None
-        refused = np.zeros(row_count, dtype=np.bool_)
-        refused[rows[typed.refused]] = True
-        return columns, refused
-
-
-def _places(rows: RowIndices, group: npt.NDArray[np.intp], row_count: int) -> pa.Array:
-    """Builds ``take`` indices that put value ``group[i]`` in row ``rows[i]``; null elsewhere."""
-    indices = np.zeros(row_count, dtype=np.int64)
-    absent = np.ones(row_count, dtype=np.bool_)
-    indices[rows] = group
-    absent[rows] = False
-    return pa.array(indices, mask=absent)
+            at = np.flatnonzero(validity(values) & kept)
+            if tag == "string":
+                counts = np.bincount(self.slots[at]).tolist()
+                for node, count in zip(self.nodes, counts, strict=False):
+                    node.strings += count
+            if paths is not None and len(rare := at[is_packed[self.slots[at]]]):
+                entries = Entries(paths.take(self.slots[rare]), self.rows[rare], values.take(rare))
+                columns[packed_name(tag)] = packed_column(tag, entries, row_count)
+                at = at[~is_packed[self.slots[at]]]
+            at = at[stable_order(self.slots[at])]
+            for own in np.split(at, np.flatnonzero(np.diff(self.slots[at])) + 1) if len(at) else ():
+                name = column_name(tag, self.nodes[self.slots[own[0]]].path)
+                columns[name] = spread(self.rows[own], values, row_count, own)
+        return columns

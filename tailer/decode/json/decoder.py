@@ -1,11 +1,12 @@
 """Decodes JSON documents into typed columns.
 
-There are three ways to decode a row, and all give the same result:
+There are four ways to decode a row, and all give the same result:
 
 - If the text between the values matches a known template (a shape), the values are sliced out
   without parsing (``shape_matcher``).
 - For most other rows, DuckDB extracts the values in one vectorised statement (``extract``).
-- If DuckDB does not find every key of a row, the row is parsed in Python (``strict_parser``).
+- If many rows have other keys, they are split into values level by level (``flatten``).
+- The remaining rows are parsed in Python (``strict_parser``).
 
 Invariant: a row's columns and types, and whether it is rejected, depend only on its bytes and the
 limits, never on the rest of its batch. There is one exception: if there are more paths than the
@@ -19,6 +20,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder_common.records.sparse_columns import pack, packed_names, unpack
+from tailer.decode.engine import Engine
 from tailer.decode.json.batch import Round
 from tailer.decode.json.key_tree import Structure
 from tailer.decode.model import Decoded, DecodeLimits, NewPath, rejected_rows
@@ -53,15 +56,20 @@ class JsonDecoder:
     ) -> None:
         limits = limits or DecodeLimits()
         self._structure = Structure(limits.collection_fields_max, known_paths)
-        self._round = Round(limits, self._structure, fast_rows_min, distinct_paths)
+        self.engine: Final = Engine()
+        """The decoder's connection to DuckDB, which its thread may use between two calls."""
+        self._round = Round(limits, self._structure, self.engine, fast_rows_min, distinct_paths)
         self._round_rows = _ROUND_ROWS_MIN
 
-    def decode(self, values: pa.Array | pa.ChunkedArray, *, repairs: bool = False) -> Decoded:
+    def decode(
+        self, values: pa.Array | pa.ChunkedArray, *, repairs: bool = False, packs: bool = False
+    ) -> Decoded:
         """Decodes a binary or string column with one JSON document per row.
 
         A bad document raises no error, but is listed in the result's ``rejected``. Raises TypeError
         for a column of another type. With ``repairs``, documents with NaN or a repeated key are
-        accepted, and the caller must use their new texts (:meth:`Decoded.texts`).
+        accepted, and the caller must use their new texts (:meth:`Decoded.texts`). With ``packs``,
+        the result may have packed columns (:mod:`alder_common.records.sparse_columns`).
         """
         self._structure.overflow = False
         parts: list[Part] = []
@@ -75,13 +83,19 @@ class JsonDecoder:
             parts.append(Part(result.part.rows + start, result.part.columns))
             reasons.update((row + start, reason) for row, reason in result.reasons.items())
             first_seen += [one._replace(row=one.row + start) for one in result.first_seen]
-            self._round_rows = (
-                _ROUND_ROWS_MIN
-                if result.strict_count * 10 > len(texts)
-                else min(2 * self._round_rows, _ROUND_ROWS_MAX)
-            )
+            if self._structure.is_sparse:
+                self._round_rows = _ROUND_ROWS_MAX
+            elif result.strict_count * 10 > len(texts):
+                self._round_rows = _ROUND_ROWS_MIN
+            else:
+                self._round_rows = min(2 * self._round_rows, _ROUND_ROWS_MAX)
             start += len(texts)
         kept, table = join_parts(parts)
+        if packs:
+            table = pack(table)
+        elif packed_names(table):
+            table = unpack(table)
+            table = table.select(sorted(table.column_names))
         overflow = self._structure.overflow
         return Decoded(table, kept, rejected_rows(reasons), overflow, tuple(first_seen), repaired)
 

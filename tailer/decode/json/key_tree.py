@@ -3,8 +3,9 @@
 The tree tracks two things. *Fields* are the paths that have columns. Paths become fields in the
 order in which they are first seen, up to a limit, and stay fields. *Heat* is how often a path
 occurred recently. The hot paths form the *plan*, which DuckDB extracts from whole batches. A row
-with any other key is parsed in Python, which is slower. Both ways give the same columns, so heat
-affects only the speed.
+with any other key is decoded in a slower way. If most rows have some of many rare paths, the
+documents are *sparse*, and there is no plan. All ways give the same values, so heat affects only
+the speed.
 """
 
 import dataclasses
@@ -13,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.catalog import paths
+from alder_common.records.sparse_columns import RARE_COLUMNS_MIN, is_rare
 
 # The share of rows above which a path becomes hot, and below which it becomes cold again. A path in
 # the plan costs a few nanoseconds per row; a row with another path costs about 10 microseconds.
@@ -21,6 +23,10 @@ _COLD_SHARE: Final = 0.001
 # Above this share of strings a path is read as text; a row with another value there is read twice.
 _TEXTUAL_SHARE: Final = 0.95
 _WINDOW_ROWS: Final = 8_192
+# With more values at rare paths per row than this, the plan would be large and serve few rows.
+_SPARSE_VALUES_MIN: Final = 0.25
+# The heat of a large tree is updated after this many rows per field, so that it costs little.
+_ROWS_PER_FIELD: Final = 1 / 16
 # DuckDB refuses keys in one structure that differ in case only; they go to further structures.
 _LAYERS_MAX: Final = 4
 
@@ -32,7 +38,7 @@ class Node:
     The flag ``field`` is true if the path has a column. The flag ``seen`` is true if this decoder
     has seen the path. ``atoms`` counts the recent values at the path, except for non-empty objects.
     ``strings`` counts the strings among those values. ``textual`` is true if nearly all of the
-    values are strings.
+    values are strings. ``is_rare`` is true if few of the recent rows have a value.
     """
 
     key: str
@@ -43,6 +49,7 @@ class Node:
     atoms: float = 0.0
     strings: float = 0.0
     textual: bool = False
+    is_rare: bool = True
     hot_atom: bool = False
     hot_object: bool = False
     plan: "Plan | None" = None
@@ -83,9 +90,10 @@ class Structure:
     def __init__(self, fields_max: int, known_paths: Iterable[str]) -> None:
         self.root = Node("", "")
         self.overflow = False
+        self.is_sparse = False
         self._fields_max = fields_max
         self._fields = 0
-        self._rows = 0.0
+        self._rows = self._unheeded_rows = 0.0
         for path in known_paths:
             node: Node | None = self.root
             for key in paths.split(path):
@@ -126,13 +134,23 @@ class Structure:
         Rebuilds the extraction plan if the frequent paths have changed.
         """
         self._rows += row_count
-        changed = _heat(self.root, self._rows)
+        self._unheeded_rows += row_count
+        if self.is_sparse and self._unheeded_rows < _ROWS_PER_FIELD * self._fields:
+            return
+        self._unheeded_rows = 0
+        rare: list[float] = []
+        changed = _heat(self.root, self._rows, rare)
+        self.is_sparse = (
+            len(rare) >= RARE_COLUMNS_MIN and sum(rare) > _SPARSE_VALUES_MIN * self._rows
+        )
         if self._rows > _WINDOW_ROWS:
             self._rows /= 2
             for node in self.root.walk():
                 node.atoms /= 2
                 node.strings /= 2
-        if changed or self.root.plan is None:
+        if self.is_sparse:
+            self.root.plan = None
+        elif changed or self.root.plan is None:
             self.root.plan = make_plan(self.root)
 
 
@@ -189,12 +207,16 @@ def _extractable(key: str) -> bool:
     return bool(key) and "\0" not in key
 
 
-def _heat(node: Node, rows: float) -> bool:
+def _heat(node: Node, rows: float, rare: list[float]) -> bool:
+    """Updates the flags of a subtree, and adds the ``atoms`` of its rare fields to ``rare``."""
     changed = False
     hot_object = False
     for child in node.children.values():
-        changed |= _heat(child, rows)
+        changed |= _heat(child, rows, rare)
         hot_object |= child.hot_atom or child.hot_object
+    node.is_rare = is_rare(node.atoms, rows)
+    if node.is_rare and node.atoms > 0:
+        rare.append(node.atoms)
     share = _COLD_SHARE if node.hot_atom else _HOT_SHARE
     hot_atom = node.field and node.atoms > share * rows
     changed |= hot_atom != node.hot_atom or hot_object != node.hot_object

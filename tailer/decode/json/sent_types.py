@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name, split_column_name
 from alder.catalog.paths import json_pointer, split
 from alder.conversion.sent_types import BASE64, declared_types
+from alder_common.records.sparse_columns import unpack
 from tailer.decode.engine import Engine, one_array, sql_text
 from tailer.decode.json.sent_decimals import decimals
 from tailer.decode.model import Decoded, Mask, NewPath, make_table
@@ -91,12 +92,16 @@ def _whole_paths(first_seen: Sequence[NewPath], types: pa.Array) -> Iterator[New
 def _typed_columns(
     columns: pa.Table, documents: pa.Array, types: pa.Array, engine: Engine
 ) -> pa.Table:
+    declared = list(_declared(types))
+    prefixes = tuple({f"{path}." for path, _, _ in declared})
+    columns = unpack(columns, lambda name: f"{split_column_name(name)[1]}.".startswith(prefixes))
     held = {name: one_array(columns.column(name)) for name in columns.column_names}
     by_path: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for name in columns.column_names:
         tag, path = split_column_name(name)
-        by_path[path][tag] = name
-    for path, tag, rows in _declared(types):
+        if path:
+            by_path[path][tag] = name
+    for path, tag, rows in declared:
         if tag == "json":
             _keep_objects(path, rows, held, by_path, documents, engine)
         if path not in by_path:

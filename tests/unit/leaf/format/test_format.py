@@ -14,8 +14,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from alder.errors import AlderError, Reason
+from alder_common.arrays.buffers import short_decimal
 from leaf.format import dictionary, postings
-from leaf.format.buffers import short_decimal
 from leaf.format.document_templates import Template
 from leaf.format.frame import FRAME_FORMAT, framed, unframed
 from leaf.format.hashing import hash_strings

@@ -4,7 +4,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from leaf.format.buffers import validity, without_nulls
+from alder_common.arrays.buffers import validity, without_nulls
 from leaf.format.hashing import hash_strings_wide
 from leaf.format.pages import decode_page, encode_page
 from leaf.format.sorting import sorted_pairs

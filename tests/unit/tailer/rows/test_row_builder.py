@@ -245,14 +245,15 @@ def test_a_batch_is_cut_into_consecutive_ranges() -> None:
 
 
 def test_rows_too_large_for_one_message_are_split() -> None:
-    values = [json.dumps({f"k{n}": "x" * 100}).encode() for n in range(400)]
+    values = [json.dumps({f"k{n // 8}": "x" * 800}).encode() for n in range(400)]
     parts = builder(push_size_bytes_max=100_000).build(raw(*values))
     assert len(parts) > 3
     for part in parts:
         prepared = prepare(part, shards(1))
         assert len(prepared.parts[0].rows) < 200_000
         columns = [name for name in from_bytes(prepared.parts[0].rows).column_names if ":" in name]
-        assert len(columns) == part.table.num_rows
+        offsets = part.table["_offset"].to_pylist()
+        assert len(columns) == len({offset // 8 for offset in offsets})
 
 
 def test_a_shard_inside_the_range_gets_only_what_it_lacks() -> None:

@@ -1,9 +1,9 @@
-"""Finds the values inside many JSON lists at once, with numpy.
+"""Finds the values inside many JSON texts at once, with numpy.
 
 A token is a bracket, a comma or a colon outside of strings. Sorted by depth, the brackets and
 commas of each list or object are neighbours, so its entries are found without visiting others.
 
-Tailers have validated the JSON. Other text gives arbitrary values, but never an error.
+The JSON must have been validated. Other text gives arbitrary values, but never an error.
 """
 
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from leaf.format.buffers import numbers_of, string_parts, validity
+from alder_common.arrays.buffers import numbers_of, string_parts, validity
 
 Numbers = NDArray[np.int64]
 Bytes = NDArray[np.uint8]
@@ -157,7 +157,11 @@ class Tokens:
 
 
 class ObjectMembers:
-    """The members of some objects, by key. Of a repeated key, the first counts, as in DuckDB."""
+    """The members of some objects, by key. Of a repeated key, the first counts, as in DuckDB.
+
+    ``values`` has all members, each with the index of its object as its row. ``codes`` has the
+    index of each one's key in ``keys``.
+    """
 
     def __init__(
         self, keys: pa.DictionaryArray, values: Values, rows: Numbers, counts: Numbers
@@ -165,24 +169,24 @@ class ObjectMembers:
         written = pc.ascii_trim_whitespace(keys.dictionary)
         distinct = unescaped(pc.utf8_slice_codeunits(written, 1, -1)).dictionary_encode()
         self.keys: Final[pa.Array] = distinct.dictionary
-        self._codes = numbers_of(keys.indices)
+        self.codes = numbers_of(keys.indices)
         if len(self.keys) < len(written):
-            self._codes = numbers_of(distinct.indices).take(self._codes)
-        self._values, self._rows, self._firsts = values, rows, offsets_of(counts)
+            self.codes = numbers_of(distinct.indices).take(self.codes)
+        self.values, self._rows, self._firsts = values, rows, offsets_of(counts)
 
     def __iter__(self) -> Iterator[tuple[str, int, Values]]:
         """Yields each key, its highest position in an object, and its values."""
-        order = stable_order(self._codes)
-        bounds = self._codes.searchsorted(np.arange(len(self.keys) + 1, dtype="i4"), sorter=order)
+        order = stable_order(self.codes)
+        bounds = self.codes.searchsorted(np.arange(len(self.keys) + 1, dtype="i4"), sorter=order)
         for code, key in enumerate(self.keys.to_pylist()):
             yield key, *self._at(order[bounds[code] : bounds[code + 1]])
 
     def of(self, key: str) -> Values:
         """The values of one key."""
-        return self._at(np.flatnonzero(self._codes == self.keys.index(key).as_py()))[1]
+        return self._at(np.flatnonzero(self.codes == self.keys.index(key).as_py()))[1]
 
     def _at(self, places: Numbers) -> tuple[int, Values]:
-        values = self._values.at(places)
+        values = self.values.at(places)
         if (values.rows[1:] == values.rows[:-1]).any():
             return self._at(places[np.diff(values.rows, prepend=-1) > 0])
         position = int((places - self._firsts.take(values.rows)).max(initial=0))

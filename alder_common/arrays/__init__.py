@@ -1,0 +1,1 @@
+"""Operations on the buffers of Arrow arrays, which tailers and leaves share."""

@@ -1,0 +1,153 @@
+"""Reads the sparse columns of a segment as if they were ordinary ones (see ``sparse_choice``)."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from itertools import pairwise
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.field_types import column_name, split_column_name
+from alder.common_errors import corrupt
+from alder_common.arrays.buffers import converted, numbers_of, single_array
+from alder_common.records.sparse_columns import path_ranges, spread
+from leaf.format.page_lookup import Value
+from leaf.format.pages import PAGE_ROWS, is_integral, is_text
+from leaf.format.segment_meta import ColumnMeta, SegmentMeta, sparse_names
+from leaf.format.zonemap import Zone, zone_of
+from leaf.segment.blocks import SegmentBlocks
+from leaf.segment.columns import ColumnPages, Rows
+from leaf.segment.list_pages import ListPages
+
+
+class SparseColumns(Mapping[str, ColumnMeta]):
+    """The metadata of all columns of a segment, and the entries of the sparse ones. Thread-safe.
+
+    The zone map of a sparse column is computed from its values, so looking up its metadata may
+    block and raise AlderError(CORRUPT), as all reads do.
+    """
+
+    def __init__(self, blocks: SegmentBlocks, meta: SegmentMeta) -> None:
+        self._blocks = blocks
+        self._meta = meta
+        self._pages = ColumnPages(blocks, meta.columns)
+        self._known = dict(meta.columns)
+
+    @cached_property
+    def ranges(self) -> Mapping[str, Mapping[str, range]]:
+        """By type and path: the entries of each sparse column."""
+        return {tag: path_ranges(counts) for tag, counts in self._meta.sparse.items()}
+
+    def is_sparse(self, name: str) -> bool:
+        """True if the segment has a column, and stores it as entries."""
+        tag, path = split_column_name(name)
+        return path in self._meta.sparse.get(tag, ())
+
+    def entries(self, name: str) -> tuple[Rows, pa.Array]:
+        """The ascending rows in which a sparse column has a value, and these values."""
+
+        def load() -> tuple[Rows, pa.Array]:
+            tag, path = split_column_name(name)
+            own = self.ranges[tag][path]
+            # The copy does not keep the values of other columns alive.
+            return self.rows(tag, own), pa.concat_arrays([self.stored_values(tag, own)])
+
+        key = b"entries:" + name.encode()
+        return self._blocks.cached(key, load, lambda found: found[0].nbytes + found[1].nbytes)
+
+    def rows(self, tag: str, entries: Rows | range) -> Rows:
+        """The row of each of some ascending entries."""
+        parts = self._pages.compact(sparse_names(tag)[1], entries)
+        rows = np.concatenate([np.empty(0, np.int64), *map(numbers_of, parts)])
+        if len(rows) and not 0 <= rows.min() <= rows.max() < self._meta.rows:
+            raise corrupt(f"{self._blocks.what('a sparse column')} has a row that does not exist")
+        return rows
+
+    def stored_values(self, tag: str, entries: Rows | range) -> pa.Array:
+        """The values of at least one ascending entry."""
+        return single_array(pa.chunked_array(self._pages.column(sparse_names(tag)[0], entries)))
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._known or (isinstance(name, str) and self.is_sparse(name))
+
+    def __getitem__(self, name: str) -> ColumnMeta:
+        if name not in self._known and self.is_sparse(name):
+            self._known[name] = self._described(name)
+        return self._known[name]
+
+    def __iter__(self) -> Iterator[str]:
+        yield from self._meta.columns
+        for tag, paths in self._meta.sparse.items():
+            yield from (column_name(tag, path) for path in paths)
+
+    def __len__(self) -> int:
+        return len(self._meta.columns) + sum(map(len, self._meta.sparse.values()))
+
+    def _described(self, name: str) -> ColumnMeta:
+        (rows, values), total = self.entries(name), self._meta.rows
+        begins = [*range(0, total, PAGE_ROWS), total]
+        zones = []
+        bounds = pairwise(rows.searchsorted(begins).tolist())
+        for (begin, end), (first, last) in zip(pairwise(begins), bounds, strict=True):
+            is_bounded = first < last and not name.startswith("json:")
+            zone = zone_of(values[first:last]) if is_bounded else Zone(0, 0)
+            zones.append(replace(zone, rows=end - begin, nulls=end - begin - (last - first)))
+        # No block has such a number, but the keys of cached values need one.
+        tag, path = split_column_name(name)
+        before = sum(sum(own.values()) for one, own in self._meta.sparse.items() if one < tag)
+        number = (1 << 31) + before + self.ranges[tag][path].start
+        return ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, False, (), tuple(zones))
+
+
+class SparsePages(ListPages):
+    """Like ListPages, for a segment with sparse columns. These are the columns of ``meta``."""
+
+    def __init__(self, blocks: SegmentBlocks, meta: SegmentMeta, sparse: SparseColumns) -> None:
+        super().__init__(blocks, meta)
+        self._sparse: Final = sparse
+
+    def compact(self, name: str, rows: Rows | range) -> list[pa.Array]:
+        """Reads some ascending rows of a column in the compact form."""
+        if not (self._sparse.is_sparse(name) and len(rows)):
+            return super().compact(name, rows)
+        return [converted(self._spread(name, rows), self._compact_type(name))]
+
+    def values(self, wanted: Sequence[tuple[str, Rows]]) -> list[list[Value]]:
+        """For each (column, ascending rows) pair, the values of these rows as Python objects."""
+        stored = iter(super().values([one for one in wanted if not self._sparse.is_sparse(one[0])]))
+        return [
+            _python(self._spread(name, rows)) if self._sparse.is_sparse(name) else next(stored)
+            for name, rows in wanted
+        ]
+
+    def _looked_up(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
+        is_sparse = self._sparse.is_sparse
+        stored = iter(super()._looked_up([name for name in names if not is_sparse(name)], rows))
+        return [self._spread(name, rows) if is_sparse(name) else next(stored) for name in names]
+
+    def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
+        if not self._sparse.is_sparse(name):
+            return super()._decoded(name, pages)
+        # `compact` reads no pages of a sparse column, so the pages are adjacent.
+        end = min((pages[-1] + 1) * PAGE_ROWS, self._columns[name].rows)
+        return self.compact(name, range(pages[0] * PAGE_ROWS, end))[0]
+
+    def _spread(self, name: str, rows: Rows | range) -> pa.Array:
+        own, values = self._sparse.entries(name)
+        if isinstance(rows, range):
+            begin, end = own.searchsorted([rows.start, rows.stop])
+            return spread(own[begin:end] - rows.start, values[begin:end], len(rows))
+        places = own.searchsorted(rows).clip(max=len(own) - 1)
+        return values.take(pa.array(places, mask=own[places] != rows))
+
+
+def _python(values: pa.Array) -> list[Value]:
+    """Values as a point lookup gives them: strings as bytes, and times as integers."""
+    if is_text(kind := values.type):
+        values = values.view(pa.binary())
+    elif is_integral(kind):
+        values = values.view(pa.int32() if kind.bit_width == 32 else pa.int64())
+    found: list[Value] = values.to_pylist()
+    return found
