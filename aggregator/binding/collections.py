@@ -11,12 +11,14 @@ from aggregator.statement.member_schema import MemberSchema
 from aggregator.statement.names import SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.templates import fill_template
-from aggregator.values import time_zones, types, wide_numbers
+from aggregator.values import coercions, time_zones, types, wide_numbers
+from aggregator.values.subtrees import Extent, Subtree
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
 from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
+from alder_common.fragments.derived_columns import EVERY_FIELD, DerivedColumn
 from alder_common.sql.inner_strings import JSON_SCALARS, inner_key
 from alder_common.sql.integer_widths import numbers_key, strings_key
 from alder_common.syntax import tree
@@ -26,6 +28,7 @@ _FROM_JSON: Final = frozenset(
     {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
 )
 """Stored types in which every string inside a value has known spellings."""
+_JSON_TAGS: Final = frozenset({"string", "int", "float", "bool", "json"})
 _NUMBER_LISTS: Final = frozenset({"list<int>", "list<float>", EMPTY_LIST})
 _TYPES_MAX: Final = 4096
 _INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)"})
@@ -67,6 +70,9 @@ class CollectionTable(Table):
         if self._names.overflow:  # Some fields are only in the documents.
             return [Column("_doc", self._value(Field("_doc", "JSON")))]
         return self.columns()
+
+    def all_fields(self) -> Subtree | None:
+        return self._subtree(None, tree.NULL)
 
     def find(self, parts: Sequence[str]) -> Found | None:
         return self._found(parts, self._names.resolve(parts))
@@ -112,7 +118,42 @@ class CollectionTable(Table):
         if known.schema and not any(tag.startswith("list") for tag in tags - {EMPTY_LIST}):
             lists = StoredLists(self._reference, self._bindings)
             found = replace(found, elements=partial(lists.of_field, entry.path, tags, known.schema))
+        found = time_zones.from_utc(found) if self._zoned else found
+        is_whole = (entry.types or any(self._names.members(entry))) and not entry.others
+        return replace(found, stored=self._subtree(entry, found.node)) if is_whole else found
+
+    def _subtree(self, entry: Field | None, node: Expression) -> Subtree | None:
+        """None if a leaf would miss values that have no column, or read fields that are hidden."""
+        if self._names.overflow or self._names.hides_fields:
+            return None
+
+        @cache
+        def extent() -> Extent:
+            found = self._names.stored_tags(entry)
+            is_mixed = any(tags and has_members for tags, has_members in found)
+            every = [tag for tags, _ in found for tag in tags]
+            return Extent(len(every), frozenset(every), is_mixed)
+
+        origin, path = self._reference.alias, entry.path if entry else EVERY_FIELD
+        has_members = entry is None or (not entry.types and bool(self._names.members(entry)[0]))
+        others = partial(self._others, entry) if entry else lambda: None
+        return Subtree(node, origin, path, has_members, extent, self._derived, others)
+
+    def _derived(self, column: DerivedColumn) -> Value:
+        sql_type = single_sql_type(column.tag)
+        known = named_type(sql_type).with_origins(types.UNKNOWN_ORIGIN)
+        found = Value(self._column(Field(column.path, sql_type)), known)
         return time_zones.from_utc(found) if self._zoned else found
+
+    def _others(self, entry: Field) -> Value | None:
+        """The values of a field that is read from the document, except for objects with members."""
+        members, tags = self._names.members(entry)
+        if not (members and tags and tags <= _FROM_JSON | _JSON_TAGS):
+            return None
+        parts = self._parts(Field(entry.path, "VARIANT", tuple(sorted(tags))))
+        node = coercions.json(Value(tree.NULL, named_type("VARIANT"), parts))
+        # Numbers that fit no numeric type are stored as JSON, where the parts would miss them.
+        return Value(node, self._type(entry), {} if "json" in tags else parts)
 
     def _with_exact_decimals(self, entry: Field, node: Expression) -> Expression:
         """Prefers the columns of long decimals to the document, whose fractions DuckDB rounds."""

@@ -100,6 +100,7 @@ class BoundQuery:
     columns: Sequence[Column] = ()
     log_order: Callable[[], list[Expression]] = list
     is_barrier: bool = False
+    is_grouped: bool = False
     _exported: dict[Hashable, tuple[str, Expression]] = field(default_factory=dict)
 
     @property
@@ -132,6 +133,9 @@ class BoundQuery:
             if not isinstance(value.node, ColumnRef) and value.elements is None:
                 # Evaluating one member again could give another value, as with random().
                 value = replace(value, member=None)
+
+            if self.is_grouped:
+                value = replace(value, stored=None)
 
             def move(node: Expression) -> Expression:
                 exported = tree.column(alias, self.export(node, column.name))

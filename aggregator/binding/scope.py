@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from itertools import compress
 
 from aggregator.statement.names import did_you_mean, nearest_of
+from aggregator.values.subtrees import Subtree
 from aggregator.values.value import Value
 from alder.catalog.paths import matching
 from alder.errors import AlderError, Reason
@@ -62,6 +63,10 @@ class Table:
     def searched(self) -> Sequence[Column]:
         """The columns in which `search` looks for a term without a field."""
         return self.columns()
+
+    def all_fields(self) -> Subtree | None:
+        """One subtree for all of :meth:`searched`, if the table is a collection."""
+        return None
 
     def find(self, parts: Sequence[str]) -> Found | None:
         """Resolves a dotted name; None if the table has no such column."""

@@ -4,24 +4,22 @@ Fields are resolved in the scope of the call, like any other name. So a search s
 view or subquery exposes, and its plan depends on the schema as that of `SELECT *` does.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from aggregator.binding import search_values
 from aggregator.binding.scope import Joined, Scope, Table, find_in, unknown_column
+from aggregator.binding.search_pools import Pool
 from aggregator.binding.search_values import FALSE, Target
 from aggregator.functions.search_query import Search, Term, parse, terms
+from aggregator.statement.filters import FalseForSomeNulls
 from aggregator.values.context import Context
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Cast, Conjunction, Expression, Operator
+from alder_common.syntax.nodes import Cast, Expression
 
 TESTS_MAX: Final = 10_000
-
-
-class _SearchResult(Operator, frozen=True):
-    """The COALESCE that makes a search false where its fields are NULL."""
 
 
 def bind_search(context: Context, call: Expression, scope: Scope) -> Expression:
@@ -33,19 +31,12 @@ def bind_search(context: Context, call: Expression, scope: Scope) -> Expression:
         case [("NULL", _)]:
             return tree.cast(tree.NULL, "BOOLEAN")
         case [("STRING", text)] if scope.tables:
-            return _SearchResult("COALESCE", (_expand_search(context, parse(text), scope), FALSE))
+            return FalseForSomeNulls(
+                "COALESCE", (_expand_search(context, parse(text), scope), FALSE)
+            )
     raise invalid(
         "search takes one literal or parameter, and searches the tables after FROM: "
         "FROM logs WHERE search('timeout level:error')"
-    )
-
-
-def as_filter(condition: Expression) -> Expression:
-    """A condition for a clause that treats NULL as false, in the form that indexes can serve."""
-    if isinstance(condition, _SearchResult):
-        return condition.operands[0]
-    return (
-        tree.map_operands(condition, as_filter) if isinstance(condition, Conjunction) else condition
     )
 
 
@@ -85,15 +76,21 @@ def _expand_search(context: Context, search: Search, scope: Scope) -> Expression
     return condition(search)
 
 
-def _targets(context: Context, keys: Sequence[str], scope: Scope) -> list[Target]:
-    every = ((one.value, ()) for table in scope.tables for one in table.searched())
-    found = list(search_values.inside(context, _find_columns(keys, scope) if keys else every))
-    if keys and not found:
+def _targets(context: Context, keys: Sequence[str], scope: Scope) -> list[Target | Pool]:
+    if not keys:
+        return [one for table in scope.tables for one in _of_table(context, table)]
+    if not (found := list(search_values.inside(context, _find_columns(keys, scope)))):
         error = unknown_column(scope.tables, keys)
         raise AlderError(
             error.reason, f"{error.message} (to search for text with a colon, put it in quotes)"
         )
     return found
+
+
+def _of_table(context: Context, table: Table) -> Iterable[Target | Pool]:
+    if (fields := table.all_fields()) and (pool := Pool.of([fields])):
+        return [pool]
+    return search_values.inside(context, [(one.value, ()) for one in table.searched()])
 
 
 def _find_columns(keys: Sequence[str], scope: Scope) -> list[Target]:

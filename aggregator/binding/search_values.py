@@ -10,13 +10,14 @@ from datetime import date, timedelta
 from typing import Final
 
 from aggregator.binding import text_functions
+from aggregator.binding.search_pools import COLUMNS_MAX, Pool, pooled
 from aggregator.functions.search_query import Bounds, Substring, Term, Text
 from aggregator.functions.text_query import Words
 from aggregator.statement.templates import fill_template
 from aggregator.statement.words import Alternatives
 from aggregator.values import coercions, comparisons, nested, ordering, types
 from aggregator.values.context import Context, element_example
-from aggregator.values.types import Kind
+from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
 from alder.catalog import paths
 from alder_common.catalog import members
@@ -53,6 +54,7 @@ _LONG_NUMBERS: Final = (
 )
 """Slower, but also exact for integers beyond 64 bits."""
 _INTEGER_DIGITS_MAX: Final = 38
+_JSON_TYPE: Final = re.compile(r'(JSON|VARIANT|VARCHAR|BIGINT|DOUBLE|BOOLEAN|"NULL")(\[\])?')
 
 
 def splits(keys: Sequence[str]) -> list[tuple[str, Sequence[str]]]:
@@ -66,15 +68,19 @@ def either(conditions: Iterable[Expression]) -> Expression:
     return Alternatives(tuple(found)) if len(found) > 1 else found[0]
 
 
-def inside(context: Context, targets: Iterable[Target]) -> Iterator[Target]:
+def inside(context: Context, targets: Sequence[Target]) -> Iterator[Target | Pool]:
     """Replaces objects by their members, and mixed values by a value of each type.
 
-    What is left are scalars, lists, and JSON of unknown structure.
+    What is left are scalars, lists, JSON of unknown structure, and pools of many fields.
     """
-    for value, keys in targets:
+    for target in pooled(targets, lambda one: None if one[1] else one[0].subtree):
+        if isinstance(target, Pool):
+            yield target
+            continue
         context.spend(4)
+        value, keys = target
         known = value.type
-        if known.sql.startswith(("MAP", "UNION")):
+        if known.sql.startswith(("MAP", "UNION")) or (not keys and _is_wide_json(known)):
             yield Value(coercions.json(value), types.JSON), keys
         elif (found := _members(value, keys)) is not None:
             yield from inside(context, [(nested.member(context, value, k), r) for k, r in found])
@@ -86,6 +92,14 @@ def inside(context: Context, targets: Iterable[Target]) -> Iterator[Target]:
                 yield from inside(context, [(Value(node, own), keys)])
         elif not keys or known.is_dynamic or known.kind in {Kind.LIST, Kind.NULL}:
             yield value, keys
+
+
+def _is_wide_json(known: Type) -> bool:
+    """True for an object with many members, all of which have types that JSON can tell apart."""
+    found = [known] if known.sql == "JSON" else []
+    for one in found:
+        found += one.fields().values()
+    return len(found) > COLUMNS_MAX and all(_JSON_TYPE.fullmatch(one.sql) for one in found)
 
 
 def _members(value: Value, keys: Sequence[str]) -> list[tuple[str, Sequence[str]]] | None:
@@ -100,12 +114,20 @@ def _members(value: Value, keys: Sequence[str]) -> list[tuple[str, Sequence[str]
     return found if found and not may_be_list else None
 
 
-def condition(context: Context, term: Term, targets: Iterable[Target]) -> Expression:
-    """True if the term matches any of the targets, which come from :func:`inside`."""
-    test = term.test
-    words = text_search.query_words(test.text) if isinstance(test, Text) else []
+def condition(
+    context: Context, term: Term, targets: Iterable[Target | Pool], with_words: bool = True
+) -> Expression:
+    """True if the term matches any of the targets, which come from :func:`inside`.
+
+    Without ``with_words``, the caller tests the strings for the words of the term.
+    """
+    words = _phrase(term)
     found, texts = [], []
-    for value, keys in targets:
+    for target in targets:
+        if isinstance(target, Pool):
+            found += _of_pool(context, term, target)
+            continue
+        value, keys = target
         if value.kind is Kind.LIST or (keys and value.type.tags == {members.LIST}):
             if words and not keys and value.type.sql == "VARCHAR[]":
                 texts.append(value)
@@ -123,17 +145,33 @@ def condition(context: Context, term: Term, targets: Iterable[Target]) -> Expres
             texts.append(value)
         else:
             found.append(_of_scalar(context, term, value))
-    if isinstance(test, Text) and words and texts:
-        # In 2026-03-01T08:00, the day is only the start of a word.
-        prefix = test.prefix or _next_day(test.text) is not None
-        found.append(text_functions.held_by_any(context, texts, Words(tuple(words), prefix)))
+    if words and texts and with_words:
+        found.append(text_functions.held_by_any(context, texts, words))
     return either(found)
 
 
-def _of_list(context: Context, term: Term, listed: Value, keys: Sequence[str]) -> Expression:
+def _phrase(term: Term) -> Words | None:
+    """The words that a term looks for in strings, if any."""
+    if not isinstance(test := term.test, Text) or not (words := text_search.query_words(test.text)):
+        return None
+    # In 2026-03-01T08:00, the day is only the start of a word.
+    return Words(tuple(words), test.prefix or _next_day(test.text) is not None)
+
+
+def _of_pool(context: Context, term: Term, pool: Pool) -> list[Expression]:
+    found = [_of_list(context, term, pool.values(tag), (), with_words=False) for tag in pool.tags]
+    if (words := _phrase(term)) and {"string", "json"}.intersection(pool.tags):
+        found.append(pool.holds(words))
+    return found
+
+
+def _of_list(
+    context: Context, term: Term, listed: Value, keys: Sequence[str], with_words: bool = True
+) -> Expression:
     elements = Elements.of(listed)
     with context.variables([element_example(elements.source)]) as (variable,):
-        test = condition(context, term, inside(context, [(elements.read(variable.node), keys)]))
+        targets = inside(context, [(elements.read(variable.node), keys)])
+        test = condition(context, term, targets, with_words)
     match test:
         case Comparison("=", left, Constant() as wanted) if left == variable.node:
             if listed.type.innermost.kind is not Kind.TIME:

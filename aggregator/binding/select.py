@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from aggregator.binding import grouping_sets, search, text_functions
+from aggregator.binding import grouping_sets, text_functions
 from aggregator.binding.columns import Columns
 from aggregator.binding.constant_conditions import bound_where
 from aggregator.binding.expressions import Expressions
@@ -13,6 +13,7 @@ from aggregator.binding.scope import BoundColumn, Column, Scope, Table, bound_no
 from aggregator.binding.select_list import Item, default_name, expand, unnest_item
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
 from aggregator.statement import instants
+from aggregator.statement.filters import as_filter
 from aggregator.statement.security import Catalog, is_scan, is_volatile
 from aggregator.values import coercions, ordering, time_zones
 from aggregator.values.value import Value
@@ -234,7 +235,7 @@ class SelectBinder:
             self._expressions.condition(each, scope)
             for each in self._repeat([node] if node else [])
         ]
-        return tree.conjunction([*map(search.as_filter, bound)])
+        return tree.conjunction([*map(as_filter, bound)])
 
     def _row_count(self, node: Expression) -> Expression:
         outside = Scope(self._scope.parent, self._scope.ctes)
@@ -277,7 +278,7 @@ class SelectBinder:
                 for one in query.columns
             ]
             return
-        is_grouped = (
+        is_grouped = query.is_grouped = bool(
             node.group_sets
             or node.having
             or node.distinct is not None

@@ -26,6 +26,7 @@ from alder.errors import AlderError
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 from alder_common.catalog import members
+from alder_common.fragments.derived_columns import shown_path
 from alder_common.fragments.flat_rows import UNNEST
 from alder_common.fragments.physical_plan import Step
 from alder_common.sql import alternatives, text_search
@@ -210,7 +211,7 @@ def _columns(bindings: Iterable[leaf_pb2.ColumnBinding]) -> Iterator[str]:
             yield from _columns(one.members)
         elif UNNEST not in one.types:
             kind = "lengths" if members.LIST in one.types else one.sql_type
-            yield f"{members.shown(one.path)} {kind}"
+            yield f"{shown_path(one.path)} {kind}"
 
 
 def _add_cut(
@@ -294,9 +295,9 @@ def _term(term: leaf_pb2.Term) -> str:
     values = [str(value) for value in term.values_json]
     operator = MATCH if term.operator == text_search.OPERATOR else term.operator
     if len(values) == 1 and operator != "in":
-        return f"{members.shown(term.path)} {operator} {values[0]}"
+        return f"{shown_path(term.path)} {operator} {values[0]}"
     more = f", … {len(values) - VALUES_MAX} more" if len(values) > VALUES_MAX else ""
-    return f"{members.shown(term.path)} {operator} ({', '.join(values[:VALUES_MAX])}{more})"
+    return f"{shown_path(term.path)} {operator} ({', '.join(values[:VALUES_MAX])}{more})"
 
 
 class _Names:

@@ -198,12 +198,23 @@ class Names:
 
     def members(self, entry: Field) -> tuple[list[str], frozenset[str]]:
         """The keys of the objects at a field's path, and the stored types of its other values."""
-        if entry.path in SYSTEM_TYPES:
-            return [], frozenset()
-        key: _Key | None = self._root
-        for name in _tree_keys(entry.path):
-            key = key and key.inside.get(name)
+        key = self._key_of(entry)
         return ([], frozenset()) if key is None else (list(key.inside), key.types)
+
+    def stored_tags(self, entry: Field | None) -> list[tuple[frozenset[str], bool]]:
+        """For each path at or below a field: its stored types, and whether it has members too.
+
+        None stands for all top-level fields.
+        """
+        if entry is None:
+            found = [
+                one for name, one in self._root.inside.items() if name not in paths.RECORD_FIELDS
+            ]
+        else:
+            found = list(filter(None, [self._key_of(entry)]))
+        for key in found:
+            found += key.inside.values()
+        return [(key.types, bool(key.inside)) for key in found]
 
     def member(self, entry: Field, key: str) -> Field:
         """The field for a member of an object. One without a column is read from the document."""
@@ -321,6 +332,14 @@ class Names:
         except ValueError:
             return None
         return self._known(keys)
+
+    def _key_of(self, entry: Field) -> _Key | None:
+        if entry.path in SYSTEM_TYPES or entry.path == paths.CAUSES:
+            return None
+        key: _Key | None = self._root
+        for name in _tree_keys(entry.path):
+            key = key and key.inside.get(name)
+        return key
 
     def _key(self, keys: Sequence[str]) -> _Key:
         key = self._root

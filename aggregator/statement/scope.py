@@ -18,6 +18,7 @@ from aggregator.statement.table_name import TableName
 from alder.catalog import paths
 from alder.catalog.field_types import ROW_COLUMN
 from alder_common.catalog import members
+from alder_common.fragments.derived_columns import shown_path
 from alder_common.sql.spellings import Spellings
 from alder_common.syntax.nodes import ColumnRef, Expression
 
@@ -189,6 +190,4 @@ class Bindings:
 
     def user_names(self) -> dict[str, str]:
         """Maps generated names to the user's names and field paths, for messages."""
-        return self._labels | {
-            name: members.shown(entry.path) for name, entry in self._fields.items()
-        }
+        return self._labels | {name: shown_path(entry.path) for name, entry in self._fields.items()}

@@ -17,9 +17,7 @@ in the keys and values of anything. A subject of the form ``value`` must be the 
 """
 _STRINGS: Final = {
     "list": "array_to_string(a0, a1)",
-    "json": "CASE WHEN regexp_matches(a0, a2) THEN array_to_string(list_transform("
-    "json_extract(json_array(a0), '$..*'), "
-    "lambda __lj: CASE WHEN json_type(__lj) = 'VARCHAR' THEN (__lj ->> '$') || a1 END), '') END",
+    "json": text_search.json_strings_sql("a0", "a1", "a2"),
 }
 _STRING_LITERAL: Final = re.compile(r"'(?:[^']|'')*'")
 _PHRASES_MAX: Final = 256

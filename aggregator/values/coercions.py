@@ -20,6 +20,7 @@ from aggregator.values.types import Kind, Type, named_type, position_of
 from aggregator.values.value import Value
 from alder.catalog.paths import matching
 from alder_common.catalog.members import LIST
+from alder_common.fragments.derived_columns import Derivation, DerivedColumn
 from alder_common.sql import text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, Function, Node, Subquery
@@ -95,6 +96,8 @@ def presence(value: Value) -> Expression:
     """The cheapest expression that is NULL where the value is NULL."""
     if value.elements and value.type.tags == {LIST} and (elements := value.elements()):
         return elements.source.node
+    if (subtree := value.subtree) and subtree.has_members:
+        return subtree.derive(DerivedColumn(Derivation.PRESENT, (subtree.path,))).node
     return value.typed or value.present or value.node
 
 

@@ -11,6 +11,7 @@ from datetime import date, timedelta
 from typing import Final
 
 from aggregator.statement import instants, placeholders, templates
+from aggregator.statement.filters import FalseForSomeNulls
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, nested, ordering, time_zones, types, wide_numbers
@@ -20,7 +21,7 @@ from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder_common.sql import text_times
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import And, Between, Expression
+from alder_common.syntax.nodes import And, Between, Expression, Operator
 
 EQUAL: Final = "="
 AT_LEAST: Final = ">="
@@ -51,6 +52,9 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         return tree.comparison(operator, left.node, right.node)
     if left.is_string_literal:
         return compare_values(context, _MIRRORED.get(operator, operator), right, left)
+    if operator not in _NULL_SAFE and (others := _without_objects(left, [right], operator)):
+        found = compare_values(context, operator, others, right)
+        return _for_objects(found, left, right, operator)
     left, right = _narrow_types([left, right], is_equality(operator))
     if isinstance(right.node, Placeholder) and right.is_string_literal:
         return tree.comparison(operator, left.node, right.node)
@@ -64,6 +68,28 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
     if left.kind is right.kind is Kind.MIXED and not is_equality(operator):
         return _both_mixed(context, operator, left, right)
     return by_keys(context, operator, left, right, as_one=False)
+
+
+def _without_objects(value: Value, operands: Sequence[Value], operator: str) -> Value | None:
+    """A field's values other than objects, if it has both and no object can meet a comparison.
+
+    These are read from columns, whereas an object would be rebuilt from all its members.
+    """
+    if not (value.subtree and value.subtree.has_members):
+        return None
+    texts = [one.literal for one in operands if one.literal is not None]
+    are_words = len(texts) == len(operands) and not any(one.startswith(("{", "[")) for one in texts)
+    are_numbers = all(one.kind is Kind.NUMBER for one in operands)
+    return value.subtree.others() if are_numbers or (are_words and is_equality(operator)) else None
+
+
+def _for_objects(found: Expression, value: Value, operand: Value, operator: str) -> Expression:
+    """Completes a comparison of :func:`_without_objects`. An object is no number, and no word."""
+    if operand.kind is Kind.NUMBER:
+        return found
+    result = tree.FALSE if operator == EQUAL else tree.TRUE
+    if_present = tree.when(tree.operation("IS NOT NULL", coercions.presence(value)), result)
+    return (FalseForSomeNulls if operator == EQUAL else Operator)("COALESCE", (found, if_present))
 
 
 def _narrow_types(values: Sequence[Value], equality: bool) -> Sequence[Value]:
@@ -118,6 +144,8 @@ def compare_between(context: Context, value: Value, bounds: Sequence[Value]) -> 
 
 def among(context: Context, value: Value, others: Sequence[Value]) -> Expression:
     """``value IN (others)``."""
+    if stored := _without_objects(value, others, EQUAL):
+        return _for_objects(among(context, stored, others), value, others[0], EQUAL)
     value, *others = _narrow_types([value, *others], True)
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from aggregator.statement.placeholders import Placeholder
+from aggregator.values.subtrees import Subtree
 from aggregator.values.types import NULL, Kind, Type
 from alder_common.syntax.nodes import Expression
 
@@ -23,6 +24,8 @@ class Value:
     The others are for values in stored lists. ``typed``: the value in the SQL type ``type.scalar``.
     ``elements``: returns the member columns of a list's elements; None if there are none.
     ``present``: an expression that is NULL where the value is NULL.
+
+    ``stored`` is set for a field of a collection; read it through :attr:`subtree`.
     """
 
     node: Expression
@@ -36,6 +39,12 @@ class Value:
     present: Expression | None = None
     ratio: "tuple[Value, int] | None" = None
     source: "Value | None" = None
+    stored: Subtree | None = None
+
+    @property
+    def subtree(self) -> Subtree | None:
+        """The stored fields that make up the value, unless it has been changed since."""
+        return self.stored if self.stored and self.stored.node is self.node else None
 
     @property
     def kind(self) -> Kind:
@@ -64,12 +73,13 @@ class Value:
         return Value(
             parts={sql: move(part) for sql, part in self.parts.items()},
             as_interval=self.as_interval and move(self.as_interval),
-            node=move(self.node),
+            node=(node := move(self.node)),
             type=self.type,
             member=inner and member,
             typed=self.typed and move(self.typed),
             elements=self.elements and elements,
             present=self.present and move(self.present),
+            stored=self.subtree and self.subtree.moved(move, node),
         )
 
 

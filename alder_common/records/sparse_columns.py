@@ -67,13 +67,11 @@ class TableColumns:
 
     def names(self) -> list[str]:
         """The names of all columns, with those of packed fields in place of the packed columns."""
-        names: dict[str, None] = {}
-        for name in self.table.column_names:
-            if (tag := packed_tag(name)) is None:
-                names[name] = None
-            else:
-                paths = pc.unique(entries_of(self.table[name]).paths).to_pylist()
-                names |= {column_name(tag, path): None for path in paths}
+        names = dict.fromkeys(self.table.column_names)
+        for name in packed_names(self.table):
+            del names[name]
+            paths = pc.unique(entries_of(self.table[name]).paths).to_pylist()
+            names |= {column_name(name.removeprefix(_PREFIX), path): None for path in paths}
         return list(names)
 
     def has(self, name: str) -> bool:

@@ -36,11 +36,16 @@ _SHORT_I: Final = "й"
 """A letter of its own in Unicode's collation, although it decomposes."""
 
 
-def characters(ranges: str) -> Iterator[str]:
-    """The characters of hexadecimal ranges such as ``41-5A AA``."""
+def code_ranges(ranges: str) -> Iterator[range]:
+    """The code points of hexadecimal ranges such as ``41-5A AA``."""
     for one in ranges.split():
         first, _, last = one.partition("-")
-        yield from map(chr, range(int(first, 16), int(last or first, 16) + 1))
+        yield range(int(first, 16), int(last or first, 16) + 1)
+
+
+def characters(ranges: str) -> Iterator[str]:
+    """The characters of hexadecimal ranges."""
+    return (chr(code) for codes in code_ranges(ranges) for code in codes)
 
 
 def folded(text: str) -> str:

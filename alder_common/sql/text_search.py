@@ -84,7 +84,26 @@ def query_words(text: str) -> list[str]:
 
 def indexed_words(word: str) -> list[str]:
     """Splits one of :func:`query_words` into the words that an index has for it."""
-    return re.findall(f".[{_MARKS}]*", word) if _is_unspaced(word) else [word]
+    return re.findall(f".[{_MARKS}]*", word) if is_unspaced(word) else [word]
+
+
+def spaced_words(pieces: Sequence[str]) -> list[str]:
+    """Replaces each text without line breaks by its folded words, with spaces between them.
+
+    The characters of scripts without spaces are left out.
+    """
+    breaks = _BREAKS.replace(r"\x00-\x2f", r"\x00-\x09\x0b-\x2f")
+    text = unicodedata.normalize("NFC", "\n".join(pieces))
+    return folded(re.sub(f"[{breaks}]+", " ", text)).split("\n")
+
+
+def json_strings_sql(json: str, between: str, accepted: str) -> str:
+    """Builds the SQL that joins the strings in JSON, if it passes the filter ``accepted``."""
+    return (
+        f"CASE WHEN regexp_matches({json}, {accepted}) THEN array_to_string(list_transform("
+        f"json_extract(json_array({json}), '$..*'), lambda __lj: CASE WHEN json_type(__lj) = "
+        f"'VARCHAR' THEN (__lj ->> '$') || {between} END), '') END"
+    )
 
 
 def words_sql(text: str) -> str:
@@ -217,13 +236,13 @@ def _phrase(words: Sequence[str], prefix: bool, padding: str) -> str:
     def spelled(word: str) -> str:
         return padding.join("".join(map(_letter, one)) for one in indexed_words(word))
 
-    parts = [] if _is_unspaced(words[0]) else [f"(?:^|[{_BREAKS}]){_IGNORED}"]
+    parts = [] if is_unspaced(words[0]) else [f"(?:^|[{_BREAKS}]){_IGNORED}"]
     for word, following in pairwise(words):
-        times = "*" if _is_unspaced(word) or _is_unspaced(following) else "+"
+        times = "*" if is_unspaced(word) or is_unspaced(following) else "+"
         parts.append(f"{spelled(word)}(?:[{_SEPARATORS}]{_IGNORED}){times}")
     parts.append(spelled(words[-1]))
     if not prefix:
-        after = f"^{_MARKS}{_ACCENTS}" if _is_unspaced(words[-1]) else _BREAKS
+        after = f"^{_MARKS}{_ACCENTS}" if is_unspaced(words[-1]) else _BREAKS
         parts.append(f"(?:[{after}]|$)")
     return "".join(parts)
 
@@ -232,7 +251,8 @@ def _letter(letter: str) -> str:
     return f"[{letter}{variants().get(letter, '')}]{_IGNORED}"
 
 
-def _is_unspaced(word: str) -> bool:
+def is_unspaced(word: str) -> bool:
+    """True for one of :func:`query_words` in a script that is written without spaces."""
     return not word.isascii() and re.match(f"[{_UNSPACED}]", word) is not None
 
 

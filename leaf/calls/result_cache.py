@@ -20,7 +20,8 @@ from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.v1 import leaf_pb2
 from alder_common.lru import LruCache
 from leaf.query.model import FragmentResult
-from leaf.snapshot.partial_cache import ENTRY_BYTES, PartialCache
+from leaf.segment.page_cache import ENTRY_BYTES
+from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.view import ShardView
 
 

@@ -15,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Hashable
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -39,10 +40,14 @@ class Library:
         self._started = threading.Lock()
         self._engines: list[object] = []  # They own the memory of the code.
 
-    def load_in_background(self) -> None:
-        """Starts to load the loops, unless that has been tried before."""
+    def load_in_background(self, pauses: bool = True) -> None:
+        """Starts to load the loops, unless that has been tried before.
+
+        ``pauses``: the process serves queries, and will be idle soon.
+        """
         if self._started.acquire(blocking=False):
-            threading.Thread(target=self._try_to_load, name="leaf-loops", daemon=True).start()
+            load = partial(self._try_to_load, pauses)
+            threading.Thread(target=load, name="leaf-loops", daemon=True).start()
 
     def load(self) -> None:
         """Loads the loops. Raises OSError, ImportError or SubprocessError."""
@@ -61,21 +66,24 @@ class Library:
         engine.add_object_file(llvm.ObjectFileRef.from_data(code))
         engine.finalize_object()
         self._engines.append(engine)
+        functions: dict[Hashable, Callable[..., int]] = {}
         for loop, signatures in source.POINTER_TYPES.items():
             for names in signatures:
                 integers = [ctypes.c_int64] * (loop.__code__.co_argcount - len(names))
                 kind = ctypes.CFUNCTYPE(ctypes.c_int64, *[ctypes.c_void_p] * len(names), *integers)
                 address = engine.get_function_address(source.symbol(loop, names))
-                self.functions[loop, *map(np.dtype, names)] = kind(address)
+                functions[loop, *map(np.dtype, names)] = kind(address)
+        self.functions = functions  # All at once, because one operation may need several loops.
 
-    def _try_to_load(self) -> None:
-        _wait_for_pause()
+    def _try_to_load(self, pauses: bool = True) -> None:
+        if pauses:
+            _wait_for_pause()
         try:
             self.load()
         except (OSError, ImportError, subprocess.SubprocessError) as error:
             logger.warning(
-                "large queries run slower, because the compiled loops can't be loaded (%s); "
-                "`python -m leaf.compiled.compiler` shows the cause",
+                "large queries and loads run slower, because the compiled loops can't be loaded "
+                "(%s); `python -m leaf.compiled.compiler` shows the cause",
                 error,
             )
 

@@ -23,6 +23,7 @@ _CACHED_BYTES: Final = 1 << 18
 """Several passes over this many bytes stay in the processor's cache."""
 _SEED: Final = secrets.randbits(63) | 1
 """It is secret, so that nobody can write keys that all fall into one slot of a hash table."""
+_IN_WORD: Final = np.asarray([code >= 0x80 or chr(code).isalnum() for code in range(256)], np.uint8)
 
 
 def count_by_group(groups: Array, size: int) -> NDArray[np.int64]:
@@ -90,6 +91,59 @@ def strings_with(texts: pa.Array, word: bytes, pairs: NDArray[np.bool_]) -> NDAr
         found = np.concatenate([np.flatnonzero(reduce(np.logical_and, equal)), marked]) + start
         flags[offsets.searchsorted(found.astype(np.int32), "right") - 1] = True
     return np.flatnonzero(flags)
+
+
+def hash_words(offsets: Array, data: Array) -> tuple[Array, Array, Array, Array]:
+    """Splits strings at ASCII separators, and hashes the words. ``data`` has eight spare bytes.
+
+    Returns where the words begin and end, alternately; the first word of each string, and of none;
+    the hashes; and a flag for each word that is not ASCII.
+    """
+    rows, size = len(offsets) - 1, int(offsets[-1])
+    if offsets[0] or size + 8 > len(data) or (offsets[1:] < offsets[:-1]).any():
+        raise AssertionError("the offsets must lie inside the data")
+    edges, firsts = np.empty(size + rows + 1, np.int32), np.empty(rows + 1, np.int64)
+    if _run(source.find_words, [edges, firsts, offsets, _IN_WORD, data], rows):
+        hashes, flags = np.empty(firsts[-1], np.uint64), np.empty(firsts[-1], np.bool_)
+        if _call(source.hash_words, [hashes, flags.view(np.uint8), edges, data], len(hashes)) == 0:
+            return edges[: 2 * len(hashes)], firsts, hashes, flags
+    in_word = np.zeros(size + 2, np.bool_)
+    in_word[1:-1] = _IN_WORD.view(np.bool_).take(data[:size])
+    continues = in_word[1:] & in_word[:-1]
+    continues[offsets] = False
+    begins, ends = (np.flatnonzero(own & ~continues) for own in (in_word[1:], in_word[:-1]))
+    word_at = np.ndarray(size + 1, "<u8", data.data, strides=(1,))
+    lengths = (ends - begins).astype(np.uint64)
+    beyond, half = 64 - 8 * np.minimum(lengths, 8), np.uint64(32)
+    first, last = (
+        (word_at[at] | source.WITH_CASE_BITS) << beyond
+        for at in (begins, np.maximum(begins, ends - 8))
+    )
+    mixed = (first ^ (first >> half) ^ lengths) * source.MIXER + last
+    mixed = (mixed ^ (mixed >> half)) * source.MIXER
+    flags = np.zeros(len(begins), np.bool_)
+    flags[begins.searchsorted(np.flatnonzero(data[:size] >= 0x80), "right") - 1] = True
+    edges = np.stack([begins, ends], 1).ravel().astype(np.int32)
+    return edges, begins.searchsorted(offsets), mixed ^ (mixed >> half), flags
+
+
+def word_bits(hashes: Array) -> tuple[Array, Array]:
+    """The stripe of each word in a word filter, and a matrix with a column of its bits there."""
+    shifts = 9 * np.arange(source.WORD_BITS, dtype=np.uint64)[:, np.newaxis]
+    bits = hashes >> shifts & np.uint64(8 * source.STRIPE_BYTES - 1)
+    return (hashes >> np.uint64(58)).astype(np.intp), bits.astype(np.intp)
+
+
+def set_word_bits(filters: Array, hashes: Array, blocks: Array) -> None:
+    """Sets the bits of each word in the filter of its block."""
+    if filters.shape[1:] != (source.STRIPES, source.STRIPE_BYTES) or len(blocks) != len(hashes):
+        raise AssertionError("each word must have a block, and each block a whole filter")
+    if not _run(source.set_word_bits, [filters, blocks, hashes], len(hashes), len(filters)):
+        stripes, bits = word_bits(hashes)
+        flags = np.zeros((len(filters), source.STRIPES, 8 * source.STRIPE_BYTES), np.bool_)
+        bits += (blocks.astype(np.intp) * source.STRIPES + stripes) * flags.shape[2]
+        flags.ravel()[bits] = True
+        filters |= np.packbits(flags, axis=2, bitorder="little")
 
 
 def dictionary_encode(values: pa.Array) -> pa.DictionaryArray:

@@ -17,7 +17,13 @@ WITHOUT_CASE: Final = 0xDF
 """The bits that both cases of an ASCII letter share."""
 LEAD_BYTE_MIN: Final = 0xC0
 """From this value on, a byte of UTF-8 begins a character that is not ASCII."""
-_MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
+STRIPES: Final = 64
+STRIPE_BYTES: Final = 64
+WORD_BITS: Final = 6
+"""A word sets this many bits in one stripe of a word filter."""
+WITH_CASE_BITS: Final = np.uint64(0x2020202020202020)
+_HIGH_BITS: Final = np.uint64(0x8080808080808080)
+MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
 _INDEXES: Final = ("uint8", "uint16", "int32")
 _VALUES: Final = ("int8", "int16", "int32", "int64", "float64")
 
@@ -106,7 +112,7 @@ def number(
     for row in range(rows):
         key = keys[row]
         mixed = np.uint64(key) * np.uint64(seed)
-        mixed = (mixed ^ (mixed >> np.uint64(32))) * _MIXER
+        mixed = (mixed ^ (mixed >> np.uint64(32))) * MIXER
         slot = np.int64(mixed >> np.uint64(64 - bits))
         while slots[slot] and keys[slots[slot] - 1] != key:
             slot = (slot + 1) & last
@@ -124,7 +130,7 @@ def hash_strings(hashes: Pointer, data: Pointer, offsets: Pointer, rows: int, si
         at, end = np.int64(offsets[row]), np.int64(offsets[row + 1])
         if not 0 <= at <= end <= size:
             return -1
-        mixed = np.uint64(end - at) * _MIXER
+        mixed = np.uint64(end - at) * MIXER
         while at < end:
             word = np.uint64(0)
             if at + 8 <= end:
@@ -133,8 +139,8 @@ def hash_strings(hashes: Pointer, data: Pointer, offsets: Pointer, rows: int, si
             else:
                 for byte in range(end - at):
                     word |= np.uint64(data[at + byte]) << np.uint64(8 * byte)
-            mixed = (mixed ^ word) * _MIXER
-            mixed = (mixed ^ (mixed >> np.uint64(32))) * _MIXER
+            mixed = (mixed ^ word) * MIXER
+            mixed = (mixed ^ (mixed >> np.uint64(32))) * MIXER
             at += 8
         hashes[row] = mixed
     return 0
@@ -193,6 +199,70 @@ def find_bytes(
     return 0
 
 
+def find_words(
+    edges: Pointer, firsts: Pointer, offsets: Pointer, in_word: Pointer, data: Pointer, rows: int
+) -> int:
+    """Notes where each word begins and ends, and the first word of each string. Counts the words.
+
+    ``in_word`` is 1 for the bytes of words. ``edges`` has room for one number per byte and string.
+    """
+    found = np.uint64(0)
+    for row in range(rows):
+        firsts[row] = found >> np.uint64(1)
+        before = np.uint8(0)
+        # Unsigned indexes spare the loop a test for negative ones, and it has no other branch.
+        for at in range(np.uint64(offsets[row]), np.uint64(offsets[row + 1])):
+            now = in_word[data[at]]
+            edges[found] = at
+            found += np.uint64(now ^ before)
+            before = now
+        edges[found] = offsets[row + 1]
+        found += np.uint64(before)
+    firsts[rows] = found >> np.uint64(1)
+    return int(firsts[rows])
+
+
+def hash_words(
+    hashes: Pointer, is_foreign: Pointer, edges: Pointer, data: Pointer, words: int
+) -> int:
+    """Hashes the words that :func:`find_words` has found, and flags those that are not ASCII.
+
+    ``data`` has eight spare bytes.
+    """
+    for word in range(words):
+        begin, end = np.int64(edges[2 * word]), np.int64(edges[2 * word + 1])
+        first = last = np.uint64(0)
+        later = max(begin, end - 8)
+        for byte in range(8):  # LLVM turns these into two loads.
+            first |= np.uint64(data[begin + byte]) << np.uint64(8 * byte)
+            last |= np.uint64(data[later + byte]) << np.uint64(8 * byte)
+        beyond = np.uint64(64 - 8 * min(int(end - begin), 8))
+        first, last = (first | WITH_CASE_BITS) << beyond, (last | WITH_CASE_BITS) << beyond
+        every = first | last
+        for at in range(begin + 8, later):
+            every |= np.uint64(data[at])
+        is_foreign[word] = every & _HIGH_BITS != 0
+        mixed = (first ^ (first >> np.uint64(32)) ^ np.uint64(end - begin)) * MIXER + last
+        mixed = (mixed ^ (mixed >> np.uint64(32))) * MIXER
+        hashes[word] = mixed ^ (mixed >> np.uint64(32))
+    return 0
+
+
+def set_word_bits(filters: Pointer, blocks: Pointer, hashes: Pointer, words: int, size: int) -> int:
+    """Sets the bits of each word in the filter of its block. There are ``size`` filters."""
+    for word in range(words):
+        block, bits = blocks[word], hashes[word]
+        if not 0 <= block < size:
+            return -1
+        first = np.uint64(block * STRIPES * STRIPE_BYTES)
+        first += (bits >> np.uint64(58)) * np.uint64(STRIPE_BYTES)
+        for _ in range(WORD_BITS):
+            bit = bits & np.uint64(8 * STRIPE_BYTES - 1)
+            filters[first + (bit >> np.uint64(3))] |= np.uint8(1 << (bit & np.uint64(7)))
+            bits >>= np.uint64(9)
+    return 0
+
+
 _REDUCED: Final = [
     ("float64" if value == "float64" else "int64", index, value)
     for index in _INDEXES[1:]
@@ -209,6 +279,9 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     hash_strings: [("uint64", "uint8", "int32")],
     strings_differ: [("uint8", "int32", "int32")],
     find_bytes: [("uint8", "int32", "int64", "uint8", "uint8")],
+    find_words: [("int32", "int64", "int64", "uint8", "uint8")],
+    hash_words: [("uint64", "uint8", "int32", "uint8")],
+    set_word_bits: [("uint8", "int32", "uint64")],
     take: [(value, value, index) for value in _INDEXES for index in _INDEXES],
 }
 """The element types of the pointers for which each loop is compiled."""

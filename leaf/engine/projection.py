@@ -13,11 +13,18 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from alder.catalog.field_types import NULL_TYPE, column_name, quote, value_expression
+from alder.catalog.field_types import (
+    NULL_TYPE,
+    column_name,
+    quote,
+    single_sql_type,
+    value_expression,
+)
 from alder.catalog.paths import CAUSES, SYSTEM_FIELDS, json_pointer, split
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
 from alder_common.catalog import members
+from alder_common.fragments.derived_columns import derived_column
 from alder_common.fragments.flat_rows import ORDINALITY, UNNEST
 from alder_common.sql.integer_ranges import with_range
 from leaf.snapshot.selection import ORDINAL, ColumnNeeds, MemberColumn, list_paths
@@ -154,6 +161,8 @@ def _needed(binding: leaf_pb2.ColumnBinding, present: Sequence[str], keyed: bool
         return [*names, "_doc"] if binding.overflow else names
     if binding.path == CAUSES:
         return [CAUSES]
+    if derived := derived_column(binding.path):
+        return [derived.name]
     if binding.path not in SYSTEM_FIELDS:
         return ["_doc"]
     if binding.path == "_id":
@@ -178,6 +187,8 @@ def _expression(
         return f"coalesce({value}, {_overflowed(binding, known_as['_doc'])})"
     if binding.path == CAUSES:
         return known_as[CAUSES]
+    if derived := derived_column(binding.path):
+        return f"{known_as[derived.name]}::{single_sql_type(derived.tag)}"
     if binding.path not in SYSTEM_FIELDS:
         value = _document_value(binding.path, known_as["_doc"])
         value = f"nullif({value}, 'null'::JSON)"

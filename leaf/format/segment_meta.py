@@ -28,7 +28,9 @@ TEXT_PAGE: Final = 7
 TERM_PAGE: Final = 8
 TERM_BITS: Final = 9
 NGRAM_PAGE: Final = 10
-_PARTS: Final = range(NGRAM_PAGE + 1)
+WORD_ENDS: Final = 11
+WORD_PAGE: Final = 12
+_PARTS: Final = range(WORD_PAGE + 1)
 
 TEMPLATES: Final = "_template"
 """The name of the column that holds each row's template (see ``document_templates``)."""
@@ -45,6 +47,7 @@ class Index(StrEnum):
     TEXT = "text"
     GEO = "geo"
     NGRAM = "ngram"
+    WORDS = "words"
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,8 @@
 
 Each column type has a list of index kinds in order of preference. The first kind that suits the
 column's values is built. The settings of a collection can choose another kind for a path. A
-``text``, ``ngram`` or ``geo`` index is built in addition to the column's default index.
+``text``, ``ngram`` or ``geo`` index is built in addition to the column's default index. So is a
+word filter, for all strings that have no text index.
 """
 
 from collections.abc import Mapping
@@ -30,13 +31,15 @@ from leaf.indexes.ngrams import Ngrams
 from leaf.indexes.sorted_values import Sorted
 from leaf.indexes.terms import Terms
 from leaf.indexes.text import Text, is_outdated
+from leaf.indexes.word_filter import WordFilter
 
 _HASHES: Final = Hashes()
+_WORDS: Final = WordFilter()
 _ADDITIONAL: Final[Mapping[str, PartwiseKind]] = {
     kind.index: kind for kind in (Text(), Ngrams(), Geo())
 }
 """Kinds that are built in addition to the default one."""
-_ALL: Final[tuple[IndexKind, ...]] = (Terms(), _HASHES, Sorted(), *_ADDITIONAL.values())
+_ALL: Final[tuple[IndexKind, ...]] = (Terms(), _HASHES, Sorted(), _WORDS, *_ADDITIONAL.values())
 KINDS: Final[Mapping[Index, IndexKind]] = {kind.index: kind for kind in _ALL}
 _FOR_STRINGS: Final = (Index.TERMS, Index.HASHES)
 _BY_TAG: Final[Mapping[str, tuple[Index, ...]]] = {
@@ -50,7 +53,10 @@ _BY_TAG: Final[Mapping[str, tuple[Index, ...]]] = {
 SELECTIVE: Final = "selective"
 """Like ``auto``, but a column gets no index if all its values are frequent. It is for members: a
 row has several elements, so a frequent value leaves too many rows for the index to be used."""
-WORDS_ONLY: Final = NONE
+WORDS_ONLY: Final = "words only"
+"""For the values of sparse columns, which are searched together only for words."""
+WITHOUT_WORDS: Final = "without words"
+"""Like ``auto``, for strings in which no query looks up words."""
 _RARE_SHARE: Final = 32
 Indexed = tuple[tuple[IndexMeta, ...], tuple[Block, ...]]
 """The metadata and the blocks of all indexes of a column."""
@@ -63,7 +69,10 @@ def indexed(column: Column, wanted: str = AUTO) -> Indexed:
     main, additional = _parsed(wanted)
     options = NO_OPTIONS if main == AUTO else {ALWAYS: ""}
     tried = (KINDS[index].build(column, options) for index in _candidates(column.tag, main))
-    made = [next(filter(None, tried), None), *(one.build(column, NO_OPTIONS) for one in additional)]
+    made = [next(filter(None, tried), None)]
+    if made[0] and made[0].meta.kind is Index.TERMS and not column.encoded:
+        additional = [one for one in additional if one is not _WORDS]  # Its terms are searched.
+    made += [one.build(column, NO_OPTIONS) for one in additional]
     built = [one for one in made if one is not None]
     return tuple(one.meta for one in built), tuple(block for one in built for block in one.blocks)
 
@@ -89,7 +98,11 @@ def partwise(tag: str, wanted: str = AUTO) -> list[PartwiseKind]:
 def _parsed(wanted: str) -> tuple[str, list[PartwiseKind]]:
     """Splits a path's settings into that of the main index, and the additional kinds."""
     additional = [_ADDITIONAL[kind] for kind in wanted.split(",") if kind in _ADDITIONAL]
-    return (AUTO if additional or wanted == SELECTIVE else wanted), additional
+    if wanted in {SELECTIVE, WITHOUT_WORDS}:
+        return AUTO, []
+    main = AUTO if additional else NONE if wanted == WORDS_ONLY else wanted
+    needs_words = wanted != NONE and _ADDITIONAL[Index.TEXT] not in additional
+    return main, [_WORDS, *additional] if needs_words else additional
 
 
 def _has_rare_value(column: Column) -> bool:

@@ -45,6 +45,16 @@ def json_may_hold(texts: pa.Array, phrase: str) -> Mask:
     return found
 
 
+def json_holds(texts: pa.Array, phrase: str) -> Mask:
+    """True for exactly the JSON texts with a string that contains a serialized phrase."""
+    found = json_may_hold(texts, phrase)
+    if found.any():
+        between = text_search.separator(text_search.of_written(phrase)[0])
+        sql = text_search.json_strings_sql("t::JSON", f"'{between}'", "''")
+        found[found] = holds(evaluated(sql, texts.filter(found)).cast(pa.string()), phrase)
+    return found
+
+
 def _with_word(texts: pa.Array, word: str) -> NDArray[np.int64]:
     return loops.strings_with(texts, word.encode(), _pairs_for(word))
 
@@ -79,12 +89,14 @@ def _pairs_for(word: str) -> Mask:
 def _uncommon_pairs() -> Mask:
     """Marks accents, and the characters that normalization may change."""
     is_common = np.zeros(0x110000, np.bool_)
-    is_common[list(map(ord, text_folding.characters(text_folding.COMPOSED)))] = True
-    is_common[list(map(ord, text_folding.characters(text_folding.ACCENTS)))] = False
+    for ranges, value in (text_folding.COMPOSED, True), (text_folding.ACCENTS, False):
+        for codes in text_folding.code_ranges(ranges):
+            is_common[codes.start : codes.stop] = value
     pairs = np.zeros((256, 256), np.bool_)
-    # For each length in UTF-8: its code points, and how many of them share their first two bytes.
-    for codes in range(0x80, 0x800), range(0x800, 0x10000, 64), range(0x10000, 0x110000, 4096):
-        for code in codes:
-            pair = tuple(chr(code).encode(errors="surrogatepass")[:2])
-            pairs[pair] = not is_common[code : code + codes.step].all()
+    # For each length in UTF-8: its code points, the first byte's prefix, and how many code points
+    # share their first two bytes.
+    lengths = (0x80, 0x800, 0xC0, 1), (0x800, 0x10000, 0xE0, 64), (0x10000, 0x110000, 0xF0, 4096)
+    for begin, end, prefix, shared in lengths:
+        first, second = np.divmod(np.arange(begin, end, shared) // shared, 64)
+        pairs[prefix + first, 0x80 + second] = ~is_common[begin:end].reshape(-1, shared).all(axis=1)
     return pairs

@@ -7,12 +7,13 @@ rows stays right while all of them are alive. Once one is dead, the whole tail i
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+import numpy as np
 import pyarrow as pa
 
 from leaf.kernels.grouping import CodePartial
 from leaf.scan.row_values import ShardPart
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.selection import SelectedRows
+from leaf.snapshot.selection import SelectedRows, stored_column
 
 
 @dataclass(slots=True)
@@ -72,15 +73,12 @@ def later_rows(tasks: Sequence[ScanTask], rows: int, columns: Sequence[str] = ()
         rows -= begin
         if begin == chunk.rows or not isinstance(chunk, MemtableChunk):
             continue
-        table = chunk.table
-        # The text of a typed row is written from all its columns.
-        if "_doc" not in columns:
-            names = ["_birth", *filter(chunk.has, columns)]
-            table = pa.table([chunk.column(name, None) for name in names], names)
-        tables.append(table.slice(begin) if alive is None else table.take(alive[alive >= begin]))
+        later = np.arange(begin, chunk.rows) if alive is None else alive[alive >= begin]
+        names, selected = list(dict.fromkeys(["_birth", *columns])), SelectedRows(chunk, later)
+        tables.append(pa.table([stored_column(selected, name) for name in names], names))
     if not tables:
         return []
-    table = tables[0] if len(tables) == 1 else pa.concat_tables(tables, promote_options="default")
+    table = tables[0] if len(tables) == 1 else pa.concat_tables(tables)
     joined = MemtableChunk(0, table)
     part = replace(tasks[0].shard_part, data=joined, temporary=True)
     return [ScanTask(part, SelectedRows(joined, None))]

@@ -17,6 +17,7 @@ import pyarrow as pa
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
+from alder_common.fragments.derived_columns import derived_column
 from alder_common.fragments.physical_plan import accepts_any_rows
 from alder_common.sql import integer_ranges
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
@@ -217,7 +218,9 @@ def run_over_rows(
 
 def check_overflow(views: Mapping[int, ShardView], fragment: leaf_pb2.Fragment) -> None:
     """Raises AlderError(SCHEMA_CHANGED) for values without a column that the plan ignores."""
-    unaware = any(binding.types and not binding.overflow for binding in fragment.columns)
+    unaware = any(
+        (one.types and not one.overflow) or derived_column(one.path) for one in fragment.columns
+    )
     if unaware and any(view.schema.overflow for view in views.values()):
         raise AlderError(
             Reason.SCHEMA_CHANGED,

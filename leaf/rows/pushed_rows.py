@@ -125,14 +125,15 @@ class PushedRows:
         return TableColumns(self.table)
 
 
-@cache
 def column_type(name: str) -> pa.DataType:
     """The Arrow type of a stored column. Raises ValueError for an invalid column name."""
-    if (tag := packed_tag(name)) is not None:
-        return packed_type(tag)
-    return (
-        SYSTEM_COLUMNS[name] if name in SYSTEM_COLUMNS else arrow_type(split_column_name(name)[0])
-    )
+    return SYSTEM_COLUMNS[name] if name in SYSTEM_COLUMNS else _type_of(name.partition(":")[0])
+
+
+@cache
+def _type_of(start: str) -> pa.DataType:
+    """The Arrow type for a tag, or for the name of a packed column."""
+    return arrow_type(start) if (tag := packed_tag(start)) is None else packed_type(tag)
 
 
 def with_fields_of(schema: Schema, push: PushHeader, rows: PushedRows, overflow: bool) -> Schema:

@@ -7,6 +7,7 @@ scan reads the columns of its conditions first, narrows the batch, and then read
 import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final, TypeVar, cast
 
 import numpy as np
@@ -23,6 +24,7 @@ from alder_common.arrays.buffers import (
     validity,
 )
 from alder_common.catalog import members
+from alder_common.fragments.derived_columns import derived_column
 from alder_common.records.row_layout import LAYOUTS
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.shredding import member_type
@@ -32,10 +34,10 @@ from leaf.rows.row_ids import Streams
 from leaf.segment.columns import SPAN_ROWS_MAX
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.members import Members
-from leaf.segment.page_cache import PageCache
+from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.reader import Segment
+from leaf.snapshot.derived_values import ordinary_columns
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.partial_cache import ENTRY_BYTES
 from leaf.snapshot.selection import (
     ColumnNeeds,
     MemberColumn,
@@ -286,7 +288,9 @@ def _member_type(
 def row_bytes(columns: Sequence[str], part: Segment | MemtableChunk) -> int:
     """Estimates the memory of one row with these stored columns."""
     if isinstance(part, Segment):
-        return sum(map(part.row_bytes, columns))
+        lists = (derived_column(split_column_name(name)[1]) for name in columns)
+        listed = [ordinary_columns(part, one) for one in lists if one and one.tag != "bool"]
+        return sum(map(part.row_bytes, chain(columns, *listed)))
     whole_bytes = part.size_bytes // part.rows
     if DOCUMENTS not in columns:
         return min(whole_bytes, 32 * len(columns))

@@ -15,6 +15,7 @@ from alder.catalog.field_types import EMPTY_LIST
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
 from alder_common.catalog import members
+from alder_common.fragments.derived_columns import derived_column
 from alder_common.fragments.flat_rows import ORDINALITY
 from alder_common.sql import alternatives, geo_points, text_search
 from leaf.engine.projection import with_members
@@ -67,7 +68,7 @@ def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
     comparable = {
         binding.path
         for binding in fragment.columns
-        if binding.path in {"_id", "_time"} or binding.types
+        if binding.path in {"_id", "_time"} or binding.types or derived_column(binding.path)
     }
     comparable -= {
         binding.path

@@ -21,6 +21,7 @@ from alder.catalog.field_types import (
 )
 from alder.v1 import leaf_pb2
 from alder_common.catalog.members import SCALARS
+from alder_common.fragments.derived_columns import derived_column
 from leaf.engine.projection import is_stored, reads_lists
 from leaf.rows.row_ids import Streams
 from leaf.scan import list_reads
@@ -64,6 +65,8 @@ class BoundColumn:
         if is_stored(binding):
             self.kind = _kind(binding, present)
             self._needs = ColumnNeeds(tuple(column_name(tag, path) for tag in present))
+        elif (derived := derived_column(path)) and derived.tag == "bool":
+            self.kind, self._needs = pa.bool_(), ColumnNeeds((derived.name,))
         elif path not in _SYSTEM:
             raise Unsupported
         else:

@@ -22,10 +22,10 @@ from leaf.indexes.words import holds
 from leaf.scan.batches import Batch
 from leaf.scan.checks import Check, Exclusion, Mask, term_checks
 from leaf.scan.conditions import conditions
-from leaf.scan.phrase_rows import PhraseRows
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
+from leaf.snapshot.phrase_rows import PhraseRows
 
 INDEX_KINDS: Final = frozenset({Index.TEXT.value, Index.TERMS.value, ElementIndex.kind})
 """If a query excludes any of these, DuckDB evaluates its conditions on words."""

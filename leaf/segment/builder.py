@@ -6,14 +6,16 @@ by row id. Columns in which every row is null are omitted.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
-from alder.catalog.index_settings import AUTO, NONE, IndexSetting, wanted_kind
+from alder.catalog.index_settings import NONE, IndexSetting, wanted_kind
 from alder_common.arrays.buffers import single_array, string_parts, valid_rows, without_nulls
 from alder_common.catalog.members import is_member
 from alder_common.records.row_layout import LAYOUTS
@@ -39,7 +41,7 @@ from leaf.format.segment_meta import (
 from leaf.format.shredding import list_columns, path_of
 from leaf.format.zonemap import Zone, zone_of, zone_of_codes
 from leaf.indexes.base import ROW_ID, Column
-from leaf.indexes.registry import SELECTIVE, WORDS_ONLY, indexed
+from leaf.indexes.registry import SELECTIVE, WITHOUT_WORDS, WORDS_ONLY, indexed
 from leaf.rows.pushed_rows import SYSTEM_COLUMNS
 from leaf.rows.row_ids import last_row_ids
 from leaf.segment.member_choice import columns_per_field, is_large, split_lists, text_bytes
@@ -53,6 +55,7 @@ SPELLED_STRINGS_MIN: Final = 4_096
 
 Noting them would slow the sealing of a small segment with hundreds of columns by a tenth.
 """
+_PARALLEL_BYTES_MIN: Final = 4 << 20
 _SYSTEM_TAGS: Final = {"_key": "string", "_doc": "json", "_time": "timestamp"}
 
 Pages = tuple[tuple[Zone, ...], tuple[Block, ...]]
@@ -248,8 +251,13 @@ def plain_column(
     ``hashes`` are the column's (hash, row) pairs, if the caller has already computed them.
     """
     page_rows = page_rows_of(values)
-    zones, pages = plain_pages(number, tag, values, page_rows, scaled=scaled)
-    indexes, blocks = indexed(Column(number, tag, values, hashes), wanted)
+    index = partial(indexed, Column(number, tag, values, hashes), wanted)
+    with ThreadPoolExecutor(1, "leaf-index") as thread:
+        # Compressing text and filtering its words take about as long, and neither holds the GIL.
+        if tag == "string" and values.nbytes >= _PARALLEL_BYTES_MIN:
+            index = partial(thread.submit(index).result)
+        zones, pages = plain_pages(number, tag, values, page_rows, scaled=scaled)
+        indexes, blocks = index()
     spellings = _spellings(values) if tag == "string" else None
     meta = ColumnMeta(number, page_rows, PAGE_ROWS, False, indexes, zones, spellings)
     return meta, (*blocks, *pages)
@@ -286,7 +294,7 @@ def _terms_block(number: int, terms: bytes) -> Block:
 def index_of(name: str, indexes: Iterable[IndexSetting]) -> str:
     """The kind of index that the collection's settings request for a column."""
     if name in SYSTEM_COLUMNS:
-        return AUTO
+        return WITHOUT_WORDS
     return wanted_kind(indexes, split_column_name(name)[1])
 
 

@@ -6,11 +6,13 @@ never need to be invalidated. They are removed with their segment, after a merge
 
 import itertools
 from collections.abc import Callable, Hashable
-from typing import TypeVar, cast
+from typing import Final, TypeVar, cast
 
 from alder_common.lru import LruCache
 
 T = TypeVar("T")
+ENTRY_BYTES: Final = 2048
+"""About what the key and the Python objects of an entry take. Its data is often smaller."""
 
 
 class PageCache(LruCache[Hashable, object]):

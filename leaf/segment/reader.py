@@ -342,6 +342,25 @@ class Segment:
         """Like :meth:`compact` for all rows, and cached as one array. Use it for narrow columns."""
         return self._pages.whole(name)
 
+    def column_rows(self, name: str) -> int:
+        """The number of rows of a stored column, which may be elements or entries."""
+        return self._meta.columns[name].rows
+
+    def first_with_template(self, rows: Rows) -> Rows:
+        """For each of some ascending rows, the index of the first of them with the same template.
+
+        For a row without a template, that is its own index. Raises AlderError(CORRUPT).
+        """
+        found = np.arange(len(rows))
+        if len(rows) and TEMPLATES in self._meta.columns:
+            codes = self.compact(TEMPLATES, rows)
+            own = np.flatnonzero(validity(codes))
+            numbers = numbers_of(codes)[own]
+            firsts = np.full(int(numbers.max(initial=0)) + 1, len(rows))
+            np.minimum.at(firsts, numbers, own)
+            found[own] = firsts[numbers]
+        return found
+
     def span_rows(self, name: str) -> int:
         """How many rows of a column a scan decodes and caches together."""
         return span_rows(self._meta.columns[name])

@@ -65,6 +65,12 @@ class SparseColumns(Mapping[str, ColumnMeta]):
             raise corrupt(f"{self._blocks.what('a sparse column')} has a row that does not exist")
         return rows
 
+    def all_rows(self, tag: str) -> Rows:
+        """The row of each entry of one type."""
+        entries = range(self._meta.columns[sparse_names(tag)[1]].rows)
+        key = b"all rows:" + tag.encode()
+        return self._blocks.cached(key, lambda: self.rows(tag, entries), lambda rows: rows.nbytes)
+
     def stored_values(self, tag: str, entries: Rows | range) -> pa.Array:
         """The values of at least one ascending entry."""
         return single_array(pa.chunked_array(self._pages.column(sparse_names(tag)[0], entries)))

@@ -17,7 +17,7 @@ import pyarrow as pa
 from alder.v1 import leaf_pb2
 from alder_common.lru import LruCache
 from alder_common.sql import alternatives
-from leaf.segment.page_cache import PageCache
+from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows
 
@@ -25,8 +25,6 @@ _DIGEST_BYTES: Final = 16
 _REFUSED_MAX: Final = 512
 _SMALL_ROWS: Final = 64
 _GROUPS_MAX: Final = 1 << 16
-ENTRY_BYTES: Final = 2048
-"""About what the key and the Python objects of an entry take. A partial's data is often smaller."""
 
 
 class PartialCache(PageCache):

@@ -14,15 +14,18 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.catalog.field_types import ROW_COLUMN, column_name
+from alder.catalog.field_types import ROW_COLUMN, column_name, split_column_name
 from alder.catalog.paths import CAUSES
 from alder_common.catalog import members
+from alder_common.fragments.derived_columns import derived_column
 from alder_common.fragments.flat_rows import ORDINALITY
 from leaf.format.shredding import member_type
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import RowIds, Streams, streams_of
 from leaf.rows.tombstones import Horizon, Mask, alive, is_member
+from leaf.segment.columns import SPAN_ROWS_MAX
 from leaf.segment.reader import Segment
+from leaf.snapshot.derived_values import derived_values
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
 
@@ -210,12 +213,18 @@ def selected_table(
 def stored_column(selected: SelectedRows, name: str) -> pa.ChunkedArray:
     """Reads a column's values in the selected rows. Raises AlderError(CORRUPT).
 
-    The values are all null if the segment or live tail chunk lacks the column.
+    The values are all null if the segment or live tail chunk lacks a column that is not derived.
     """
     part = selected.part
-    if not part.has(name):
+    if part.has(name):
+        return part.column(name, selected.rows)
+    if (derived := derived_column(split_column_name(name)[1])) is None:
         return pa.chunked_array([pa.nulls(selected.rows_count, column_type(name))])
-    return part.column(name, selected.rows)
+    rows = range(part.rows) if selected.rows is None else selected.rows
+    pieces = (rows[at : at + SPAN_ROWS_MAX] for at in range(0, len(rows), SPAN_ROWS_MAX))
+    return pa.chunked_array(
+        [derived_values(part, derived, one) for one in pieces], column_type(name)
+    )
 
 
 def row_ids_of(selected: SelectedRows) -> Rows:

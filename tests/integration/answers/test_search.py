@@ -240,7 +240,8 @@ def test_comparisons_become_index_terms(admin: Connection) -> None:
 def test_very_many_fields(admin: Connection) -> None:
     documents = [{"id": n} | {f"f{n}x{k}": f"v{n}x{k}" for k in range(900)} for n in range(5)]
     load(admin, "wide", documents[:1])
-    assert refusal(admin, "a " * 12, "wide").reason is Reason.LIMIT
+    assert ids(admin, "v0x7 " * 12, "wide") == [0]
+    assert refusal(admin, "a " * 12, "(SELECT DISTINCT * FROM wide)").reason is Reason.LIMIT
     append(admin, "wide", documents[1:])  # The last fields get no columns.
     assert ids(admin, "v4x899 f4x899:v* -f4x899", "wide") == [4]
 

@@ -29,8 +29,9 @@ class Searches:
                 for end in range(len(keys) + 1):
                     self._below[".".join(keys[:end])].append((document["id"], value))
 
-    def search(self, number: int) -> tuple[str, list]:
+    def search(self, number: int, without_field: float = 0.25) -> tuple[str, list]:
         """A search, and the sorted ids of the documents that it matches."""
+        self._without_field = without_field
         text, ids = self._query(random.Random(number), 2)
         return text, sorted(ids)
 
@@ -47,7 +48,7 @@ class Searches:
         return text + rng.choice([" ", " AND ", " and "]) + other, ids & more
 
     def _term(self, rng):
-        field = "" if rng.random() < 0.25 else rng.choice(list(self._below))
+        field = "" if rng.random() < self._without_field else rng.choice(list(self._below))
         values = self._below[field]
         text, test = _test(rng, rng.choice(values)[1], bool(field))
         return f'"{field}":' * bool(field) + text, {id_ for id_, value in values if test(value)}

@@ -43,8 +43,8 @@ class Blocks:
         return "it"
 
 
-def opened(built: Built, tag: str, rows: int) -> ColumnIndex:
-    meta = ColumnMeta(0, 8192, 8192, False, (built.meta,), ())
+def opened(built: Built, tag: str, rows: int, coded: bool = False) -> ColumnIndex:
+    meta = ColumnMeta(0, 8192, 8192, coded, (built.meta,), ())
     blocks = {block.suffix: block.value for block in built.blocks}
     assert registry.KINDS[built.meta.kind].needed(0, built.meta.details) <= blocks.keys()
     return registry.opened(built.meta, Blocks(f"{tag}:x", meta, rows, blocks))

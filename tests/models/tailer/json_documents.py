@@ -160,3 +160,38 @@ def documents(draw: st.DrawFn) -> bytes:
         return "{" + spaces + f"{spaces},{spaces}".join(members) + spaces + "}"
 
     return (spaces + render(draw(_objects(VALUES))) + spaces).encode("utf-8", "surrogatepass")
+
+
+@st.composite
+def spoilt(draw: st.DrawFn) -> bytes:
+    """A document with some bytes inserted or removed, which usually makes it invalid."""
+    text = draw(documents())
+    at = draw(st.integers(0, len(text)))
+    added = draw(
+        st.sampled_from(
+            [
+                b"",
+                b",",
+                b"}",
+                b"]",
+                b"[",
+                b'"',
+                b"\\",
+                b"NaN",
+                b"-Infinity",
+                b"nan",
+                b":",
+                b"\xff",
+                b"\\ud800",
+                b"\0",
+                b"\x7f",
+                b"//",
+                b"1",
+                b"null",
+                b" ",
+                b"\xef\xbb\xbf",
+                b"\\u0000",
+            ]
+        )
+    )
+    return text[:at] + added + text[at + draw(st.integers(0, 2)) :]

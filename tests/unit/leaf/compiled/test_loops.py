@@ -1,6 +1,7 @@
 """The compiled loops give numpy's results, stay within their arrays, and load safely."""
 
 import logging
+import re
 import subprocess
 import sys
 from types import SimpleNamespace
@@ -9,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from alder_common.arrays.json_tokens import padded
 from leaf.compiled import library, loops, source
 
 
@@ -75,6 +77,28 @@ def test_values_are_encoded_as_arrow_does(way, seed):
         picks = draw.integers(0, 80 + seed % 2 * 20, 300)
         values = pa.array([terms[at] if at < 80 else None for at in picks])[seed:]
         assert loops.dictionary_encode(values).equals(values.dictionary_encode())
+
+
+def test_words_are_hashed_and_filtered_alike_in_every_way(way, monkeypatch):
+    draw, pieces = np.random.default_rng(1), ["a", "Z9", "é", " ", "-_", "abcdefg"]
+    texts = ["".join(draw.choice(pieces, n % 9)) for n in range(200)]
+    offsets, data = padded(pa.array(texts))
+
+    def results():
+        found, filters = loops.hash_words(offsets, data), np.zeros((3, 64, 64), np.uint8)
+        loops.set_word_bits(filters, found[2], (found[2] % 3).astype(np.int32))
+        with pytest.raises(IndexError):
+            loops.set_word_bits(filters, found[2][:1], np.asarray([3], np.int32))
+        return [one.tolist() for one in (*found, filters)]
+
+    edges, firsts, _, flags, _ = found = results()
+    words = [re.findall("[^ _-]+", text) for text in texts]
+    assert np.diff(firsts).tolist() == list(map(len, words))
+    every = [word for own in words for word in own]
+    assert [bytes(data[slice(*pair)]).decode() for pair in np.reshape(edges, (-1, 2))] == every
+    assert flags == [not word.isascii() for word in every]
+    monkeypatch.setattr(loops, "LIBRARY", library.Library())
+    assert found == results()
 
 
 @pytest.mark.parametrize("strings", [["ab", "ac", "ab"], ["ab", "a"]])

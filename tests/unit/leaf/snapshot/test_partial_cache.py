@@ -9,8 +9,9 @@ from kernels_model import Asker, append, documents, sealed, with_rows
 from waiting import until
 
 from alder.v1 import leaf_pb2
+from leaf.segment.page_cache import ENTRY_BYTES
 from leaf.service import Leaf
-from leaf.snapshot.partial_cache import ENTRY_BYTES, PartialCache
+from leaf.snapshot.partial_cache import PartialCache
 
 COUNT = "select kind, count(*) as n from c group by kind order by n desc, kind"
 FILTERED = "select kind, count(*) filter (where n > 0) from c group by kind order by kind"

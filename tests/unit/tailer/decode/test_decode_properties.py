@@ -6,45 +6,9 @@ import volume
 from decode_model import check, comparable, decode_model
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from json_documents import documents
+from json_documents import documents, spoilt
 
 from tailer.decode import Decoded, JsonDecoder
-
-
-@st.composite
-def spoilt(draw: st.DrawFn) -> bytes:
-    """A document with some bytes inserted or removed, which usually makes it invalid."""
-    text = draw(documents())
-    at = draw(st.integers(0, len(text)))
-    added = draw(
-        st.sampled_from(
-            [
-                b"",
-                b",",
-                b"}",
-                b"]",
-                b"[",
-                b'"',
-                b"\\",
-                b"NaN",
-                b"-Infinity",
-                b"nan",
-                b":",
-                b"\xff",
-                b"\\ud800",
-                b"\0",
-                b"\x7f",
-                b"//",
-                b"1",
-                b"null",
-                b" ",
-                b"\xef\xbb\xbf",
-                b"\\u0000",
-            ]
-        )
-    )
-    return text[:at] + added + text[at + draw(st.integers(0, 2)) :]
-
 
 ANY = st.one_of(documents(), documents(), documents(), spoilt())
 

@@ -10,8 +10,7 @@ import volume
 from decode_model import check
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from json_documents import documents
-from test_decode_properties import spoilt
+from json_documents import documents, spoilt
 
 from alder_common.records.sparse_columns import packed_names, unpack
 from tailer.decode import DecodeLimits, JsonDecoder

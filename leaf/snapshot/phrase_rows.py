@@ -12,18 +12,22 @@ from typing import Final, TypeVar, cast
 
 import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
 
+from alder_common.arrays.buffers import numbers_of, validity
 from alder_common.sql import text_search
 from leaf.compiled.library import LIBRARY
-from leaf.indexes import text, words
+from leaf.indexes import text, word_filter, words
 from leaf.indexes.row_sets import Bits, RowSet, of_numbers
-from leaf.scan.checks import Mask, TermMatches
+from leaf.segment.page_cache import ENTRY_BYTES
 from leaf.segment.read_counts import evicting
 from leaf.segment.reader import Segment
-from leaf.snapshot.partial_cache import ENTRY_BYTES
-from leaf.snapshot.selection import Rows
 
+Mask = NDArray[np.bool_]
+Rows = NDArray[np.int64]
 COLUMN_SCAN: Final = "word scan"
+FILTERED_SHARE: Final = 16
+"""If a word filter leaves at most 1/N of the rows, their strings are searched at once."""
 _SPAN_PIECES: Final = 512
 _TOUCHED_MIN: Final = 64
 """If the wanted rows lie in this many pieces of a span, all its rows are searched and cached."""
@@ -57,14 +61,20 @@ class PhraseRows:
     """
 
     def __init__(
-        self, segment: Segment, column: str, phrase: str, check: Callable[[], None]
+        self, segment: Segment, column: str, phrase: str, check: Callable[[], None] = lambda: None
     ) -> None:
         self.segment: Final = segment
         self.column: Final = column
         self.phrase: Final = phrase
         self._check = check
+        self._rows = segment.column_rows(column)
         self.lookup: Final = cast(Lookup, self._once(self._key("lookup"), self._looked_up, True))
         """What the column's indexes or its dictionary say about the phrase."""
+
+    @property
+    def is_absent(self) -> bool:
+        """True if the lookup has shown that no row contains the phrase."""
+        return self.lookup.rows is not None and not self.lookup.rows.count
 
     def mask(self, rows: Rows | range) -> Mask:
         """True for those of at least one ascending row that contain the phrase."""
@@ -92,17 +102,31 @@ class PhraseRows:
         for index in reversed(segment.indexes(column)):
             if found := index.find(text_search.OPERATOR, [self.phrase]):
                 rows, (phrase, _) = found.rows(), text_search.of_written(self.phrase)
+                if found.path == word_filter.PATH and rows.count:
+                    return self._filtered(rows)
                 exact = found.path != text.PATH or text.decides(phrase) or not rows.count
                 return Lookup(found.path, rows, exact)
         if not segment.is_coded(column):
             return Lookup(COLUMN_SCAN)
-        mask = TermMatches(self._holds(segment.dictionary(column))).mask(segment.whole(column))
+        if (mask := self._holds(segment.dictionary(column))).any():
+            codes = segment.whole(column)
+            mask = mask.take(numbers_of(codes), mode="clip") & validity(codes)
         return Lookup(COLUMN_SCAN, of_numbers(np.flatnonzero(mask).astype(np.uint32)), True)
+
+    def _filtered(self, blocks: RowSet) -> Lookup:
+        if blocks.count * 2 > self._rows:
+            return Lookup(COLUMN_SCAN)
+        if blocks.count * FILTERED_SHARE > self._rows:
+            return Lookup(word_filter.PATH, blocks)
+        rows = blocks.rows()
+        with evicting(False):
+            found = rows[self._read(rows)]
+        return Lookup(word_filter.PATH, of_numbers(found.astype(np.uint32)), True)
 
     def _of_span(self, rows: Rows | range, size: int, waits: bool) -> Mask | None:
         """The mask for rows of one span; None if this would have to wait for another thread."""
         begin = int(rows[0]) // size * size
-        key, span = self._key(str(begin)), range(begin, min(begin + size, self.segment.rows))
+        key, span = self._key(str(begin)), range(begin, min(begin + size, self._rows))
         if not self.segment.blocks.is_cached(key) and _are_few(rows, span):
             return self._searched(rows)
 
@@ -127,7 +151,7 @@ class PhraseRows:
         return found
 
     def _read(self, rows: Rows | range) -> Mask:
-        if self.segment.rows >= _COMPILED_ROWS_MIN:
+        if len(rows) * FILTERED_SHARE >= self._rows >= _COMPILED_ROWS_MIN:
             LIBRARY.load_in_background()
         return np.concatenate([*map(self._holds, self.segment.column(self.column, rows).chunks)])
 

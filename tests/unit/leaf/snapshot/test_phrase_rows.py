@@ -9,8 +9,8 @@ from shard_model import add, opened, seal_now
 from alder.errors import AlderError
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.indexes import words
-from leaf.scan.phrase_rows import PhraseRows
 from leaf.segment.reader import Segment
+from leaf.snapshot.phrase_rows import PhraseRows
 
 ROWS, SPAN = range(2000), 512
 
