@@ -5,6 +5,7 @@ view or subquery exposes, and its plan depends on the schema as that of `SELECT 
 """
 
 from collections.abc import Iterable, Sequence
+from functools import cache, partial
 from typing import Final
 
 from aggregator.binding import search_values
@@ -52,39 +53,57 @@ def _or_false(condition: Expression) -> Expression:
 
 
 def _expand_search(context: Context, search: Search, scope: Scope) -> Expression:
-    fields = [term.field for term in terms(search)]
-    targets = {keys: _targets(context, keys, scope) for keys in dict.fromkeys(fields)}
-    if (count := sum(len(targets[keys]) for keys in fields)) > TESTS_MAX:
+    targets = cache(partial(_targets, context, scope))
+    if (count := sum(len(targets(term.field)) for term in terms(search))) > TESTS_MAX:
         raise over_limit(
             f"the terms of a search may apply to at most {TESTS_MAX} fields in total, not {count}; "
             "use fewer terms, or name their fields as in message:timeout"
         )
 
-    def condition(part: Search) -> Expression:
-        if isinstance(part, Term):
-            found = search_values.condition(context, part, targets[part.field])
-            if found is FALSE and part.field:
-                context.warn(f"{'.'.join(part.field)} has no value of a type that could match")
+    def of_term(term: Term, is_required: bool) -> Expression:
+        readings = [term]
+        if (whole := term.without_keyword()) and not any(map(_is_known, targets(term.field))):
+            readings.append(whole)
+        if term.hint:
+            context.warn(term.hint)
+        found = search_values.either(
+            search_values.condition(context, one, targets(one.field)) for one in readings
+        )
+        if found is not FALSE or not term.field or term.is_guess:
             return found
-        inner = list(map(condition, part.parts))
+        if any(targets(one.field) for one in readings):
+            context.warn(f"{'.'.join(term.field)} has no value of a type that could match")
+            return found
+        error = unknown_column(scope.tables, readings[-1].field)
+        message = f"{error.message} (to search for text with a colon, put it in quotes)"
+        if is_required:
+            raise AlderError(error.reason, message)
+        # One search often serves several collections, or names a field that is yet to appear.
+        context.warn_of_absent_field(message)
+        return found
+
+    def condition(part: Search, is_required: bool) -> Expression:
+        if isinstance(part, Term):
+            return of_term(part, is_required)
+        inner = [condition(one, is_required and part.operator == "AND") for one in part.parts]
         if part.operator == "NOT":
             return tree.operation("NOT", _or_false(inner[0]))
         if part.operator == "OR":
             return search_values.either(inner)
         return tree.conjunction(inner) or tree.TRUE
 
-    return condition(search)
+    return condition(search, is_required=True)
 
 
-def _targets(context: Context, keys: Sequence[str], scope: Scope) -> list[Target | Pool]:
+def _targets(context: Context, scope: Scope, keys: tuple[str, ...]) -> list[Target | Pool]:
     if not keys:
         return [one for table in scope.tables for one in _of_table(context, table)]
-    if not (found := list(search_values.inside(context, _find_columns(keys, scope)))):
-        error = unknown_column(scope.tables, keys)
-        raise AlderError(
-            error.reason, f"{error.message} (to search for text with a colon, put it in quotes)"
-        )
-    return found
+    return list(search_values.inside(context, _find_columns(keys, scope)))
+
+
+def _is_known(target: Target | Pool) -> bool:
+    """False if only the values themselves can tell whether they have the field."""
+    return isinstance(target, Pool) or not target[1]
 
 
 def _of_table(context: Context, table: Table) -> Iterable[Target | Pool]:

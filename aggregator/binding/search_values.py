@@ -9,9 +9,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, timedelta
 from typing import Final
 
-from aggregator.binding import text_functions
+from aggregator.binding import search_addresses, search_patterns, search_times, text_functions
 from aggregator.binding.search_pools import COLUMNS_MAX, Pool, pooled
-from aggregator.functions.search_query import Bounds, Substring, Term, Text
+from aggregator.functions import date_math
+from aggregator.functions.search_query import Bounds, Pattern, Regex, Substring, Term, Text
 from aggregator.functions.text_query import Words
 from aggregator.statement.templates import fill_template
 from aggregator.statement.words import Alternatives
@@ -29,8 +30,6 @@ Target = tuple[Value, Sequence[str]]
 """A value, and the keys that lead from it to the values that are searched."""
 FALSE: Final = Constant("BOOLEAN", "false")
 """The condition of a term that no value of a type can match. It is recognized by identity."""
-_RELATIVE_TIME: Final = re.compile(r"now(?:([+-]\d{1,5})([smhdw]))?", re.ASCII)
-_SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 _JSON_VALUES: Final = "json_extract(json_array(a0), '$..*')"
 _JSON_START: Final = "[{'value': a0, 'pointer': '/'}]"
 _JSON_STEP: Final = (
@@ -129,20 +128,21 @@ def condition(
             continue
         value, keys = target
         if value.kind is Kind.LIST or (keys and value.type.tags == {members.LIST}):
-            if words and not keys and value.type.sql == "VARCHAR[]":
+            if words and not (keys or _may_be_time(term)) and value.type.sql == "VARCHAR[]":
                 texts.append(value)
             else:
                 found.append(_of_list(context, term, coercions.as_list(value), keys))
         elif value.type.is_dynamic:
             document = Value(_json_at(coercions.json(value), keys), types.JSON)
             texts.append(document)
-            found.append(_of_json(context, term, document, with_strings=not words))
+            found.append(_of_json(context, term, document, not words or _may_be_time(term)))
         elif value.kind in {Kind.OTHER, Kind.TIME_OF_DAY, Kind.INTERVAL}:
             if term.field:
                 as_text = Value(coercions.text(value), types.TEXT)
                 found.append(condition(context, term, [(as_text, ())]))
         elif words and value.kind is Kind.TEXT:
             texts.append(value)
+            found += _as_times(context, term, value)
         else:
             found.append(_of_scalar(context, term, value))
     if words and texts and with_words:
@@ -154,8 +154,17 @@ def _phrase(term: Term) -> Words | None:
     """The words that a term looks for in strings, if any."""
     if not isinstance(test := term.test, Text) or not (words := text_search.query_words(test.text)):
         return None
+    if search_addresses.network(test.text):
+        return None
     # In 2026-03-01T08:00, the day is only the start of a word.
     return Words(tuple(words), test.prefix or _next_day(test.text) is not None)
+
+
+def _may_be_time(term: Term) -> bool:
+    """True if a text may also be a number since 1970, or a period such as ``now/d``."""
+    text = term.test.text if isinstance(term.test, Text) else ""
+    time = date_math.parse(text)
+    return bool(term.field and (search_times.epoch_text(text) or (time and time.is_rounded)))
 
 
 def _of_pool(context: Context, term: Term, pool: Pool) -> list[Expression]:
@@ -210,25 +219,60 @@ def _of_json(context: Context, term: Term, document: Value, with_strings: bool) 
 
 
 def _has_long_number(term: Term) -> bool:
-    test = term.test
-    texts = [text for _, text in test.bounds] if isinstance(test, Bounds) else []
-    texts += [test.text] if isinstance(test, Text) else []
-    return any(re.fullmatch(r"[+-]?\d{19,}", one) for one in texts)
+    return any(re.fullmatch(r"[+-]?\d{19,}", text) for _, text in _bounds_of(term))
+
+
+def _bounds_of(term: Term) -> Sequence[tuple[str, str]]:
+    match term.test:
+        case Bounds(bounds):
+            return bounds
+        case Text(text, False):
+            return [("=", text)]
+    return ()
 
 
 def _of_scalar(context: Context, term: Term, value: Value) -> Expression:
     """The condition for anything but words in a string."""
     match term.test:
-        case Bounds(bounds):
-            return _within(context, value, bounds)
+        case Text(text) if value.kind is Kind.TEXT and (network := search_addresses.network(text)):
+            written = search_patterns.matches_pattern(context, value, Pattern((text,), ""), False)
+            # Nobody searches all fields for any address, but many do for the text 0.0.0.0/0.
+            is_meant = term.field or network.prefixlen
+            return either(
+                [written, search_addresses.within(value.node, network) if is_meant else FALSE]
+            )
+        case Bounds() | Text(_, False):
+            own = _within(context, value, _bounds_of(term))
+            return either([own, *_as_times(context, term, value)])
         case Substring(text) if value.kind is Kind.TEXT:
-            pattern = tree.string("%" + re.sub("[%_!]", r"!\g<0>", text) + "%")
-            return tree.function("ilike_escape", value.node, pattern, tree.string("!"))
-        case Text(text, False):
-            return _within(context, value, [("=", text)])
+            return search_patterns.contains(value.node, text)
         case Text(text) if value.kind is Kind.TEXT or (value.kind is Kind.NUMBER and _number(text)):
             return tree.function("starts_with", coercions.text(value), tree.string(text))
+        case Pattern() as test if search_patterns.can_match(test, value.kind):
+            return search_patterns.matches_pattern(context, value, test, by_word=bool(term.field))
+        case Regex() as test if search_patterns.can_match(test, value.kind):
+            return search_patterns.matches_regex(value, test)
     return FALSE
+
+
+def _as_times(context: Context, term: Term, value: Value) -> list[Expression]:
+    """The condition for bounds that are times in another form than the value has, if any."""
+    bounds = _bounds_of(term)
+    texts = [text for _, text in bounds]
+    if not term.field:
+        return []
+    has_epoch, times = any(map(search_times.epoch_text, texts)), None
+    if value.kind is Kind.NUMBER and not all(map(_number, texts)):
+        times = search_times.of_numbers(context, value)
+    elif value.kind is Kind.TIME and has_epoch:
+        times = value
+    elif value.kind is Kind.TEXT and (has_epoch or (texts and _may_be_time(term))):
+        times = search_times.of_strings(context, value)
+    if times is None:
+        return []
+    return [
+        _within(context, times, [(sign, search_times.epoch_text(t) or t) for sign, t in bounds])
+    ]
 
 
 def _within(context: Context, value: Value, bounds: Sequence[tuple[str, str]]) -> Expression:
@@ -249,10 +293,13 @@ def _compare_value(context: Context, value: Value, operator: str, text: str) -> 
     number = _number(text, int(scale[1]) if scale else 0)
     if number and (kind is Kind.NUMBER or (kind is Kind.TEXT and is_order)):
         other = number
-    elif is_order and kind in {Kind.TIME, Kind.TEXT} and (ago := _RELATIVE_TIME.fullmatch(text)):
-        seconds = tree.integer(int(ago[1]) * _SECONDS[ago[2]] if ago[1] else 0)
-        moment = tree.operator("+", tree.function("now"), tree.function("to_seconds", seconds))
-        other = Value(moment, types.TIMESTAMPTZ if context.zone else types.TIMESTAMP)
+    elif (kind is Kind.TIME or (kind is Kind.TEXT and is_order)) and (
+        time := date_math.parse(text)
+    ):
+        is_period = is_order or time.is_rounded
+        return search_times.compare(context, value, operator, time) if is_period else FALSE
+    elif kind is Kind.TEXT and is_order and (address := search_addresses.address(text)):
+        return search_addresses.compare(value.node, operator, address)
     elif kind is Kind.TEXT or (kind is Kind.TIME and text_times.key_of(text)):
         other = Value(tree.string(text), types.TEXT, literal=text)
     elif kind is Kind.BOOLEAN and not is_order and text.lower() in {"true", "false"}:

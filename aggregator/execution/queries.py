@@ -45,6 +45,7 @@ from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import State
 from aggregator.statement import published, views
+from aggregator.statement.ambiguities import Ambiguity
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.names import Keys, Names
 from alder.catalog.definitions import BoundTable, Version
@@ -160,6 +161,8 @@ class Queries:
         its existing bindings.
         """
         prepared, columns = await self._dry_run(replace(run, sql=version.sql, version=version))
+        if absent := dict(prepared.plan.ambiguities).get(Ambiguity.ABSENT):
+            raise AlderError(Reason.UNKNOWN_COLUMN, absent)
         at = prepared.at
         statement = await self._statements.statement(version.sql)
         if not version.number:

@@ -25,6 +25,8 @@ class Ambiguity(Enum):
     """It begins with the name of an outer table, but means an object in a subquery's collection."""
     RESPELLED = auto()
     """It names a declared column, which the documents have only in another letter case."""
+    ABSENT = auto()
+    """A search takes it for a field that is yet to appear, which a definition would never see."""
 
 
 FROM_FIRST_ROWS: Final = frozenset({Ambiguity.OUTER, Ambiguity.SHADOWED, Ambiguity.RESPELLED})
@@ -50,9 +52,11 @@ class Ambiguities:
             self._is_strict = before
 
     def add(self, kind: Ambiguity, advice: str) -> None:
-        """Records a name. Raises AlderError(UNKNOWN_COLUMN) inside a strict definition."""
+        """Records a name. Raises AlderError(UNKNOWN_COLUMN) where it must not be ambiguous."""
         if self._is_strict is None:
             self.found.setdefault(kind, advice)
             self.outer += [advice] * (kind is Ambiguity.OUTER)
+        elif kind is Ambiguity.ABSENT:
+            raise AlderError(Reason.UNKNOWN_COLUMN, advice)
         elif self._is_strict and kind in FROM_FIRST_ROWS:
             raise AlderError(Reason.UNKNOWN_COLUMN, f"{advice}, and publish the definition again")

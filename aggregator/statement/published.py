@@ -312,7 +312,7 @@ def _names(parts: Iterable[Node]) -> list[Keys]:
 def _searched_fields(call: Expression) -> list[Keys]:
     literals = filter(None, map(tree.literal, tree.walk(call)))
     searches = (search_query.parse(text) for kind, text in literals if kind == "STRING")
-    fields = [term.field for one in searches for term in search_query.terms(one) if term.field]
+    fields = [keys for one in searches for keys in search_query.fields(one)]
     return [*fields, *((".".join(keys),) for keys in fields)]
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import reduce
 
 from aggregator.statement.access import MemberRead
+from aggregator.statement.ambiguities import Ambiguity
 from aggregator.statement.bounded_functions import limit_sizes
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.scope import Bindings
@@ -63,6 +64,11 @@ class Context:
     def warn(self, message: str) -> None:
         """Adds a warning to the statement's result."""
         self._bindings.warn(message)
+
+    def warn_of_absent_field(self, message: str) -> None:
+        """Like :meth:`warn`, but views and saved queries are refused."""
+        self._bindings.ambiguities.add(Ambiguity.ABSENT, message)
+        self.warn(message)
 
     def note_word_test(self) -> None:
         """Records that the statement searches for words."""

@@ -44,7 +44,7 @@ def _ranges(text: str) -> str:
     )
 
 
-_SEPARATORS: Final = _ranges(
+SEPARATORS: Final = _ranges(
     "00-2F 3A-40 5B-60 7B-A9 AB-AC AE-B1 B4 B6-B8 BB BF D7 F7 2C2-2C5 2D2-2DF 2E5-2EB 2ED 2EF-2FF"
     " 375 37E 384-385 387 3F6 482 55A-55F 589-58F 5BE 5F3-60F 61B-61F 66A-66D 6D4 6FD-6FE 700-70F"
     " 964-965 970 E3F E4F E5A-E5B F01-F1F F34-F3D 104A-104F 10FB 1360-1368 17D4-17D6 17D8-17DB"
@@ -65,8 +65,8 @@ _MARKS: Final = _ranges(
 )
 """The characters of these scripts that belong to the letter before them."""
 _ACCENTS: Final = _ranges(ACCENTS)
-_BREAKS: Final = _SEPARATORS + _UNSPACED
-_WORD: Final = f"[^{_BREAKS}{_ACCENTS}][^{_BREAKS}]*|[{_UNSPACED}][{_MARKS}{_ACCENTS}]*"
+BREAKS: Final = SEPARATORS + _UNSPACED
+_WORD: Final = f"[^{BREAKS}{_ACCENTS}][^{BREAKS}]*|[{_UNSPACED}][{_MARKS}{_ACCENTS}]*"
 _IGNORED: Final = f"[{_ACCENTS}]*"
 _PADDING: Final = "  "
 _PREFIX: Final = "*"
@@ -79,7 +79,7 @@ def query_words(text: str) -> list[str]:
     plain = folded(unicodedata.normalize("NFC", text))
     if plain.isascii():
         return re.findall("[0-9a-z]+", plain)
-    return re.findall(f"[^{_BREAKS}]+|(?![{_MARKS}])[{_UNSPACED}]+", plain)
+    return re.findall(f"[^{BREAKS}]+|(?![{_MARKS}])[{_UNSPACED}]+", plain)
 
 
 def indexed_words(word: str) -> list[str]:
@@ -92,7 +92,7 @@ def spaced_words(pieces: Sequence[str]) -> list[str]:
 
     The characters of scripts without spaces are left out.
     """
-    breaks = _BREAKS.replace(r"\x00-\x2f", r"\x00-\x09\x0b-\x2f")
+    breaks = BREAKS.replace(r"\x00-\x2f", r"\x00-\x09\x0b-\x2f")
     text = unicodedata.normalize("NFC", "\n".join(pieces))
     return folded(re.sub(f"[{breaks}]+", " ", text)).split("\n")
 
@@ -236,13 +236,13 @@ def _phrase(words: Sequence[str], prefix: bool, padding: str) -> str:
     def spelled(word: str) -> str:
         return padding.join("".join(map(_letter, one)) for one in indexed_words(word))
 
-    parts = [] if is_unspaced(words[0]) else [f"(?:^|[{_BREAKS}]){_IGNORED}"]
+    parts = [] if is_unspaced(words[0]) else [f"(?:^|[{BREAKS}]){_IGNORED}"]
     for word, following in pairwise(words):
         times = "*" if is_unspaced(word) or is_unspaced(following) else "+"
-        parts.append(f"{spelled(word)}(?:[{_SEPARATORS}]{_IGNORED}){times}")
+        parts.append(f"{spelled(word)}(?:[{SEPARATORS}]{_IGNORED}){times}")
     parts.append(spelled(words[-1]))
     if not prefix:
-        after = f"^{_MARKS}{_ACCENTS}" if is_unspaced(words[-1]) else _BREAKS
+        after = f"^{_MARKS}{_ACCENTS}" if is_unspaced(words[-1]) else BREAKS
         parts.append(f"(?:[{after}]|$)")
     return "".join(parts)
 

@@ -10,10 +10,12 @@ from functools import cache
 from text_model import places, words_of
 
 from aggregator.functions.text_query import Words
-from alder_common.sql.text_search import query_words
+from alder_common.sql.text_search import BREAKS, SEPARATORS, query_words
 
 _SIGNS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?")
+_TOKENS = re.compile(r"[a-df-z][a-z0-9./-]+")
+_DELIMITERS = " \t\n\r\f\"'`()[]{}<>,;:=|?!&#"
 _words_of = cache(words_of)
 
 
@@ -84,6 +86,8 @@ def _test(rng, sample, has_field):
     if turn > 0.9 and has_field:
         part = text[1:6].lower()
         return f"*{_quoted(part)}*", lambda one: isinstance(one, str) and part in one.lower()
+    if turn > 0.75 and isinstance(sample, str) and (tokens := _TOKENS.findall(sample)):
+        return _pattern(rng, rng.choice(tokens))
     if isinstance(sample, str):
         begin = rng.randrange(len(words) or 1)
         text = " ".join(words[begin : begin + rng.randint(1, 2)]).upper() or "nowhere"
@@ -97,6 +101,37 @@ def _test(rng, sample, has_field):
         return not prefix and _equals(one, text)
 
     return _quoted(text) + "*" * prefix, matches
+
+
+def _pattern(rng, token):
+    """A pattern with a wildcard for a part of a token, tested by trying every part of a string."""
+    at, wildcard = rng.randrange(1, len(token)), rng.choice("?*")
+    before, after = token[:at], token[at + 1 :]
+    wildcard = wildcard if after else "?"
+    shape = re.compile(
+        f"{re.escape(before)}(.{'*' * (wildcard == '*')}){re.escape(after)}", re.I | re.S
+    )
+
+    def is_word(text):
+        return all(not re.match(f"[{SEPARATORS}]", one) for one in text)
+
+    def stands_alone(text, begin, end, filler):
+        left, right = text[:begin][-1:], text[end:]
+        if not (left or right):
+            return True
+        if left in _DELIMITERS and right.lstrip(".")[:1] in _DELIMITERS:
+            return not re.search(r"\s", filler, re.A)
+        return is_word(text[begin:end]) and not re.search(f"[^{BREAKS}]", left + right[:1])
+
+    def matches(one):
+        return isinstance(one, str) and any(
+            (found := shape.fullmatch(one, start.start(), end))
+            and stands_alone(one, start.start(), end, found[1])
+            for start in re.finditer(f"(?={re.escape(before)})", one, re.I)
+            for end in range(start.start() + 1, len(one) + 1)
+        )
+
+    return before + wildcard + after, matches
 
 
 def _equals(value, text):

@@ -27,6 +27,10 @@ def test_the_tree_of_a_search() -> None:
         ("*:a", "a"),
         ("12:30 http://a std::map f:a:b", '"12:30" "http://a" "std::map" f:"a:b"'),
         (r"a\:b\* my\ key:C\users", r'"a:b*" "my key":"C\\users"'),
+        ("_exists_:a.b _exists_:(c OR d)", "a.b:* (c:* OR d:*)"),
+        ('f = 1 g == "a b"', 'f:=1 g:="a b"'),
+        ("f:/a/b?c=d f:/api/ user= x", 'f:"/a/b?c=d" f:"/api/" "user=" x'),
+        (r"f:why\? f:/a/*", 'f:"why?" f:"/a/"*'),
         ("order android notes --force", '"order" "android" "notes" "--force"'),
     ],
 )
@@ -37,8 +41,9 @@ def test_equal_spellings(text: str, same: str) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        *["(a", "a)", "()", '"a', "a\\", "a OR", "AND a", "f:", "f:>", "f: OR a", "> 1", "f = 1"],
-        *["a*b", "*a", "a~2", '"a b"~2', "a^2", "f:[1 TO", "f:{a:1}", "f!=1", "f:=a*", "..."],
+        *["(a", "a)", "()", '"a', "a\\", "a OR", "AND a", "f:", "f:>", "f: OR a", "> 1", "= 1"],
+        *["f:/(a/", "/a<1-9>+/", "/a)(b/", "t:>now-1x", "t:[now/ TO *]", "t:<now-9999y", "?*"],
+        *["a~2", '"a b"~2', "a^2", "f:[1 TO", "f:{a:1}", "f!=1", "f:=a*", "..."],
     ],
 )
 def test_what_could_be_misunderstood_is_refused(text: str) -> None:
@@ -57,7 +62,7 @@ def test_limits(text: str) -> None:
 def test_any_text_is_parsed_or_refused_and_can_be_quoted() -> None:
     rng, pieces = (
         random.Random(1),
-        [*"a1é:.*\"\\()[]{}<>=-+!~ \n\0'", " OR ", " not ", " TO ", "f:"],
+        [*"a1é:.*\"\\()[]{}<>=-+!~?/| \n\0'", " OR ", " not ", " TO ", "f:"],
     )
     reasons = set()
     for _ in range(3000):
