@@ -62,7 +62,7 @@ _CODES: Final = {
     "s12": "planning",
 }
 """The rows, under the codes of earlier releases, which ``--only`` still accepts."""
-ROWS: Final = tuple(_CODES.values())
+ROWS: Final = (*_CODES.values(), "sparse-fields", "rare-words")
 
 
 def _size(default: T, meaning: str) -> T:
@@ -144,7 +144,10 @@ class Options:
     scan_tpch_scale: float = _size(1.0, "scale factor of `joins`: 6 million line items at 1")
     list_documents: int = _size(1_000_000, "carts, and traces, in `lists` and `load-lists`")
     rollup_events: int = _size(20_000_000, "events in `rollups`")
-    explore_events: int = _size(10_000_000, "log lines in `explore`")
+    explore_events: int = _size(10_000_000, "log lines in `explore` and `rare-words`")
+    sparse_events: int = _size(
+        20_000, "events in `sparse-fields`, which also loads ten times as many"
+    )
     data_seed: int = _size(1, "seed of the tables of the ad-hoc rows except `joins`")
     literal_seed: int = _size(
         1, "seed of the literals in the statements of the ad-hoc rows except `joins`"
@@ -189,6 +192,7 @@ SHORT: Final = Options(
     list_documents=10_000,
     rollup_events=200_000,
     explore_events=50_000,
+    sparse_events=1_000,
     scan_tpch_scale=0.01,
 )
 """Sizes for a smoke test that takes a few minutes. Its figures are meaningless."""
@@ -232,7 +236,7 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
         "--beside",
         type=Path,
         metavar="CHECKOUT",
-        help="another checkout, with its own .venv, for `load-lists` and most live rows",
+        help="another checkout, with its own .venv, for the rows that compare versions",
     )
     parser.add_argument(
         "--scratch",

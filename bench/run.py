@@ -40,9 +40,11 @@ from bench.rows import (
     scans,
     search,
     shippers,
+    sparse,
     ssb,
     tpch,
     upserts,
+    words,
 )
 from bench.world import World
 
@@ -96,6 +98,8 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "lists": lists.statements,
     "rollups": rollups.dashboard,
     "explore": explore.explore,
+    "sparse-fields": sparse.sparse_fields,
+    "rare-words": words.rare_words,
 }
 """The rows in run order. Rows that modify the shared collections follow those that only read."""
 

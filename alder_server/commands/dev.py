@@ -24,7 +24,7 @@ from alder.system.terminal import one_line
 from alder_server.commands.ingest import WAIT_S, send_files
 from alder_server.ingest.document_input import DocumentInput
 from alder_server.ingest.file_options import file_options
-from alder_server.serve.demo_stream import DEMO_COLLECTION, demo_stream
+from alder_server.serve.demo_stream import DEMO_COLLECTION, DEMO_INBOX, demo_stream
 from alder_server.serve.temporary_server import temporary_server
 
 _STEM_LENGTH_MAX: Final = 55
@@ -57,13 +57,13 @@ def dev(
     inputs = [DocumentInput(file, options) for file in files]
     names = zip(collection_names(files), inputs, strict=True)
     collections = {into: inputs} if into else {name: [one] for name, one in names}
-    if demo and DEMO_COLLECTION in collections:
+    if demo and (taken := {DEMO_COLLECTION, DEMO_INBOX} & collections.keys()):
         raise click.UsageError(
-            f"--demo uses the collection {DEMO_COLLECTION}; choose another name with --into"
+            f"--demo uses the collection {min(taken)}; choose another name with --into"
         )
     _clear_client_credentials()
     _say("starting a server ...")
-    with exiting_on_signals(), temporary_server(keep) as server, ExitStack() as stack:
+    with exiting_on_signals(), temporary_server(keep, demo) as server, ExitStack() as stack:
         _load(server.address, collections, keep_going=script is None)
         if demo:
             _say(f"generating live service logs in {DEMO_COLLECTION} ...")
@@ -76,6 +76,7 @@ def dev(
         _say(f"web page: {server.page_url}")
         if demo:
             _say(f"explore: {server.page_url}/#explore?table={DEMO_COLLECTION}")
+            _say(f"webhook for alerts: {server.page_url}/v1/collections/{DEMO_INBOX}/documents")
             _say(f"try: SELECT service, level, count(*) FROM {DEMO_COLLECTION} GROUP BY ALL;")
         elif collections:
             _say(f"try: SELECT * FROM {spelled(next(iter(collections)))} LIMIT 10;")

@@ -13,6 +13,8 @@ from alder.errors import Reason
 from alder_server.serve.demo_events import demo_events
 
 DEMO_COLLECTION: Final = "events"
+DEMO_INBOX: Final = "webhook_calls"
+"""Alerts can send to this collection, so that people can try them without a receiver."""
 _RETAIN_US: Final = 6 * 3600 * 1_000_000
 _CATCH_UP_S_MAX: Final = 60
 """A longer pause, as on a suspended laptop, leaves a gap instead of causing a large load."""
@@ -25,6 +27,7 @@ def demo_stream(address: str) -> Iterator[None]:
     with connect(address) as connection:
         settings = CollectionSettings(retain_us=_RETAIN_US)
         connection.create_collection(DEMO_COLLECTION, time_path="time", settings=settings)
+        connection.create_collection(DEMO_INBOX, shards=1, settings=settings)
         token = connection.append(DEMO_COLLECTION, demo_events(start_s))
         connection.execute(
             f"SELECT count(*) FROM {DEMO_COLLECTION}", min_positions=token

@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -22,11 +23,12 @@ from typing import Final
 from alder.cli.errors import CommandError
 
 _LOG: Final = "server.log"
+_SETTINGS: Final = "dev.toml"
 _STOP_S_MAX: Final = 30.0
 _READY: Final = re.compile(r"alder ready on (\S+) .*HTTP on (http://[^\s,)]+)", re.DOTALL)
 # With -P, the user's own modules in the working directory are not imported.
 _PYTHON: Final = (sys.executable, "-P", "-m")
-_SERVE: Final = "alder serve --listen 127.0.0.1:0 --http-port 0 --pg-port off --query-processes 0"
+_SERVE: Final = "alder serve --listen 127.0.0.1:0 --pg-port off --query-processes 0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,18 +41,20 @@ class TemporaryServer:
 
 
 @contextmanager
-def temporary_server(kept: Path | None) -> Iterator[TemporaryServer]:
+def temporary_server(kept: Path | None, calls_itself: bool = False) -> Iterator[TemporaryServer]:
     """Starts a temporary server, yields it once it is ready, and stops it afterwards.
 
     The argument ``kept`` is a data directory that remains after the server stops. If the argument
-    is None, the server uses a temporary directory that is removed afterwards.
+    is None, the server uses a temporary directory that is removed afterwards. With
+    ``calls_itself``, alerts may send to the server's own HTTP port.
     """
     directory = kept or Path(tempfile.mkdtemp(prefix="alder-dev-"))
     directory.mkdir(parents=True, exist_ok=True)
+    options = _own_webhook_options(directory) if calls_itself else ["--http-port=0"]
     with (
         (directory / _LOG).open("wb") as log,
         subprocess.Popen(
-            [*_PYTHON, __name__, directory, "keep" if kept else "remove"],
+            [*_PYTHON, __name__, directory, "keep" if kept else "remove", *options],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=log,
@@ -65,12 +69,20 @@ def temporary_server(kept: Path | None) -> Iterator[TemporaryServer]:
         yield TemporaryServer(directory, ready[1], ready[2])
 
 
-def _keep(directory: str, afterwards: str) -> None:
+def _own_webhook_options(directory: Path) -> list[str]:
+    """The settings must name the port, so it is chosen before the server starts."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    (directory / _SETTINGS).write_text(f'[aggregator]\nwebhook_hosts = "http://127.0.0.1:{port}"\n')
+    return [f"--http-port={port}", f"--config={directory / _SETTINGS}"]
+
+
+def _keep(directory: str, afterwards: str, *options: str) -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         # Ignore these signals. If all of the user's processes are terminated, the parent exits too,
         # and EOF on stdin triggers the cleanup.
         signal.signal(number, lambda *_: None)
-    command = [*_PYTHON, *_SERVE.split(), f"--data={directory}"]
+    command = [*_PYTHON, *_SERVE.split(), f"--data={directory}", *options]
     server = subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)
     # Only the server holds the pipe open, so the parent notices if the server fails to start.
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())

@@ -3,6 +3,7 @@
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
 from bench.harness.alder import Alder
@@ -15,6 +16,11 @@ OTHER: Final = "other version"
 def labelled(version: str, what: str) -> str:
     """The name of a line. Only lines about the ``--beside`` checkout name their version."""
     return what if version == OURS else f"{version}: {what}"
+
+
+def checkouts(world: World) -> dict[str, Path | None]:
+    """The checkout of each version, for rows that start one server at a time."""
+    return {OURS: None, OTHER: world.beside} if world.beside else {OURS: None}
 
 
 @contextmanager

@@ -20,7 +20,9 @@ _STEP_S: Final = 0.25
 _BUSY_CORES: Final = 0.5
 
 
-class _Cost(NamedTuple):
+class Cost(NamedTuple):
+    """What a load took."""
+
     visible_s: float
     merged_s: float
     cpu_us_per_row: float
@@ -78,7 +80,7 @@ def ten_times(world: World) -> Row:
     row = Row("load-tenfold", "load ten times the rows, until they are merged")
     world.release_all()
 
-    def cost(kind: str, rows: int) -> _Cost:
+    def cost(kind: str, rows: int) -> Cost:
         if kind == "JSON":
             files, counts = {"events": world.events(rows)}, {"events": rows}
         else:
@@ -87,7 +89,7 @@ def ten_times(world: World) -> Row:
         alder = world.new_alder(world.scratch / "ten-times")
         try:
             alder.await_idle()
-            return _cost(alder, files, counts)
+            return load_cost(alder, files, counts)
         finally:
             alder.stop()
             shutil.rmtree(world.scratch / "ten-times")
@@ -118,7 +120,7 @@ def _duckdb_s(folder: Path, files: Mapping[str, Path]) -> float:
 def _load(
     row: Row, what: str, alder: Alder, files: Mapping[str, Path], duck_s: float, has_targets: bool
 ) -> None:
-    cost = _cost(alder, files, _counts(files))
+    cost = load_cost(alder, files, _counts(files))
     for stage, taken_s, limit in (("visible", cost.visible_s, 4), ("merged", cost.merged_s, 6)):
         verdicts = [at_most(f"<= {limit} x duckdb", taken_s, duck_s, limit)] if has_targets else []
         row.compare(f"{what}: {stage}", "s", taken_s, {"duckdb": duck_s}, verdicts)
@@ -131,7 +133,8 @@ def _counts(files: Mapping[str, Path]) -> dict[str, int]:
     return {table: pq.read_metadata(file).num_rows for table, file in files.items()}
 
 
-def _cost(alder: Alder, files: Mapping[str, Path], counts: Mapping[str, int]) -> _Cost:
+def load_cost(alder: Alder, files: Mapping[str, Path], counts: Mapping[str, int]) -> Cost:
+    """Loads each file as the source of a new collection, until its segments are merged."""
     with Peak(alder.pid) as peak:
         begun_s, cpu_before_s = time.perf_counter(), alder.processor_s()
         for table, file in files.items():
@@ -141,7 +144,7 @@ def _cost(alder: Alder, files: Mapping[str, Path], counts: Mapping[str, int]) ->
         visible_s = time.perf_counter()
         merged_s, cpu_s = _last_change(alder, [one for one in files if counts[one] >= SEAL_ROWS])
     cpu_us = (cpu_s - cpu_before_s) / sum(counts.values()) * 1e6
-    return _Cost(visible_s - begun_s, merged_s - begun_s, cpu_us, peak.rss_bytes / 1e6)
+    return Cost(visible_s - begun_s, merged_s - begun_s, cpu_us, peak.rss_bytes / 1e6)
 
 
 def _last_change(alder: Alder, tables: list[str]) -> tuple[float, float]:

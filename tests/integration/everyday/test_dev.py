@@ -53,13 +53,16 @@ def test_nothing_is_left_behind(tmp_path: Path, end: str) -> None:
 
 def test_the_demo_stream_grows_and_ends_with_the_prompt(tmp_path: Path) -> None:
     with terminal(tmp_path, *ALDER, "dev", "--demo", TMPDIR=str(tmp_path)) as prompt:
-        address = prompt.shows(r"server: (\S+),.*:\d+/#explore\?table=events\n.*alder>$")[1]
+        said = r"server: (\S+),.*:\d+/#explore\?table=events\nwebhook for alerts: (\S+).*alder>$"
+        address, webhook = prompt.shows(said).groups()
         with connect(address) as db:
             sql = "SELECT count(*), date_diff('minute', min(_time), max(_time)) FROM events"
             rows, minutes = db.execute(sql).fetchone()
             assert minutes >= 179
             eventually(lambda: db.execute(sql).fetchone()[0] > rows, "new events")
             assert db.collections()[0].settings.retain_us
+            db.execute(f"CREATE ALERT up WEBHOOK '{webhook}' AS SELECT DISTINCT level FROM events")
+            eventually(lambda: db.execute("FROM webhook_calls").fetchall(), "a notification")
         assert '\n  "request": {\n    "id": ' in prompt.enter("SELECT _doc FROM events LIMIT 1;")
         prompt.type("\\q\r")
         assert prompt.exit_code() == 0

@@ -131,6 +131,95 @@ def test_the_histogram_shows_an_outage_and_zooms_by_dragging(page) -> None:
     shows(page, LOGS)
 
 
+def test_the_histogram_is_split_by_level(page) -> None:
+    parts = "all => all.reduce((sum, one) => sum + Number(one.style.flexGrow), 0)"
+    for tone, events in ("bad", 54), ("other", 486):
+        assert page.locator(f"#bars [data-tone={tone}]").evaluate_all(parts) == events
+    expect(page.locator("#legend")).to_have_text("errorother")
+    page.locator("#bars > span").first.hover(force=True)
+    expect(page.locator("#readout")).to_contain_text("00:05:00, 1 error")
+
+
+def test_fields_and_values_are_completed(page, server) -> None:
+    box, options = named(page, "textbox", "Search"), page.locator("#suggestions li")
+    box.press_sequentially("timeout -coun")
+    expect(options).to_have_text(["user.country"])
+    press(page, "ArrowDown", "Enter")
+    expect(options).to_have_text(["de", "fr"])
+    options.last.click()
+    expect(box).to_have_value("timeout -user.country:=fr ")
+    box.fill('message:"timeout r1')  # Most of these events are too old to be on the screen.
+    expect(options).to_have_text([f"timeout r{n}" for n in (100, 104, 108, 112, 116, 12, 120, 124)])
+    press(page, "ArrowUp", "Tab", "Enter")
+    shows(page, [LOGS[124]])
+    box.fill('"no lev')
+    expect(options).to_have_count(0)
+
+
+def test_the_events_around_one_ignore_the_search(page, server) -> None:
+    same_second = [{"at": f"2026-03-01T08:00:0{n // 90}Z", "odd": n % 2} for n in range(99)]
+    load(
+        server,
+        "ties",
+        [{**one, "message": f"m{n}"} for n, one in enumerate(same_second)],
+        time_path="at",
+    )
+    visit(page, "explore", table="ties", q="m85", column="message")
+    finds(page, 1)
+    page.locator(".event button").click()
+    named(page, "button", "Show surrounding events").click()
+    listed = page.locator("dialog .event td:last-child")
+    expect(listed).to_have_text([f"m{n}" for n in range(95, 74, -1)])
+    expect(page.locator("dialog [aria-current]")).to_contain_text("m85")
+    page.get_by_label("Among").select_option("odd:=1")
+    expect(listed).to_have_text([f"m{n}" for n in range(97, 64, -2)])
+    named(page, "button", "Show more").click()
+    expect(listed).to_have_text([f"m{n}" for n in range(97, 24, -2)])
+
+
+def test_local_time_is_shown_entered_and_searched(page) -> None:
+    named(page, "combobox", "Time zone").select_option("Asia/Tokyo")
+    page.evaluate("localStorage.clear()")
+    expect(page.locator(".event button").first).to_have_text("2026-03-01 18:59:00.000")
+    named(page, "button", "2026-03-01 09:00:00 to 18:59:00 Asia/Tokyo").click()
+    expect(named(page, "textbox", "From")).to_have_value("2026-03-01 09:00:00")
+    named(page, "textbox", "From").fill("2026-03-01 10:00")
+    press(page, "Enter")
+    shows(page, LOGS[60:])
+    search(page, "_time:<2026-03-01T11:00")
+    shows(page, LOGS[60:120])
+    page.reload()
+    shows(page, LOGS[60:120])
+
+
+@pytest.mark.parametrize("zone", ["America/New_York", "Asia/Kathmandu"])
+@pytest.mark.parametrize("hours", [1, 20, 100])
+def test_bars_have_all_events_in_any_time_zone(page, server, zone: str, hours: int) -> None:
+    name, start = f"clock_{zone[1]}{hours}", datetime(2026, 3, 6, tzinfo=UTC)
+    load(
+        server,
+        name,
+        [{"at": start + timedelta(hours=n * hours)} for n in range(100)],
+        time_path="at",
+    )
+    visit(page, "explore", table=name, zone=zone)
+    finds(page, 100)
+    named(page, "slider", "Histogram").focus()
+    press(page, "Home", "Shift+End")
+    expect(page.locator("#readout")).to_contain_text("100 events")
+    press(page, "Escape", "End")
+    expect(page.locator("#readout")).to_contain_text(re.compile(r"from \S+ \d\d:00:00 to"))
+
+
+def test_a_word_that_matches_longer_names_gets_a_hint(page, server) -> None:
+    load(server, "hosts", [{"host": one} for one in ("web-1", "web-1-canary", "web-10")])
+    visit(page, "explore", table="hosts", q="host: web-1")
+    expect(page.get_by_role("alert")).to_contain_text("also matches web-1-canary")
+    search(page, "host:=web-1")
+    finds(page, 1)
+    expect(page.get_by_role("alert")).to_have_count(0)
+
+
 def test_top_values_and_coverage_of_each_kind_of_field(page) -> None:
     for field, counts, coverage in [
         ("user.country", {"de": 72, "fr": 36}, "In 20% of 540 events"),

@@ -4,6 +4,7 @@ import { UNPINNED } from "../shared/links.js";
 import { clipped, timeText } from "../shared/values.js";
 import { negated } from "./statements.js";
 import { rangeOf, RANGES } from "./time.js";
+import { boundShown, boundStored, clockText, LOCAL_ZONE } from "./zone.js";
 
 const CUSTOM = "custom";
 
@@ -13,12 +14,14 @@ function fill(id, options, chosen) {
 }
 
 export function showControls(tables, search, state, actions) {
-  const { from = "", to = "", filter = [] } = state;
+  const { from = "", to = "", filter = [], zone = "" } = state;
   const isPreset = RANGES.has(from) && to === (from && "now");
   const times = [...(search.source?.times.keys() ?? [])];
   fill("source", tables.map((name) => [name]), state.table);
   fill("range", [...RANGES, ...(isPreset ? [] : [[CUSTOM, "Custom range"]])], isPreset ? from : CUSTOM);
   fill("time-field", times.map((name) => [name, `by ${name}`]), search.timeField);
+  fill("zone", [["", "UTC"], ...[...new Set([LOCAL_ZONE, zone])].filter((name) => name && name !== "UTC").map((name) => [name])], zone);
+  byId("zone").onchange = ({ target }) => actions.set({ zone: (localStorage.zone = target.value) });
   byId("time-field").hidden = times.length < 2;
   byId("range").disabled = Boolean(search.source) && !times.length;
   byId("range").onchange = ({ target: { value } }) => actions.set({ from: value, to: value && "now" });
@@ -28,10 +31,10 @@ export function showControls(tables, search, state, actions) {
   byId("live").onclick = () => actions.set(state.live ? { live: "" } : { live: "1", row: "", limit: "", to: to && "now", ...UNPINNED });
 
   const span = search.to - search.from;
-  const ends = search.width && [search.from, search.to].map((time) => timeText(time).slice(0, span < 60_000 ? 23 : 19));
+  const ends = search.width && [search.from, search.to].map((time) => clockText(time, search.zone).slice(0, span < 60_000 ? 23 : 19));
   byId("exact-range").hidden = !ends;
-  byId("exact-range").textContent = ends ? `${ends[0]} to ${ends[1].replace(ends[0].slice(0, 11), "")} UTC` : "";
-  byId("exact-range").onclick = () => offerRange(from || timeText(search.from), to || timeText(search.to), actions);
+  byId("exact-range").textContent = ends ? `${ends[0]} to ${ends[1].replace(ends[0].slice(0, 11), "")} ${search.zone || "UTC"}` : "";
+  byId("exact-range").onclick = () => offerRange(from || timeText(search.from), to || timeText(search.to), zone, actions);
   byId("zoom-out").hidden = !ends || !(from || to);
   byId("zoom-out").onclick = () => actions.zoom(search.from - Math.ceil(span / 2), search.to + Math.ceil(span / 2));
 
@@ -52,16 +55,16 @@ export function showControls(tables, search, state, actions) {
   patch(byId("filters"), filter.map(chip));
 }
 
-function offerRange(from, to, actions) {
+function offerRange(from, to, zone, actions) {
   function apply(range) {
     rangeOf(range, Date.now());
     dialog.close();
-    actions.set(range);
+    actions.set({ from: boundStored(range.from, zone), to: boundStored(range.to, zone) });
   }
   const fields = [
-    labelled("From", h("input", { name: "from", value: from, autofocus: "" })),
-    labelled("To", h("input", { name: "to", value: to })),
-    h("p", { class: "muted" }, "Write a time in UTC such as 2026-03-01 08:00, or one like now-15m. An empty end is open."),
+    labelled("From", h("input", { name: "from", value: boundShown(from, zone), autofocus: "" })),
+    labelled("To", h("input", { name: "to", value: boundShown(to, zone) })),
+    h("p", { class: "muted" }, `Write a time in ${zone || "UTC"} such as 2026-03-01 08:00, or one like now-15m. An empty end is open.`),
   ];
   const dialog = showDialog("Time range", form(fields, "Apply", apply));
 }
@@ -73,7 +76,11 @@ const SYNTAX = {
   "level:(warn OR error)": "either word",
   "-level:debug": "all other events",
   "ms:>100  ms:[100 TO 200]": "a range of numbers or times",
+  "_time:>now-1d/d": "after yesterday",
   "time*  *meou*": "the start of a word, or any part of a string",
+  "host:web-?  path:/api/*/orders": "a pattern",
+  "message:/refus(ed|al)/": "a regular expression",
+  "ip:10.0.0.0/8": "an address in a network",
   "user.id:*": "events that have the field",
 };
 byId("syntax").onclick = () => {

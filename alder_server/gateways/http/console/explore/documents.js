@@ -1,5 +1,5 @@
 // Finds the fields and values of events. Nothing here touches the DOM.
-import { textOf } from "../shared/values.js";
+import { textOf, timeOf } from "../shared/values.js";
 
 export const VALUES_SHOWN = 5;
 const RESERVED = /^_(id|time|log_time|source|partition|offset|doc|key|headers)$/;
@@ -11,7 +11,7 @@ export const isScalar = (value) => typeof value !== "object" || JSON.isRawJSON(v
 export const pathOf = (keys) => keys.map((key) => key.replace(/[.\\]/g, "\\$&") || "\\e").join(".");
 
 // In SQL and in a search, a document's own _id is \_id, because _id is the system column.
-export function withColumnNames(document) {
+function withColumnNames(document) {
   return Object.fromEntries(Object.entries(document).map(([key, value]) => [key.replace(RESERVED, "\\$&"), value]));
 }
 
@@ -26,6 +26,25 @@ export function flattened(value, keys = [], isListed = false, found = new Map())
     found.get(path).values.push(value);
   }
   return found;
+}
+
+// The events in a result of eventsSql().
+export function eventsOf({ isView }, { columns, rows }, hasTime) {
+  const timeColumn = hasTime && columns.at(-1).name;
+  return rows.map(({ [timeColumn]: exactTime, ...row }, index) => {
+    const [id, document] = isView ? [`${exactTime ?? ""}#${index}`, row] : [row._id, row._doc];
+    return { id, exactTime, time: timeOf(exactTime), document, fields: flattened(isView ? document : withColumnNames(document)) };
+  });
+}
+
+// Hints for terms such as host:web-1, if the events show that they also match longer names.
+export function hintsFor(text = "", events = []) {
+  return [...text.matchAll(/(?<=^|[\s(])([\w@][\w.@-]*)\s*:\s*("?)([\w/][\w./@-]*)\2(?=$|[\s)])/g)].flatMap(([, name, , wanted]) => {
+    const values = new Set(events.flatMap(({ fields }) => fields.get(name)?.values ?? []).filter((one) => typeof one === "string"));
+    const wordsOf = (value) => ` ${value.toLowerCase().match(/[\p{L}\d]+/gu)?.join(" ")} `;
+    const longer = values.values().find((one) => !/\s/.test(one) && wordsOf(one) !== wordsOf(wanted) && wordsOf(one).includes(wordsOf(wanted)));
+    return values.has(wanted) && longer ? [`${name}:${wanted} also matches ${longer}. For exactly this value, write ${name}:=${wanted}.`] : [];
+  });
 }
 
 // The table's columns, and the fields inside them that only the events reveal.

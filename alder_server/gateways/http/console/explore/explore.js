@@ -4,8 +4,9 @@ import { catalog } from "../shared/catalog.js";
 import { byId, empty, errorNotice, h, notice, patch } from "../shared/dom.js";
 import { hashOf, pinNotice, remember, share, stateOf, UNPINNED } from "../shared/links.js";
 import { counted, duration, timeText } from "../shared/values.js";
+import { completeFrom } from "./completion.js";
 import { showControls } from "./controls.js";
-import { suggestedLayout } from "./documents.js";
+import { hintsFor, suggestedLayout } from "./documents.js";
 import { showEvents } from "./events.js";
 import { showFields } from "./fields.js";
 import { showHistogram } from "./histogram.js";
@@ -24,7 +25,7 @@ let next;
 let timer;
 
 // States with the same key have the same matching events.
-const keyOf = (one) => JSON.stringify(["table", "q", "filter", "from", "to", "time", "at", "now"].map((name) => one[name]?.length ? one[name] : ""));
+const keyOf = (one) => JSON.stringify(["table", "q", "filter", "from", "to", "time", "zone", "at", "now"].map((name) => one[name]?.length ? one[name] : ""));
 
 const actions = {
   set(changes) {
@@ -41,7 +42,9 @@ const actions = {
 
 export function open(options) {
   byId("search").value = options.get("q") ?? "";
-  moveTo(stateOf(options, LISTS));
+  // The dates in the search of a link must mean what they meant to its author.
+  const zone = !options.has("q") && !options.has("filter") && localStorage.zone;
+  moveTo({ ...(zone && { zone }), ...stateOf(options, LISTS) });
 }
 
 function moveTo(wanted, isStep) {
@@ -117,11 +120,12 @@ export function render() {
   if (search.buckets || !isBusy || !shown.source) showHistogram(totals, actions.zoom);
   showFields(shown, state, actions);
   showEvents(shown, state, actions);
+  if (shown.fields || !error) completeFrom(shown);
   patch(
     byId("explore-notices"),
     pinNotice(state, () => actions.set(UNPINNED)),
     error && errorNotice(error),
-    [...search.warnings].map((text) => notice("warn", text)),
+    [...search.warnings, ...hintsFor(state.q, search.events)].map((text) => notice("warn", text)),
   );
   if (!isBusy && !error && !search.source) patch(byId("events"), empty("No collections yet. Drop a file on this page to load it."));
   const tail = state.live && (isReading() ? "paused while an event is open" : "live");
@@ -144,7 +148,7 @@ byId("fields-filter").oninput = render;
 byId("fields-toggle").onclick = ({ target }) => (target.ariaExpanded = target.ariaExpanded !== "true");
 byId("share-search").onclick = () => share("explore", state, { ...state, time: search.timeField, live: "", ...search.pin });
 byId("as-sql").onclick = () => {
-  location.hash = hashOf("query", { sql: `${search.histogramSql};\n\n${search.eventsSql}`, at: state.at, now: state.now });
+  location.hash = hashOf("query", { sql: `${search.settings}${search.histogramSql};\n\n${search.eventsSql}`, at: state.at, now: state.now });
 };
 byId("as-alert").onclick = () => {
   location.hash = hashOf("query", { sql: alertSql(search.source, state, search.time), show: "alert" });

@@ -1,8 +1,10 @@
 // Events over time. Dragging, a click, or the arrow keys and Enter choose a shorter range.
 import { timeLabel } from "../query/drawing.js";
 import { byId, h, patch } from "../shared/dom.js";
-import { count, counted, timeText } from "../shared/values.js";
+import { count, counted } from "../shared/values.js";
 import { utcTicks } from "../vendor/charts.js";
+import { TONES } from "./levels.js";
+import { clockText, fromClock, offsetAt } from "./zone.js";
 
 const TICK_PX = 130;
 const bars = byId("bars");
@@ -14,9 +16,9 @@ let cursor = null;
 let isDragging = false;
 let widthPx = 0;
 
-export function showHistogram({ buckets, width }, zoom) {
+export function showHistogram({ buckets, width, zone }, zoom) {
   if (latest && buckets === latest.buckets) return;
-  latest = { buckets, width, zoom };
+  latest = { buckets, width, zone, zoom };
   draw();
 }
 
@@ -25,18 +27,22 @@ function draw() {
   if (isDragging || anchor !== cursor) return;
   shown = latest;
   byId("histogram").hidden = !shown.buckets?.length;
+  const tones = Object.keys(TONES).filter((tone) => shown.buckets?.some((one) => one[tone]));
+  patch(byId("legend"), tones.some((tone) => tone !== "other") && tones.map((tone) => [h("i", { "data-tone": tone }), h("span", {}, TONES[tone])]));
   if (byId("histogram").hidden) return;
-  const { buckets, width } = shown;
+  const { buckets, width, zone } = shown;
   const most = Math.max(...buckets.map(({ events }) => events));
   const height = (events) => (events ? `max(2px, ${(100 * events) / most}%)` : "0");
-  bars.replaceChildren(...buckets.map(({ events }) => h("span", {}, h("span", { style: { height: height(events) } }))));
+  const parts = (bucket) => tones.map((tone) => bucket[tone] > 0 && h("i", { "data-tone": tone, style: { flex: bucket[tone] } }));
+  bars.replaceChildren(...buckets.map((one) => h("span", {}, h("span", { style: { height: height(one.events) } }, parts(one)))));
   bars.dataset.most = count(most);
   bars.ariaValueMax = buckets.length - 1;
   const [begin, span] = [buckets[0].start, buckets.length * width.ms];
   const margin = (span * 35) / (widthPx || Infinity);
-  const ticks = utcTicks(begin + margin, begin + span - margin, Math.max(2, widthPx / TICK_PX)).map((one) => ({ value: +one }));
+  const ends = [begin + margin, begin + span - margin].map((time) => time + offsetAt(time, zone));
+  const ticks = utcTicks(...ends, Math.max(2, widthPx / TICK_PX)).map((one) => ({ value: +one }));
   const label = ({ value }, index) =>
-    h("span", { style: { left: `${(100 * (value - begin)) / span}%` } }, [timeLabel(value, index, ticks)].flat().join("\n"));
+    h("span", { style: { left: `${(100 * (fromClock(value, zone) - begin)) / span}%` } }, [timeLabel(value, index, ticks)].flat().join("\n"));
   patch(byId("axis"), ticks.map(label));
   select(cursor);
 }
@@ -48,10 +54,11 @@ function select(index, isExtending) {
   anchor = isExtending ? (anchor ?? cursor) : cursor;
   const chosen = selected();
   shown.buckets?.forEach((one, at) => bars.children[at].classList.toggle("chosen", chosen.includes(one)));
-  const events = chosen.reduce((sum, one) => sum + one.events, 0);
+  const sum = (part) => chosen.reduce((total, one) => total + one[part], 0);
+  const levels = ["bad", "warn"].filter(sum).map((tone) => `, ${counted(sum(tone), TONES[tone])}`);
   bars.ariaValueNow = cursor ?? 0;
   byId("readout").textContent = bars.ariaValueText = chosen.length
-    ? `${counted(events, "event")} from ${timeText(chosen[0].from)} to ${timeText(chosen.at(-1).to)}`
+    ? `${counted(sum("events"), "event")} from ${clockText(chosen[0].from, shown.zone)} to ${clockText(chosen.at(-1).to, shown.zone)}${levels.join("")}`
     : `Each bar is ${shown.width?.text}. Drag to zoom in.`;
 }
 

@@ -2,9 +2,9 @@
 import { query, warningsOf } from "../shared/api.js";
 import { pinOf } from "../shared/links.js";
 import { timeOf } from "../shared/values.js";
-import { fieldsOf, flattened, sampledValues, withColumnNames } from "./documents.js";
+import { eventsOf, fieldsOf, sampledValues } from "./documents.js";
 import { sourceOf } from "./source.js";
-import { boundsSql, eventsSql, histogramSql, scopeSql, valuesSql } from "./statements.js";
+import { boundsSql, eventsSql, histogramSql, scopeSql, settingsSql, valuesSql } from "./statements.js";
 import { bucketsOf, rangeOf, widthFor } from "./time.js";
 
 export const PAGE = 200;
@@ -60,18 +60,25 @@ export class Search {
     this.source = await (this.source ?? sourceOf(state.table, signal));
     if (!this.source) return;
     const { times } = this.source;
+    [this.zone, this.settings] = [state.zone, settingsSql(state)];
     if (state.time && !times.has(state.time)) throw new Error(`${this.source.name} has no time field ${state.time}.`);
     this.timeField = state.time || times.keys().next().value;
     this.time = times.get(this.timeField);
-    const { rows: [bounds], info } = await query(boundsSql(this.source, this.time), { signal, pin: state });
+    const { rows: [bounds], info } = await query(this.settings + boundsSql(this.source, this.time), { signal, pin: state });
     const range = this.time ? rangeOf(state, timeOf(bounds.now) + 1) : {};
     this.pin = pinOf(info);
     this.newest = timeOf(bounds.high);
     this.from = range.from ?? timeOf(bounds.low);
     this.to = range.to ?? this.newest + 1;
-    this.width = this.from < this.to && widthFor(this.from, this.to);
+    this.width = this.from < this.to && widthFor(this.from, this.to, this.zone);
     this.scope = scopeSql(this.source, state, this.time, range);
-    this.histogramSql = histogramSql(this.scope, this.time, this.width);
+    this.period = scopeSql(this.source, { zone: this.zone }, this.time, range);
+    this.#splitBy(this.source.level);
+  }
+
+  #splitBy(level) {
+    this.level = level;
+    this.histogramSql = histogramSql(this.scope, this.time, this.width, level?.sql, this.zone);
   }
 
   // Starts the statements that a state needs, and cancels those that it no longer needs.
@@ -82,7 +89,8 @@ export class Search {
     this.eventsSql = eventsSql(this.source, this.scope, this.time, limit);
     const wanted = new Map([
       [this.eventsSql, [(result) => this.#setEvents(result, limit)]],
-      [this.histogramSql, [(result) => this.#setHistogram(result)]],
+      // A field that is only named like a level may have too many values to split by.
+      [this.histogramSql, [(result) => this.#setHistogram(result), this.level && (() => this.#splitBy(undefined))]],
     ]);
     for (const field of this.fields?.filter((one) => this.counts(one)) ?? []) {
       const set = (found) => this.values.set(field.path, found);
@@ -108,7 +116,7 @@ export class Search {
     this.#requests.set(sql, new AbortController());
     const signal = AbortSignal.any([this.#all.signal, this.#requests.get(sql).signal]);
     const work = async () => {
-      const result = await query(sql, { signal, pin: this.pin });
+      const result = await query(this.settings + sql, { signal, pin: this.pin });
       for (const text of warningsOf(result.info)) this.warnings.add(text);
       onResult(result);
     };
@@ -117,16 +125,12 @@ export class Search {
 
   #setHistogram({ rows }) {
     this.total = rows.reduce((sum, { events }) => sum + events, 0);
-    this.buckets = this.width ? bucketsOf(rows, this.from, this.to) : [];
+    this.buckets = this.width ? bucketsOf(rows, this.from, this.to, this.width) : [];
   }
 
-  #setEvents({ columns, rows }, limit) {
-    const timeColumn = this.time && columns.at(-1).name;
-    this.events = rows.map(({ [timeColumn]: time, ...row }, index) => {
-      const [id, document] = this.source.isView ? [`${time ?? ""}#${index}`, row] : [row._id, row._doc];
-      return { id, time: timeOf(time), document, fields: flattened(this.source.isView ? document : withColumnNames(document)) };
-    });
-    this.hasAll = rows.length < limit;
+  #setEvents(result, limit) {
+    this.events = eventsOf(this.source, result, this.time);
+    this.hasAll = this.events.length < limit;
     this.fields = fieldsOf(this.source, this.events);
   }
 }

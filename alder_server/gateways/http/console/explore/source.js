@@ -3,6 +3,7 @@ import { query } from "../shared/api.js";
 import { catalog, columnsOf, forget, quoting } from "../shared/catalog.js";
 import { isNumeric, timeOf } from "../shared/values.js";
 import { pathOf } from "./documents.js";
+import { LEVEL } from "./levels.js";
 
 const TIME = /^(DATE|TIMESTAMP[\w ]*)$/;
 const PROBED_MAX = 60;
@@ -32,7 +33,8 @@ export async function sourceOf(name, signal) {
   const times = table.time_path ? [...system, ...typed.map(asTime)] : [...typed.map(asTime), ...system, ...texts.map(asTime)];
   const scalars = fields.filter((one) => isNumeric(one) || one.type === "VARCHAR").slice(0, TIE_BREAKERS_MAX);
   const tieBreakers = table.isView ? scalars.map((one) => one.sql) : ["_offset DESC", "_id"];
-  return { ...table, sql, quote, fields, times: new Map(times), tieBreakers };
+  const level = fields.find(({ type, path }) => type === "VARCHAR" && LEVEL.test(path));
+  return { ...table, sql, quote, fields, level, times: new Map(times), tieBreakers };
 }
 
 // The string fields that hold times in a few sample rows.

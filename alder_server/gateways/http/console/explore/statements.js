@@ -2,9 +2,10 @@
 import { literal } from "../shared/sql.js";
 import { textOf, timeText } from "../shared/values.js";
 import { VALUES_SHOWN } from "./documents.js";
+import { ORIGIN } from "./time.js";
 
 const lines = (...parts) => parts.filter(Boolean).join("\n");
-const quoted = (text) => (/^(?!(and|or|not)$)[a-z_][\w.-]*$/i.test(text) ? text : `"${text.replace(/["\\]/g, "\\$&")}"`);
+export const quoted = (text) => (/^(?!(and|or|not)$)[a-z_][\w.-]*$/i.test(text) ? text : `"${text.replace(/["\\]/g, "\\$&")}"`);
 
 // A filter in the syntax of search(): the field has this value, or any value if none is given.
 export function termOf(keys, value) {
@@ -14,31 +15,54 @@ export function termOf(keys, value) {
 
 export const negated = (term) => (term.startsWith("-") ? term.slice(1) : `-${term}`);
 
+// Under a time zone, the dates in a search are local too.
+export const settingsSql = ({ zone }) => (zone ? `SET TimeZone = ${literal(zone)};\n` : "");
+const timeSql = (time, zone) => (zone ? `TIMESTAMPTZ '${timeText(time)}+00'` : `TIMESTAMP '${timeText(time)}'`);
+
 export function boundsSql({ sql }, time) {
   return `SELECT ${time ? `min(${time}) AS low, max(${time}) AS high` : "count(*) AS events"}, now() AS now FROM ${sql}`;
 }
 
 // The FROM and WHERE clauses that all statements of a search share.
-export function scopeSql({ sql }, { q, filter = [] }, time, { from, to } = {}, ...more) {
+export function scopeSql({ sql }, { q, filter = [], zone }, time, { from, to } = {}, ...more) {
   const conditions = [
     ...[q, ...filter].filter((text) => text?.trim()).map((text) => `search(${literal(text)})`),
-    from !== undefined && `${time} >= TIMESTAMP '${timeText(from)}'`,
-    to !== undefined && `${time} < TIMESTAMP '${timeText(to)}'`,
+    from !== undefined && `${time} >= ${timeSql(from, zone)}`,
+    to !== undefined && `${time} < ${timeSql(to, zone)}`,
     ...more,
   ].filter(Boolean);
   return lines(`FROM ${sql}`, conditions.length && `WHERE ${conditions.join("\n  AND ")}`);
 }
 
-export function histogramSql(scope, time, width) {
+export function histogramSql(scope, time, width, level, zone) {
   if (!width) return lines("SELECT count(*) AS events", scope);
-  return lines(`SELECT time_bucket(INTERVAL '${width.text}', ${time}) AS time, count(*) AS events`, scope, "GROUP BY 1 ORDER BY 1");
+  const bucket = `time_bucket(INTERVAL '${width.text}', ${time}${width.shift ? `, ${timeSql(ORIGIN - width.shift, zone)}` : ""})`;
+  return lines(`SELECT ${bucket} AS time, ${level ? `${level} AS level, ` : ""}count(*) AS events`, scope, `GROUP BY 1${level ? ", 2" : ""} ORDER BY 1`);
 }
 
 // Ties are broken, so that a pinned link shows the same events.
-export function eventsSql({ isView, tieBreakers }, scope, time, limit) {
+export function eventsSql({ isView, tieBreakers }, scope, time, limit, isOldestFirst) {
   const columns = isView ? ["*", time && `${time} AS event_time`] : ["_id", "_doc", time];
-  const order = [time && `${time} DESC`, ...tieBreakers].filter(Boolean).join(", ");
+  const newestFirst = [time && `${time} DESC`, ...tieBreakers].filter(Boolean);
+  const order = newestFirst.map((key) => (!isOldestFirst ? key : key.endsWith(" DESC") ? key.slice(0, -5) : `${key} DESC`)).join(", ");
   return lines(`SELECT ${columns.filter(Boolean).join(", ")}`, scope, order && `ORDER BY ${order}`, `LIMIT ${limit}`);
+}
+
+export function offsetSql({ sql }, time, { id, exactTime }) {
+  return `SELECT _offset AS position FROM ${sql} WHERE ${time} = ${literal(exactTime)} AND _id = ${literal(id)} LIMIT 1`;
+}
+
+// The nearest events on one side of an event. The older side begins with the event itself.
+export function neighboursSql(source, time, { exactTime, offset }, filter, isNewer, limit) {
+  const [moment, sign] = [literal(exactTime), isNewer ? ">" : "<"];
+  const ties = offset === undefined ? isNewer && `${time} > ${moment}` : `(${time} ${sign} ${moment} OR _offset ${isNewer ? ">" : "<="} ${textOf(offset)})`;
+  return eventsSql(source, scopeSql(source, { q: filter }, time, {}, `${time} ${sign}= ${moment}`, ties), time, limit, isNewer);
+}
+
+// Frequent values that begin with a prefix. A sample is enough, and bounds the work for ids.
+export function completionSql(scope, { sql }, prefix, limit) {
+  const sample = `SELECT value FROM (SELECT ${sql} AS value ${scope}) WHERE starts_with(lower(value), ${literal(prefix)}) LIMIT 5000`;
+  return `SELECT value FROM (${sample}) GROUP BY 1 ORDER BY count(*) DESC, 1 LIMIT ${limit}`;
 }
 
 // The events without a value come first, so that the same statement gives the field's coverage.
@@ -53,5 +77,5 @@ export function valuesSql(scope, { sql, type }) {
 export function alertSql(source, state, time) {
   const clock = source.isView ? time : "_log_time";
   const scope = scopeSql(source, state, time, {}, clock && `${clock} > now() - INTERVAL 5 MINUTES`);
-  return lines("SELECT count(*) AS events", scope, "HAVING count(*) > 0");
+  return settingsSql(state) + lines("SELECT count(*) AS events", scope, "HAVING count(*) > 0");
 }

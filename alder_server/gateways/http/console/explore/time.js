@@ -1,5 +1,7 @@
 // Time ranges and histogram buckets, in milliseconds since 1970. Nothing here touches the DOM.
 import { timeOf, timeText } from "../shared/values.js";
+import { toneOf } from "./levels.js";
+import { offsetAt } from "./zone.js";
 
 const UNIT_MS = { millisecond: 1, second: 1000, minute: 60_000, hour: 3_600_000, day: 86_400_000, week: 604_800_000 };
 const LETTERS = { s: "second", m: "minute", h: "hour", d: "day", w: "week" };
@@ -13,7 +15,7 @@ const WIDTHS = Object.entries({
 }).flatMap(([unit, sizes]) => sizes.map((size) => ({ ms: size * UNIT_MS[unit], text: `${size} ${unit}${size > 1 ? "s" : ""}` })));
 const BUCKETS_MAX = 120;
 // time_bucket() counts from this Monday.
-const ORIGIN = Date.UTC(2000, 0, 3);
+export const ORIGIN = Date.UTC(2000, 0, 3);
 
 export const RANGES = new Map([
   ["", "All time"],
@@ -46,15 +48,22 @@ export function rangeOf(state, now) {
   return { from, to };
 }
 
-export const widthFor = (from, to) => WIDTHS.find(({ ms }) => ms * BUCKETS_MAX >= to - from) ?? WIDTHS.at(-1);
+// With the `shift`, buckets begin at round local times, as the clocks are set at the range's end.
+export function widthFor(from, to, zone) {
+  const width = WIDTHS.find(({ ms }) => ms * BUCKETS_MAX >= to - from) ?? WIDTHS.at(-1);
+  return { ...width, shift: offsetAt(to, zone) % width.ms };
+}
 
 // All buckets of a range, also the empty ones. The outer two end where the range does.
-export function bucketsOf(rows, from, to) {
-  const { ms } = widthFor(from, to);
-  const counts = new Map(rows.map(({ time, events }) => [timeOf(time), events]));
-  const first = ORIGIN + Math.floor((from - ORIGIN) / ms) * ms;
-  return Array.from({ length: Math.ceil((to - first) / ms) }, (_, index) => {
+export function bucketsOf(rows, from, to, { ms, shift }) {
+  const first = ORIGIN - shift + Math.floor((from - ORIGIN + shift) / ms) * ms;
+  const buckets = Array.from({ length: Math.ceil((to - first) / ms) }, (_, index) => {
     const start = first + index * ms;
-    return { start, from: Math.max(from, start), to: Math.min(to, start + ms), events: counts.get(start) ?? 0 };
+    return { start, from: Math.max(from, start), to: Math.min(to, start + ms), events: 0, bad: 0, warn: 0, other: 0 };
   });
+  for (const { time, level, events } of rows) {
+    const bucket = buckets[(timeOf(time) - first) / ms];
+    if (bucket) for (const part of ["events", toneOf(level)]) bucket[part] += events;
+  }
+  return buckets;
 }
