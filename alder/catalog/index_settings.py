@@ -2,12 +2,13 @@
 
 A setting is written ``PATH=KIND``, with one of these kinds:
 
-- ``auto``, the default, chooses an index by the values of each segment.
+- ``auto``, the default, chooses an index by the values of each segment. Strings also get a filter
+  of their words.
 - ``none`` builds no index; only zone maps remain.
 - ``terms`` builds an inverted index of the values, even if they are almost all distinct.
 - ``hashes`` builds a hash index, for equality conditions on strings.
 - ``sorted`` stores numbers and times in order, even if they are already nearly in order.
-- ``text`` adds a full-text index, which `match` uses, to the default index.
+- ``text`` replaces that filter by a full-text index, which lists the rows of each word.
 - ``ngram`` adds an index of substrings, which LIKE and ILIKE use, to the default index.
 - ``geo`` adds a grid index to the default index, for ``[longitude, latitude]`` points.
 

@@ -56,6 +56,7 @@ COLLECTIONS = {
         "settings": CollectionSettings(transform_sql=TRANSFORMATION),
     },
     "carts": {"shards": 1},
+    "audits": {"shards": 1},
 }
 FILES = "readings"
 """An additional collection, whose source is a file instead of the log."""
@@ -108,6 +109,8 @@ QUESTIONS = (
     "SELECT sku, count(*), sum(qty), max(line) FROM items GROUP BY sku ORDER BY sku",
     "SELECT count(*), sum(n), sum(i.price) FROM carts, unnest(items) AS t(i) WHERE i.sku = 'k7'",
     "SELECT n, items[3].notes[2], md5(_doc) FROM carts WHERE n IN (7, 251, 318) ORDER BY n",
+    "SELECT n, params.p7x0, params.p7x1, params.p7x2 FROM audits WHERE params.p7x0 > 0 ORDER BY n",
+    "SELECT n FROM audits WHERE search('w150x3 OR v305x1 OR v7x1') ORDER BY n",
     "SELECT kind, n, total, last FROM sums ORDER BY kind",
     "SELECT kind, n FROM sums@1 ORDER BY kind",
     "EXECUTE busiest(kind := 'view')",
@@ -138,6 +141,7 @@ def documents(name: str, numbers: Iterable[int]) -> list[str]:
         "recent": recent,
         "items": order,
         "carts": cart,
+        "audits": audit,
         FILES: reading,
     }[name]
     return [json.dumps(made(n), ensure_ascii=False, separators=(",", ":")) for n in numbers]
@@ -208,6 +212,13 @@ def cart(n: int) -> dict[str, object]:
         for m in range(n % 5 * 16)
     ]
     return {"n": n, "items": items}
+
+
+def audit(n: int) -> dict[str, object]:
+    """A document with rare fields, which are packed, and with enough text for a word filter."""
+    values = (n, f"v{n}x1", [NAMES[n % 5]], n % 2 == 0, n / 4)
+    params = {f"p{n % 100}x{m}": value for m, value in enumerate(values)}
+    return {"n": n, "params": params, "text": " ".join(f"w{n}x{m % 4}" for m in range(250))}
 
 
 def reading(n: int) -> dict[str, object]:

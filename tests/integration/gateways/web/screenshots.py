@@ -144,7 +144,7 @@ def test_screenshots(tmp_path) -> None:
         named(page, "button", "Analyze").click()
         shoot("plan", ".tree")
         write(page, "FROM rides SELECT pi")
-        shoot("completion", "[role=listbox]")
+        shoot("completion", "#editor [role=listbox]")
         explore(page, shoot)
         alerts(page, shoot, hooks.url)
         editor(page, shoot)
