@@ -131,6 +131,14 @@ def test_the_histogram_shows_an_outage_and_zooms_by_dragging(page) -> None:
     shows(page, LOGS)
 
 
+def test_the_search_box_shows_underscores(page) -> None:
+    def picture(text: str) -> bytes:
+        page.locator("#search").evaluate("(box, text) => { box.value = text }", text)
+        return page.locator("#search").screenshot()
+
+    assert picture("a b") == picture("a b") != picture("a_b")
+
+
 def test_the_histogram_is_split_by_level(page) -> None:
     parts = "all => all.reduce((sum, one) => sum + Number(one.style.flexGrow), 0)"
     for tone, events in ("bad", 54), ("other", 486):
