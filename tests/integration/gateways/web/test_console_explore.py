@@ -132,11 +132,15 @@ def test_the_histogram_shows_an_outage_and_zooms_by_dragging(page) -> None:
 
 
 def test_the_search_box_shows_underscores(page) -> None:
-    def picture(text: str) -> bytes:
-        page.locator("#search").evaluate("(box, text) => { box.value = text }", text)
-        return page.locator("#search").screenshot()
-
-    assert picture("a b") == picture("a b") != picture("a_b")
+    count_dark = """async (png) => {
+        const image = await createImageBitmap(new Blob([new Uint8Array(png)]));
+        const canvas = new OffscreenCanvas(image.width, image.height).getContext("2d");
+        canvas.drawImage(image, 0, 0);
+        return canvas.getImageData(8, 4, 80, 28).data.filter((one) => one < 128).length;
+    }"""
+    box = page.locator("#search")
+    box.evaluate("box => { box.value = '__________' }")
+    assert page.evaluate(count_dark, list(box.screenshot())) > 150
 
 
 def test_the_histogram_is_split_by_level(page) -> None:
