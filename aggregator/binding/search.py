@@ -60,12 +60,17 @@ def _expand_search(context: Context, search: Search, scope: Scope) -> Expression
             "use fewer terms, or name their fields as in message:timeout"
         )
 
-    def of_term(term: Term, is_required: bool) -> Expression:
+    def of_term(term: Term, above: frozenset[str]) -> Expression:
         readings = [term]
         if (whole := term.without_keyword()) and not any(map(_is_known, targets(term.field))):
             readings.append(whole)
         if term.hint:
             context.warn(term.hint)
+        if "NOT" in above and not term.is_guess and _is_beyond_limit(readings[-1].field, scope):
+            context.warn(
+                f"{'.'.join(term.field)} has no column, because there are too many fields; if the "
+                "name is misspelled, every row lacks it. To confirm it, write _doc. before it"
+            )
         found = search_values.either(
             search_values.condition(context, one, targets(one.field)) for one in readings
         )
@@ -76,23 +81,23 @@ def _expand_search(context: Context, search: Search, scope: Scope) -> Expression
             return found
         error = unknown_column(scope.tables, readings[-1].field)
         message = f"{error.message} (to search for text with a colon, put it in quotes)"
-        if is_required:
+        if above <= {"AND"}:
             raise AlderError(error.reason, message)
         # One search often serves several collections, or names a field that is yet to appear.
         context.warn_of_absent_field(message)
         return found
 
-    def condition(part: Search, is_required: bool) -> Expression:
+    def condition(part: Search, above: frozenset[str]) -> Expression:
         if isinstance(part, Term):
-            return of_term(part, is_required)
-        inner = [condition(one, is_required and part.operator == "AND") for one in part.parts]
+            return of_term(part, above)
+        inner = [condition(one, above | {part.operator}) for one in part.parts]
         if part.operator == "NOT":
             return tree.operation("NOT", _or_false(inner[0]))
         if part.operator == "OR":
             return search_values.either(inner)
         return tree.conjunction(inner) or tree.TRUE
 
-    return condition(search, is_required=True)
+    return condition(search, frozenset())
 
 
 def _targets(context: Context, scope: Scope, keys: tuple[str, ...]) -> list[Target | Pool]:
@@ -106,6 +111,12 @@ def _is_known(target: Target | Pool) -> bool:
     return isinstance(target, Pool) or not target[1]
 
 
+def _is_beyond_limit(keys: Sequence[str], scope: Scope) -> bool:
+    """True for a name that only the documents of a collection with too many fields can have."""
+    may_be = keys and any(not one.is_open and one.assume(keys) for one in scope.tables)
+    return bool(may_be) and not (scope.named(keys[0]) or _columns(scope.tables, scope.joined, keys))
+
+
 def _of_table(context: Context, table: Table) -> Iterable[Target | Pool]:
     if (fields := table.all_fields()) and (pool := Pool.of([fields])):
         return [pool]
@@ -116,8 +127,15 @@ def _find_columns(keys: Sequence[str], scope: Scope) -> list[Target]:
     """The columns that a dotted name begins with, each with the keys that follow."""
     qualified = scope.named(keys[0]) if len(keys) > 1 else []
     found = _columns(qualified, (), keys[1:]) or _columns(scope.tables, scope.joined, keys)
-    assumed = (one.assume(keys[bool(qualified) :]) for one in qualified or scope.tables)
-    return found or [(one[0].value, ()) for one in assumed if one]
+    rest = keys[bool(qualified) :]
+    return found or [one for table in qualified or scope.tables for one in _assumed(table, rest)]
+
+
+def _assumed(table: Table, keys: Sequence[str]) -> list[Target]:
+    """Where a name may be that is no column: in future documents, or beyond the column limit."""
+    if not (found := table.assume(keys)):
+        return []
+    return [(found[0].value, ())] if table.is_open else [(table.searched()[0].value, keys)]
 
 
 def _columns(

@@ -42,6 +42,8 @@ def can_match(test: Pattern | Regex, kind: Kind) -> bool:
 
 def contains(string: Expression, text: str) -> Expression:
     """True if a string contains a text, in any case."""
+    if re.search("[Σσς]", text):  # ILIKE knows only one of the two small sigmas.
+        return tree.function("regexp_matches", string, tree.string(f"(?i){_escaped(text)}"))
     pattern = tree.string("%" + re.sub("[%_!]", r"!\g<0>", text) + "%")
     return tree.function("ilike_escape", string, pattern, tree.string("!"))
 

@@ -61,7 +61,7 @@ def compare(context: Context, value: Value, operator: str, time: DateMath) -> Ex
         if step.count is not None:
             node = _plus(node, step.count, step.unit)
             continue
-        node = tree.function("date_trunc", tree.string(step.unit), node)
+        node = _rounded(context, node, step.unit)
         if rounds_up:
             node = _plus(_plus(node, 1, step.unit), -1, "microsecond")
     if rounds_up:
@@ -80,6 +80,14 @@ def _anchor(context: Context, text: str) -> Expression:
         return tree.function("now")
     is_local = not (context.zone and text_times.has_offset(text))
     return tree.cast(tree.string(moment[:-1] if is_local else moment), _time_type(context).sql)
+
+
+def _rounded(context: Context, time: Expression, unit: str) -> Expression:
+    if not (context.zone and unit == "hour"):
+        return tree.function("date_trunc", tree.string(unit), time)
+    # Where the clocks go back, date_trunc() would give the second of two equal hours.
+    minutes = tree.function("to_minutes", tree.function("minute", time))
+    return tree.operator("-", _rounded(context, time, "minute"), minutes)
 
 
 def _plus(time: Expression, count: int, unit: str) -> Expression:

@@ -24,13 +24,17 @@ from alder.catalog import paths
 from alder_common.catalog import members
 from alder_common.sql import text_search, text_times
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Comparison, Constant, Expression
+from alder_common.syntax.nodes import And, Comparison, Constant, Expression
 
 Target = tuple[Value, Sequence[str]]
 """A value, and the keys that lead from it to the values that are searched."""
 FALSE: Final = Constant("BOOLEAN", "false")
 """The condition of a term that no value of a type can match. It is recognized by identity."""
-_JSON_VALUES: Final = "json_extract(json_array(a0), '$..*')"
+_JSON_VALUES: Final = (
+    r"""CAST(list_filter(regexp_extract_all(a0::VARCHAR, '"(?:[^"\\]|\\.)*"\s*:?|[-+.\w]+'), """
+    "lambda __lk: NOT ends_with(__lk, ':')) AS JSON[])"
+)
+"""All scalars in JSON. The path ``$..*`` would also copy every object and list around them."""
 _JSON_START: Final = "[{'value': a0, 'pointer': '/'}]"
 _JSON_STEP: Final = (
     "flatten(list_transform(a0, lambda __ls: flatten(list_transform("
@@ -128,21 +132,20 @@ def condition(
             continue
         value, keys = target
         if value.kind is Kind.LIST or (keys and value.type.tags == {members.LIST}):
-            if words and not (keys or _may_be_time(term)) and value.type.sql == "VARCHAR[]":
+            if words and not keys and value.type.sql == "VARCHAR[]":
                 texts.append(value)
             else:
                 found.append(_of_list(context, term, coercions.as_list(value), keys))
         elif value.type.is_dynamic:
             document = Value(_json_at(coercions.json(value), keys), types.JSON)
             texts.append(document)
-            found.append(_of_json(context, term, document, not words or _may_be_time(term)))
+            found.append(_of_json(context, term, document, with_strings=not words))
         elif value.kind in {Kind.OTHER, Kind.TIME_OF_DAY, Kind.INTERVAL}:
             if term.field:
                 as_text = Value(coercions.text(value), types.TEXT)
                 found.append(condition(context, term, [(as_text, ())]))
         elif words and value.kind is Kind.TEXT:
             texts.append(value)
-            found += _as_times(context, term, value)
         else:
             found.append(_of_scalar(context, term, value))
     if words and texts and with_words:
@@ -152,19 +155,23 @@ def condition(
 
 def _phrase(term: Term) -> Words | None:
     """The words that a term looks for in strings, if any."""
-    if not isinstance(test := term.test, Text) or not (words := text_search.query_words(test.text)):
+    if not isinstance(test := term.test, Text) or _has_other_spellings(term):
         return None
-    if search_addresses.network(test.text):
-        return None
+    return _words(test)
+
+
+def _words(test: Text) -> Words | None:
+    words = text_search.query_words(test.text)
     # In 2026-03-01T08:00, the day is only the start of a word.
-    return Words(tuple(words), test.prefix or _next_day(test.text) is not None)
+    return Words(tuple(words), test.prefix or _next_day(test.text) is not None) if words else None
 
 
-def _may_be_time(term: Term) -> bool:
-    """True if a text may also be a number since 1970, or a period such as ``now/d``."""
-    text = term.test.text if isinstance(term.test, Text) else ""
-    time = date_math.parse(text)
-    return bool(term.field and (search_times.epoch_text(text) or (time and time.is_rounded)))
+def _has_other_spellings(term: Term) -> bool:
+    """True for a text that may be a time, an IPv6 address or a network, and not just words."""
+    text = term.test.text if isinstance(term.test, Text) and not term.test.prefix else ""
+    is_time = text_times.key_of(text) or search_times.epoch_text(text) or date_math.parse(text)
+    is_value = (is_time and text != "now") or (":" in text and search_addresses.address(text))
+    return bool((term.field and is_value) or search_addresses.network(text))
 
 
 def _of_pool(context: Context, term: Term, pool: Pool) -> list[Expression]:
@@ -234,16 +241,13 @@ def _bounds_of(term: Term) -> Sequence[tuple[str, str]]:
 def _of_scalar(context: Context, term: Term, value: Value) -> Expression:
     """The condition for anything but words in a string."""
     match term.test:
-        case Text(text) if value.kind is Kind.TEXT and (network := search_addresses.network(text)):
-            written = search_patterns.matches_pattern(context, value, Pattern((text,), ""), False)
-            # Nobody searches all fields for any address, but many do for the text 0.0.0.0/0.
-            is_meant = term.field or network.prefixlen
-            return either(
-                [written, search_addresses.within(value.node, network) if is_meant else FALSE]
-            )
+        case Text() as test if value.kind is Kind.TEXT and _has_other_spellings(term):
+            return _in_any_spelling(context, term, test, value)
         case Bounds() | Text(_, False):
-            own = _within(context, value, _bounds_of(term))
-            return either([own, *_as_times(context, term, value)])
+            bounds = _bounds_of(term)
+            times = _as_times(context, value, [text for _, text in bounds]) if term.field else None
+            as_times = _within_times(context, times, bounds) if times else FALSE
+            return either([_within(context, value, bounds), as_times])
         case Substring(text) if value.kind is Kind.TEXT:
             return search_patterns.contains(value.node, text)
         case Text(text) if value.kind is Kind.TEXT or (value.kind is Kind.NUMBER and _number(text)):
@@ -255,24 +259,36 @@ def _of_scalar(context: Context, term: Term, value: Value) -> Expression:
     return FALSE
 
 
-def _as_times(context: Context, term: Term, value: Value) -> list[Expression]:
-    """The condition for bounds that are times in another form than the value has, if any."""
-    bounds = _bounds_of(term)
-    texts = [text for _, text in bounds]
-    if not term.field:
-        return []
-    has_epoch, times = any(map(search_times.epoch_text, texts)), None
-    if value.kind is Kind.NUMBER and not all(map(_number, texts)):
-        times = search_times.of_numbers(context, value)
-    elif value.kind is Kind.TIME and has_epoch:
-        times = value
-    elif value.kind is Kind.TEXT and (has_epoch or (texts and _may_be_time(term))):
-        times = search_times.of_strings(context, value)
-    if times is None:
-        return []
-    return [
-        _within(context, times, [(sign, search_times.epoch_text(t) or t) for sign, t in bounds])
-    ]
+def _in_any_spelling(context: Context, term: Term, test: Text, value: Value) -> Expression:
+    """Compares the strings that are times or addresses as such, and searches the others."""
+    if network := search_addresses.network(test.text):
+        written = search_patterns.matches_pattern(context, value, Pattern((test.text,), ""), False)
+        # Nobody searches all fields for any address, but many do for the text 0.0.0.0/0.
+        is_meant = term.field or network.prefixlen
+        return either(
+            [written, search_addresses.within(value.node, network) if is_meant else FALSE]
+        )
+    words = _words(test)
+    as_text = text_functions.held_by_any(context, [value], words) if words else FALSE
+    if address := search_addresses.address(test.text):
+        return tree.first_of([search_addresses.compare(value.node, "=", address), as_text])
+    if not (times := search_times.of_strings(context, value)):
+        return as_text
+    in_others = And((as_text, tree.operation("IS NULL", times.node)))
+    return either([_within_times(context, times, _bounds_of(term)), in_others])
+
+
+def _as_times(context: Context, value: Value, texts: Sequence[str]) -> Value | None:
+    """A value as times, if it is compared with times and one side counts from 1970."""
+    if value.kind is Kind.NUMBER:
+        return None if all(map(_number, texts)) else search_times.of_numbers(context, value)
+    if value.kind not in {Kind.TIME, Kind.TEXT} or not any(map(search_times.epoch_text, texts)):
+        return None
+    return value if value.kind is Kind.TIME else search_times.of_strings(context, value)
+
+
+def _within_times(context: Context, times: Value, bounds: Sequence[tuple[str, str]]) -> Expression:
+    return _within(context, times, [(sign, search_times.epoch_text(t) or t) for sign, t in bounds])
 
 
 def _within(context: Context, value: Value, bounds: Sequence[tuple[str, str]]) -> Expression:
@@ -286,6 +302,8 @@ def _compare_value(context: Context, value: Value, operator: str, text: str) -> 
     kind, is_order = value.kind, operator != "="
     if kind is Kind.TIME and not is_order and (next_day := _next_day(text)):
         return _within(context, value, [(">=", text), ("<", next_day)])
+    if kind is Kind.TIME and not is_order and (period := date_math.period(text)):
+        return search_times.compare(context, value, operator, period)
     if kind is Kind.TIME and (key := text_times.key_of(text)) and not "1678" < key < "2262":
         # Timestamps with nanoseconds don't reach that far.
         value, text = Value(tree.cast(value.node, "TIMESTAMP"), types.TIMESTAMP), key[:19]
@@ -296,8 +314,8 @@ def _compare_value(context: Context, value: Value, operator: str, text: str) -> 
     elif (kind is Kind.TIME or (kind is Kind.TEXT and is_order)) and (
         time := date_math.parse(text)
     ):
-        is_period = is_order or time.is_rounded
-        return search_times.compare(context, value, operator, time) if is_period else FALSE
+        is_possible = is_order or time.is_rounded or time.anchor
+        return search_times.compare(context, value, operator, time) if is_possible else FALSE
     elif kind is Kind.TEXT and is_order and (address := search_addresses.address(text)):
         return search_addresses.compare(value.node, operator, address)
     elif kind is Kind.TEXT or (kind is Kind.TIME and text_times.key_of(text)):

@@ -62,6 +62,12 @@ def parse(text: str) -> DateMath | None:
     return parsed if parsed.years <= YEARS_MAX else None
 
 
+def period(text: str) -> DateMath | None:
+    """The month, hour or minute of a time that ends there, such as ``2026-03``; else None."""
+    found = re.fullmatch(r"\d{4}-\d\d(-\d\d[T ]\d\d(:\d\d)?)?", text)
+    return found and parse(f"{text}||/{'m' if found[2] else 'h' if found[1] else 'M'}")
+
+
 def is_malformed(text: str) -> bool:
     """True for what is meant as date math, but is none."""
     return bool(re.match(r"(?i)now[-+/(]|\d.*\|\|", text)) and parse(text) is None

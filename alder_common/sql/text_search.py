@@ -68,6 +68,7 @@ _ACCENTS: Final = _ranges(ACCENTS)
 BREAKS: Final = SEPARATORS + _UNSPACED
 _WORD: Final = f"[^{BREAKS}{_ACCENTS}][^{BREAKS}]*|[{_UNSPACED}][{_MARKS}{_ACCENTS}]*"
 _IGNORED: Final = f"[{_ACCENTS}]*"
+_BETWEEN_JSON_STRINGS: Final = r'(?:^|")(?:[^"]*"[^"]*"\s*:)*[^"]*(?:"|$)'
 _PADDING: Final = "  "
 _PREFIX: Final = "*"
 _EXPANSION_MAX: Final = 3
@@ -98,12 +99,15 @@ def spaced_words(pieces: Sequence[str]) -> list[str]:
 
 
 def json_strings_sql(json: str, between: str, accepted: str) -> str:
-    """Builds the SQL that joins the strings in JSON, if it passes the filter ``accepted``."""
-    return (
-        f"CASE WHEN regexp_matches({json}, {accepted}) THEN array_to_string(list_transform("
-        f"json_extract(json_array({json}), '$..*'), lambda __lj: CASE WHEN json_type(__lj) = "
-        f"'VARCHAR' THEN (__lj ->> '$') || {between} END), '') END"
-    )
+    """Builds the SQL that joins the strings in JSON, if it passes the filter ``accepted``.
+
+    It cuts out what lies between the strings, and decodes the rest as one string. Extracting each
+    value would copy every level of nesting, and need ten times the memory.
+    """
+    unquoted = rf"""replace(replace({json}::VARCHAR, '\\', '\u005c'), '\"', '\u0022')"""
+    joined = f"regexp_replace({unquoted}, '{_BETWEEN_JSON_STRINGS}', {between}, 'g')"
+    decoded = f"""json_extract_string('"' || {joined} || '"', '$')"""
+    return f"CASE WHEN regexp_matches({json}, {accepted}) THEN {decoded} END"
 
 
 def words_sql(text: str) -> str:

@@ -228,7 +228,8 @@ def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
     fits, read = _OVERFLOWED.get(binding.sql_type, (None, "{value}::{type}"))
     if binding.sql_type.endswith("[]"):
         fits = "'ARRAY'"
-    absent = "'NULL', 'OBJECT'" if binding.sql_type not in {"JSON", "VARIANT"} else "'NULL'"
+    elif not fits and binding.sql_type not in {"JSON", "VARIANT"}:
+        fits = "'VARCHAR', 'BIGINT', 'UBIGINT', 'DOUBLE', 'BOOLEAN'"
     condition = f"json_type({value}) IN ({fits})" if fits else "true"
     path = binding.path.replace("'", "''")
     message = (
@@ -236,7 +237,7 @@ def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
         "because the collection exceeds its field limit, so read it from _doc"
     )
     return (
-        f"CASE WHEN {value} IS NULL OR json_type({value}) IN ({absent}) THEN NULL "
+        f"CASE WHEN {value} IS NULL OR json_type({value}) = 'NULL' THEN NULL "
         f"WHEN {condition} THEN {read.format(value=value, type=binding.sql_type)} "
         f"ELSE error('{message}') END"
     )

@@ -118,6 +118,7 @@ def test_patterns_and_networks_in_values_of_any_shape(who, table, text, expected
         ("v:[10.1.0.0 TO 10.2.0.0]", [10]),
         ("v >= 10.2.0.0", [11, 12]),
         ("v:>2001:db8::1", [16]),
+        ('v:"2001:0DB8:0:0::1"', [15]),
         ('"0.0.0.0/0"', [14]),
         ("v.keyword:web-1", [0]),
         ("v.keyword:WEB*", [3]),
@@ -153,6 +154,10 @@ def test_a_field_may_be_named_keyword(who: Connection) -> None:
         (">now-1999y", [0, 1, 2, 3]),
         ("now/d", []),
         ("2024-02-29", [1]),
+        ("2024-02", [1]),
+        ("2024-02-29T23", [1]),
+        ("2024-02-29T23:00:00Z||+1h", [2]),
+        ("2025-03-02T00:00:00+09:00", [3]),
     ],
 )
 @pytest.mark.parametrize("field", ["_time", "text", "ms", "seconds", "items.at"])
@@ -175,8 +180,37 @@ def test_rounding_is_local_to_the_time_zone(server: ListeningServer, who: Connec
         own.execute("SET TimeZone = 'Asia/Tokyo'")
         for field in "_time", "text", "ms":
             assert ids(own, f"{field}:2024-03-01||/M", "times") == [1, 2]
+            assert ids(own, f"{field}:2024-03-01 -{field}:2024-02-29", "times") == [1, 2]
             assert ids(own, f"{field}:>=2025-03-01T15:00:00Z||/d", "times") == [3]
         assert ids(own, "at:<now/d at:>=now-3d/d _time:<=now/d -_time:>now/d", "recent") == [1]
+
+
+def test_an_hour_that_the_clocks_repeat(server: ListeningServer, who: Connection) -> None:
+    hours = [{"id": n, "at": f"2026-10-25T0{n}:30:00Z"} for n in range(3)]
+    load(who, "repeated", hours, time_path="at")
+    with server.connect() as own:
+        own.execute("SET TimeZone = 'Europe/Berlin'")
+        for one in hours:
+            assert ids(own, f"_time:{one['at']}||/h", "repeated") == [one["id"]]
+
+
+def test_substrings_ignore_the_case_of_a_final_sigma(who: Connection) -> None:
+    load(who, "greek", [{"id": 0, "v": "ΟΔΟΣ"}, {"id": 1, "v": "οδος"}])
+    assert ids(who, "v:*ΔΟΣ* v:*δος* v:?δος", "greek") == [0, 1]
+
+
+def test_fields_beyond_the_column_limit(who: Connection) -> None:
+    load(who, "crowded", [{"id": 0, "a": "text"}])
+    for half in "kl":
+        append(who, "crowded", [{"pad": {f"{half}{n}": 1 for n in range(2100)}}])
+    append(
+        who, "crowded", [{"id": 1, "a": {"b": "c"}, "late": "v", "li": [{"s": "v"}], "d.k": "v"}]
+    )
+    assert ids(who, "late.keyword:v li.s:v d.k:v late=v", "crowded") == [1]
+    assert ids(who, "id:* -typo:v", "crowded", "if the name is misspelled") == [0, 1]
+    assert ids(who, "id:* -_doc.late:v", "crowded") == [0]
+    with pytest.raises(alder.Error, match="another type"):
+        who.execute("SELECT id FROM crowded WHERE a IS NULL").fetchall()
 
 
 def test_generated_addresses(who: Connection) -> None:

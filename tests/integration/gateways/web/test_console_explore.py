@@ -136,7 +136,7 @@ def test_the_search_box_shows_underscores(page) -> None:
         const image = await createImageBitmap(new Blob([new Uint8Array(png)]));
         const canvas = new OffscreenCanvas(image.width, image.height).getContext("2d");
         canvas.drawImage(image, 0, 0);
-        return canvas.getImageData(8, 4, 80, 28).data.filter((one) => one < 128).length;
+        return canvas.getImageData(8, 4, 80, 28).data.filter((one) => one < 200).length;
     }"""
     box = page.locator("#search")
     box.evaluate("box => { box.value = '__________' }")

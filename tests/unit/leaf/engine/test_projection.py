@@ -53,7 +53,6 @@ def test_paths_that_differ_in_case_stay_distinct() -> None:
         ("BIGINT[]", "list<int>", '{"f": [1, 2]}', [1, 2]),
         ("BIGINT", "int", '{"f": null}', None),
         ("BIGINT", "int", '{"g": 5}', None),
-        ("BIGINT", "int", '{"f": {"inside": 5}}', None),
     ],
 )
 def test_a_value_without_a_column_comes_from_the_document(
@@ -65,7 +64,9 @@ def test_a_value_without_a_column_comes_from_the_document(
     assert _rows([binding], {f"{tag}:f": empty, "_doc": pa.array([document])}) == [(value,)]
 
 
-@pytest.mark.parametrize("document", ['{"f": "5"}', '{"f": 1.5}', '{"f": [5]}', '{"f": true}'])
+@pytest.mark.parametrize(
+    "document", ['{"f": "5"}', '{"f": 1.5}', '{"f": [5]}', '{"f": true}', '{"f": {"inside": 5}}']
+)
 def test_a_value_of_another_type_without_a_column_is_an_error_not_null(document: str) -> None:
     binding = _binding("c0", "f", "BIGINT", "int", overflow=True)
     with pytest.raises(AlderError, match="the field f has a value of another type") as caught:
