@@ -47,6 +47,7 @@ from alder_common.catalog import members
 from alder_common.catalog.schema import FirstSeen, Schema
 from alder_common.catalog.slots import SLOTS, slot_of_key, split_evenly
 from alder_common.cluster.membership import CatalogFollower
+from alder_common.fragments.derived_columns import Derivation, derived_column
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take, joined
 from alder_common.interfaces.tiers import LeafClient, TailerClient
 from alder_common.lru import LruCache
@@ -504,6 +505,10 @@ def _expression(binding: leaf_pb2.ColumnBinding, present: list[str]) -> str:
             return "0::INTEGER"
         case "_time":
             return "TIMESTAMP '2020-01-01' + to_seconds(\"_offset\")"
+    if derived := derived_column(binding.path):
+        assert derived.kind is Derivation.PRESENT, "only real leaves resolve wide searches"
+        pointer = paths.json_pointer(paths.split(derived.roots[0])).replace("'", "''")
+        return f"nullif(json_type(\"_doc\"::JSON, '{pointer}') <> 'NULL', false)"
     if not binding.types and binding.sql_type != NULL_TYPE:
         pointer = paths.json_pointer(paths.split(binding.path)).replace("'", "''")
         return f"nullif(json_extract(\"_doc\"::JSON, '{pointer}'), 'null'::JSON)"

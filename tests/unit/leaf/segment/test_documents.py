@@ -301,7 +301,7 @@ def test_only_json_objects_have_a_template(text: str) -> None:
 @pytest.mark.slow
 def test_templates_and_shapes_are_given_up_if_the_order_of_keys_varies() -> None:
     chance = Random(1)
-    keys = ([*chance.sample("abcdefghijkl", 12), f"x{n % 100}"] for n in range(600))
+    keys = ([*chance.sample("abcdefghijkl", 12), f"x{n % 60}"] for n in range(600))
     documents = [json.dumps(dict.fromkeys(some, 1)) for some in keys]
     with mock.patch.object(template_search, "template_of", wraps=template_of) as tried:
         assert kept_share(documents) == 1

@@ -28,12 +28,12 @@ function draw() {
   shown = latest;
   byId("histogram").hidden = !shown.buckets?.length;
   const tones = Object.keys(TONES).filter((tone) => shown.buckets?.some((one) => one[tone]));
-  patch(byId("legend"), tones.some((tone) => tone !== "other") && tones.map((tone) => [h("i", { "data-tone": tone }), h("span", {}, TONES[tone])]));
+  patch(byId("legend"), tones.some((tone) => tone !== "other") && tones.map((tone) => [h("em", { "data-tone": tone }), h("span", {}, TONES[tone])]));
   if (byId("histogram").hidden) return;
   const { buckets, width, zone } = shown;
   const most = Math.max(...buckets.map(({ events }) => events));
   const height = (events) => (events ? `max(2px, ${(100 * events) / most}%)` : "0");
-  const parts = (bucket) => tones.map((tone) => bucket[tone] > 0 && h("i", { "data-tone": tone, style: { flex: bucket[tone] } }));
+  const parts = (bucket) => tones.map((tone) => bucket[tone] > 0 && h("em", { "data-tone": tone, style: { flex: bucket[tone] } }));
   bars.replaceChildren(...buckets.map((one) => h("span", {}, h("span", { style: { height: height(one.events) } }, parts(one)))));
   bars.dataset.most = count(most);
   bars.ariaValueMax = buckets.length - 1;
