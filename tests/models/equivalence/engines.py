@@ -15,6 +15,7 @@ from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import State
 from aggregator.statement import views
 from aggregator.statement.assumptions import KnownSpellings
+from alder.catalog import paths
 from alder.catalog.definitions import Version
 from alder.catalog.field_types import arrow_type, column_name
 from alder.catalog.model import Collection, Shard
@@ -22,6 +23,7 @@ from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.sql import duckdb_engine
 from alder.v1 import query_pb2
 from alder_common.catalog.slots import split_evenly
+from alder_common.fragments.derived_columns import Derivation, derived_column
 from equivalence.data import COLUMNS, sql_type
 from equivalence.statements import VIEWS
 from leaf.engine.projection import engine_names, projection
@@ -55,9 +57,20 @@ class Leaf:
             for path, tags in self.schema.fields.items()
             for tag in tags
         }
+        self._documents = [document for _, document in rows]
         self.columns["_doc"] = pa.array([json.dumps(document) for _, document in rows])
         self.columns["_partition"] = pa.array([0] * len(rows), pa.int32())
         self.columns[COUNTING_COLUMN] = pa.array([True] * len(rows))
+
+    def _column(self, name):
+        """A stored column, or the derived one that tells whether an object is present."""
+        if name in self.columns:
+            return self.columns[name]
+        derived, values = derived_column(name.partition(":")[2]), self._documents
+        assert derived.kind is Derivation.PRESENT, "only real leaves resolve wide searches"
+        for key in paths.split(derived.roots[0]):
+            values = [one.get(key) if isinstance(one, dict) else None for one in values]
+        return pa.array([None if one is None else True for one in values], pa.bool_())
 
     def pending(self, fragment):
         """A fragment with the stored columns that it reads."""
@@ -67,7 +80,7 @@ class Leaf:
             [one for one in fragment.columns if one not in lists], self.schema.fields, keyed=False
         )
         names = projected.needs.schema().names
-        rows = pa.table([self.columns[name] for name in names], engine_names(len(names)))
+        rows = pa.table([self._column(name) for name in names], engine_names(len(names)))
         rows = rows.take(pa.array(numbers, pa.int64()))
         items = [projected.select_list]
         for one in lists:
