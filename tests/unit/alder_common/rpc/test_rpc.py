@@ -187,10 +187,10 @@ def test_a_client_has_the_methods_of_its_protocol_and_no_others() -> None:
 def test_a_call_and_its_deadline_arrive() -> None:
     async def scenario(channel: grpc.aio.Channel, log: FakeLog, catalog: FakeCatalog) -> None:
         remote = log_client(channel)
-        response = await remote.read(log_pb2.ReadRequest(offset=4), timeout_s=1_000)
+        response = await remote.read(log_pb2.ReadRequest(offset=4), timeout_s=900)
         assert (response.offset, response.end_offset) == (5, 9)
         assert log.timeout_s is not None
-        assert 500 < log.timeout_s < 1_001
+        assert 450 < log.timeout_s <= 901  # gRPC rounds up to three digits.
         await remote.read(log_pb2.ReadRequest())
         assert log.timeout_s is None
 
