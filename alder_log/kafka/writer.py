@@ -175,7 +175,9 @@ class Writer:
 
     def abort(self) -> None:
         """Ends the transaction that was refused, so that the next writer need not wait for it."""
-        with self._calling():
+        # If the broker has refused all partitions, it has begun no transaction. librdkafka ends
+        # one anyway (its issue 4849).
+        with self._calling(harmless=KafkaError.INVALID_TXN_STATE):
             self._producer.abort_transaction(self._url.timeout_s)
 
     def close(self) -> None:

@@ -145,6 +145,21 @@ def test_a_missing_acl_stops_the_log_only_if_it_is_for_the_state_topic(
     logs.run(scenario)
 
 
+def test_a_refused_transaction_that_the_broker_never_began_does_not_stop_the_log(
+    logs: Logs, strict: KafkaCluster
+) -> None:
+    async def scenario() -> None:
+        log = await logs.writer()
+        await create(log)
+        # The producer now knows both topics, so it registers them in one request.
+        assert await append(log, message("a")) == {0: 1}
+        deny(strict, logs.topic(log), "WRITE")
+        await refused(append(log, message("b")), Reason.FORBIDDEN)
+        assert log.problems() == []
+
+    logs.run(scenario)
+
+
 def test_a_write_succeeds_after_the_transactional_id_has_expired(
     logs: Logs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
