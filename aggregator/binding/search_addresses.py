@@ -32,14 +32,14 @@ _KEYS: Final = {
 
 
 def address(text: str) -> IPv4Address | IPv6Address | None:
-    """The address that a text spells, if any."""
+    """Parses a string as an address; None if it is none."""
     with suppress(ValueError):
         return None if "%" in text else ipaddress.ip_address(text)
     return None
 
 
 def network(text: str) -> IPv4Network | IPv6Network | None:
-    """The network that a text such as ``10.0.0.0/8`` spells, if any."""
+    """Parses a string such as ``10.0.0.0/8`` as a network; None if it is none."""
     first, _, length = text.partition("/")
     with suppress(ValueError):
         return ipaddress.ip_network(text, False) if address(first) and length.isdigit() else None

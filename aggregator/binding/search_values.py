@@ -155,7 +155,7 @@ def condition(
 
 def _phrase(term: Term) -> Words | None:
     """The words that a term looks for in strings, if any."""
-    if not isinstance(test := term.test, Text) or _has_other_spellings(term):
+    if not isinstance(test := term.test, Text) or _has_other_forms(term):
         return None
     return _words(test)
 
@@ -166,7 +166,7 @@ def _words(test: Text) -> Words | None:
     return Words(tuple(words), test.prefix or _next_day(test.text) is not None) if words else None
 
 
-def _has_other_spellings(term: Term) -> bool:
+def _has_other_forms(term: Term) -> bool:
     """True for a text that may be a time, an IPv6 address or a network, and not just words."""
     text = term.test.text if isinstance(term.test, Text) and not term.test.prefix else ""
     is_time = text_times.key_of(text) or search_times.epoch_text(text) or date_math.parse(text)
@@ -241,8 +241,8 @@ def _bounds_of(term: Term) -> Sequence[tuple[str, str]]:
 def _of_scalar(context: Context, term: Term, value: Value) -> Expression:
     """The condition for anything but words in a string."""
     match term.test:
-        case Text() as test if value.kind is Kind.TEXT and _has_other_spellings(term):
-            return _in_any_spelling(context, term, test, value)
+        case Text() as test if value.kind is Kind.TEXT and _has_other_forms(term):
+            return _in_any_form(context, term, test, value)
         case Bounds() | Text(_, False):
             bounds = _bounds_of(term)
             times = _as_times(context, value, [text for _, text in bounds]) if term.field else None
@@ -259,7 +259,7 @@ def _of_scalar(context: Context, term: Term, value: Value) -> Expression:
     return FALSE
 
 
-def _in_any_spelling(context: Context, term: Term, test: Text, value: Value) -> Expression:
+def _in_any_form(context: Context, term: Term, test: Text, value: Value) -> Expression:
     """Compares the strings that are times or addresses as such, and searches the others."""
     if network := search_addresses.network(test.text):
         written = search_patterns.matches_pattern(context, value, Pattern((test.text,), ""), False)

@@ -8,6 +8,7 @@ from random import Random
 import numpy as np
 import pyarrow as pa
 import pytest
+from stored_segments import StoredSegments
 from volume import size
 
 from alder import IndexSetting
@@ -15,16 +16,11 @@ from alder.catalog.field_types import arrow_type, split_column_name
 from alder.errors import AlderError, Reason
 from alder_common.records import sparse_columns
 from alder_common.records.sparse_columns import concat_rows, pack, packed_names, unpack
-from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.pages import PAGE_ROWS, encode_page
 from leaf.format.segment_meta import META_SUFFIX, PAGE, Index, decode_meta, sparse_names, suffix
 from leaf.format.zonemap import zone_of
 from leaf.segment import builder
-from leaf.segment.blocks import SegmentBlocks
-from leaf.segment.files import SegmentFiles
-from leaf.segment.merge_job import MergePlan, merge_stored
-from leaf.segment.page_cache import PageCache
 from leaf.segment.read_counts import counting_reads
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk, TailBlock, appended
@@ -61,29 +57,10 @@ def table_of(rows):
     return pa.Table.from_pylist(rows, pa.schema(fields))
 
 
-class Segments:
-    def __init__(self, store):
-        self.store, self.files = store, SegmentFiles(store, "s", PageCache(0), 0)
-
-    def opened(self, number):
-        return Segment(SegmentBlocks(self.store, "s", number, PageCache(1 << 24)))
-
-    def sealed(self, tables, *options):
-        self.files.write(number := self.files.new_number(), builder.seal(tables, *options).blocks)
-        return self.opened(number)
-
-    def merged(self, inputs, **options):
-        plan = MergePlan(self.files.new_number(), tuple(one.number for one in inputs), **options)
-        writer = self.files.writer(plan.segment)
-        merge_stored(self.store, "s", plan, writer, lambda function, *args: function(*args))
-        return self.opened(plan.segment)
-
-
 @pytest.fixture
 def segments(tmp_path):
-    store = Store(tmp_path / "s", keyspace.FAMILIES)
-    yield Segments(store)
-    store.close()
+    with StoredSegments.at(tmp_path) as found:
+        yield found
 
 
 def check(part, rows, random):

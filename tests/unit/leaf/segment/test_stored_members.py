@@ -10,13 +10,13 @@ import pyarrow as pa
 import pytest
 from member_columns import damaged, model, random_lists
 from shard_model import merge_now, opened, put, seal_now
+from stored_segments import StoredSegments
 from volume import size
 
 from alder import IndexSetting
 from alder.errors import AlderError, Reason
 from alder_common.catalog.members import ELEMENTS
 from alder_common.sql.spellings import spellings_of
-from alder_common.store.rocksdb import Store
 from leaf.format import keyspace, shredding
 from leaf.format.frame import BASE_VERSION, LISTS_VERSION, payload_bytes
 from leaf.format.pages import encode_page
@@ -24,12 +24,7 @@ from leaf.format.segment_meta import META_SUFFIX, PAGE, decode_meta, suffix
 from leaf.format.shredding import extract, path_of
 from leaf.format.skeletons import placeholder
 from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
-from leaf.segment.blocks import SegmentBlocks
-from leaf.segment.files import SegmentFiles
-from leaf.segment.merge_job import MergePlan, merge_stored
-from leaf.segment.page_cache import PageCache
 from leaf.segment.read_counts import counting_reads
-from leaf.segment.reader import Segment
 from leaf.shard import compaction
 from leaf.snapshot import tail_members
 from leaf.snapshot.memtable import MemtableChunk, appended
@@ -60,32 +55,20 @@ def carts(rows):
     return [json.dumps([item(n + m) for m in range(n % 5)]) for n in range(rows)]
 
 
-class Segments:
-    def __init__(self, store):
-        self.store, self.files, self.rows = store, SegmentFiles(store, "s", PageCache(0), 0), 0
-
-    def opened(self, number):
-        return Segment(SegmentBlocks(self.store, "s", number, PageCache(1 << 24)))
+class Segments(StoredSegments):
+    rows = 0
 
     def sealed(self, texts, old=False, indexes=()):
-        number = self.files.new_number()
+        table, self.rows = table_of(texts, self.rows), self.rows + len(texts)
         with mock.patch.object(member_choice, "TEXT_BYTES_MIN", 1 << 60 if old else 0):
-            self.files.write(number, builder.seal([table_of(texts, self.rows)], (), indexes).blocks)
-        self.rows += len(texts)
+            number = super().sealed([table], (), indexes).number
         return self.opened(number)
-
-    def merged(self, inputs, **options):
-        plan = MergePlan(self.files.new_number(), tuple(one.number for one in inputs), **options)
-        writer = self.files.writer(plan.segment)
-        merge_stored(self.store, "s", plan, writer, lambda function, *args: function(*args))
-        return self.opened(plan.segment)
 
 
 @pytest.fixture
 def segments(tmp_path):
-    store = Store(tmp_path / "s", keyspace.FAMILIES)
-    yield Segments(store)
-    store.close()
+    with Segments.at(tmp_path) as found:
+        yield found
 
 
 @pytest.fixture
