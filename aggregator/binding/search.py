@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from functools import cache, partial
 from typing import Final
 
-from aggregator.binding import search_values
+from aggregator.binding import search_typos, search_values
 from aggregator.binding.scope import Joined, Scope, Table, find_in, unknown_column
 from aggregator.binding.search_pools import Pool
 from aggregator.binding.search_values import FALSE, Target
@@ -74,6 +74,8 @@ def _expand_search(context: Context, search: Search, scope: Scope) -> Expression
         found = search_values.either(
             search_values.condition(context, one, targets(one.field)) for one in readings
         )
+        if found is not FALSE and (typo := search_typos.warning(term)):
+            context.warn(typo)
         if found is not FALSE or not term.field or term.is_guess:
             return found
         if any(targets(one.field) for one in readings):

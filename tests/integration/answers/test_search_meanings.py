@@ -271,6 +271,24 @@ def test_values_after_one_field_get_a_hint(who: Connection) -> None:
     assert ids(who, "id:10 AND 10", "plain") == [10]
 
 
+@pytest.mark.parametrize(
+    ("table", "text", "warning"),
+    [
+        ("plain", "v:10.0.0.0/33", "not a valid network"),
+        ("wide", "10.0.0.256/8", "not a valid network"),
+        ("plain", 'v:"2001:db8::/129"', "not a valid network"),
+        ("plain", 'v:[10.0.0.0 TO "2001:db8::"]', "IPv4 and an IPv6"),
+        ("plain", "v:[255.0.0.0 TO 255.0.0.256]", "not a valid address"),
+        ("times", "text:>2026-10-32", "not a valid time"),
+        ("times", "items.at:>2026-02-01T25:00", "not a valid time"),
+        ("times", "_time:>2026-10-32", "no value of a type"),
+        ("times", "text:=2026-10-32", ""),
+    ],
+)
+def test_an_invalid_network_or_bound_gets_a_warning(who, table, text, warning) -> None:
+    assert ids(who, text, table, warning) == []
+
+
 def test_a_pattern_reads_only_the_rows_with_its_words(who: Connection) -> None:
     paths = [{"id": n, "path": f"/{'api' if n % 100 else 'admin'}/{n}"} for n in range(3000)]
     load(who, "paths", paths)
