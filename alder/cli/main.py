@@ -3,6 +3,7 @@
 This lets ``alder sql`` start quickly, without loading the code of the server.
 """
 
+import gc
 import io
 import os
 import sys
@@ -94,6 +95,8 @@ def main() -> None:
         os._exit(EXIT_INTERRUPTED)
     except BrokenPipeError:
         sys.exit(1)
+    finally:
+        gc.freeze()  # Otherwise Python visits every object of every module before it exits.
 
 
 if __name__ == "__main__":

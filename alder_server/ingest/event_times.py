@@ -57,16 +57,10 @@ class TimeCheck:
 
     def warning(self, documents: Sequence[Document]) -> str:
         """The warning for a file that begins with these documents; empty if any has a time."""
-        if not self._path:
+        if not self._path or self._has_time(self._columns(documents[:1])):
             return ""
-        sample = (
-            one.text if isinstance(one, TypedDocument) else one for one in documents[:_SAMPLE_ROWS]
-        )
-        texts = pa.array([one for one in sample if isinstance(one, bytes | str)], pa.binary())
-        columns = self._decoder.decode(texts, repairs=self._rules.repairs_json).batch
-        missing = np.full(len(columns), _NO_TIME)
-        times = event_times(columns, self._path, missing, self._rules, self._engine)
-        if not len(times) or (times != _NO_TIME).any():
+        columns = self._columns(documents[:_SAMPLE_ROWS])
+        if not len(columns) or self._has_time(columns):
             return ""
         paths = {split_column_name(name)[1]: name for name in columns.column_names}
         if self._path in paths:
@@ -79,3 +73,13 @@ class TimeCheck:
             f"({found}), so their _time is the time of ingest; if the path is wrong, create the "
             "collection again"
         )
+
+    def _columns(self, documents: Sequence[Document]) -> pa.Table:
+        sample = (one.text if isinstance(one, TypedDocument) else one for one in documents)
+        texts = pa.array([one for one in sample if isinstance(one, bytes | str)], pa.binary())
+        return self._decoder.decode(texts, repairs=self._rules.repairs_json).batch
+
+    def _has_time(self, columns: pa.Table) -> bool:
+        missing = np.full(len(columns), _NO_TIME)
+        times = event_times(columns, self._path, missing, self._rules, self._engine)
+        return bool((times != _NO_TIME).any())
