@@ -95,11 +95,13 @@ class Evaluation:
         }
         rewrites = [at.states[key].rewrites for key, _ in ids]
         self.basis = _hash(origin, sorted(columns), rewrites, *_assumptions(self._plan))
-        self._position = Position(at.followed_positions(), origin, self.basis, run.now_us)
+        self._position = Position(at.followed_positions(), origin, self.basis, self._plan.now_us)
 
     async def advance(self, previous: State | None) -> State:
         """Computes the state at this cut. Raises NotIncremental."""
         position = self._position
+        if self._run.incremental and position.now_us is not None:
+            raise NotIncremental  # Rows that have not changed can enter or leave the result.
         if previous and (previous.basis != self.basis or not position.reaches(previous.position)):
             previous = None
         if previous and replace(previous.position, content=self.basis) == position:

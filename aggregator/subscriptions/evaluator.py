@@ -98,8 +98,7 @@ class Evaluator:
         self._first = run
         self._allowed = allowed
         self._id = statement_id(run, allowed)
-        self._reads_clock = allowed.statement.reads_clock
-        self._incremental = not self._reads_clock
+        self._incremental = True
         self.took_s = 0.0
 
     async def advance(self, previous: State | None) -> State:
@@ -122,7 +121,7 @@ class Evaluator:
             previous = None
         else:
             if previous and previous.basis != state.basis:
-                self._incremental = not self._reads_clock  # The new types may allow it.
+                self._incremental = True  # The new types may allow it.
             return state
         return await self.advance(previous)
 
@@ -178,8 +177,7 @@ class Evaluator:
         async def attempt() -> T:
             run = Run(first.query_id, request, first.sql, time.monotonic() + limit_s)
             run.lent_by, run.incremental = first.lent_by, incremental
-            if self._reads_clock:
-                run.now_us = (at.now_us if at else None) or resources.wall_clock_us()
+            run.now_us = (at.now_us if at else None) or resources.wall_clock_us()
 
             def planned(prepared: Prepared) -> Awaitable[T]:
                 return step(Evaluation(resources.queries, run, prepared, self._id))

@@ -248,9 +248,11 @@ def test_a_new_field_brings_a_snapshot_unless_only_changes_are_wanted(db, t):
         assert [one[0] for one in news(tail).added] == [500]
 
 
-def test_the_clock_changes_a_result_without_new_records(db, t):
+@pytest.mark.parametrize("groups", ["", "GROUP BY k"])
+@pytest.mark.parametrize("recent", ["_time > now() - INTERVAL 2 SECOND", "search('_time:>now-2s')"])
+def test_the_clock_changes_a_result_without_new_records(db, t, recent, groups):
     put(db, t, row(0, 0))
-    sql = f"SELECT k FROM {t} WHERE k = 0 AND _time > now() - INTERVAL 2 SECOND"
+    sql = f"SELECT k FROM {t} WHERE k = 0 AND {recent} {groups}"
     with db.subscribe(sql) as subscription:
         before = next(subscription)
         assert before.added == news(subscription).removed == [(0,)]
