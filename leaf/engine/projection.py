@@ -224,7 +224,7 @@ def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
     SQL type without seeing them, so a value may not fit that type. The SQL then raises an error
     instead of silently returning NULL.
     """
-    value = _document_value(binding.path, document)
+    value = "__lv"
     fits, read = _OVERFLOWED.get(binding.sql_type, (None, "{value}::{type}"))
     if binding.sql_type.endswith("[]"):
         fits = "'ARRAY'"
@@ -236,10 +236,12 @@ def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
         f"the field {path} has a value of another type in some documents; it has no column "
         "because the collection exceeds its field limit, so read it from _doc"
     )
+    # The lambda parses the document once, and not for each mention of the value.
     return (
+        f"list_transform([{_document_value(binding.path, document)}], lambda {value}: "
         f"CASE WHEN {value} IS NULL OR json_type({value}) = 'NULL' THEN NULL "
         f"WHEN {condition} THEN {read.format(value=value, type=binding.sql_type)} "
-        f"ELSE error('{message}') END"
+        f"ELSE error('{message}') END)[1]"
     )
 
 

@@ -72,3 +72,8 @@ def test_a_value_of_another_type_without_a_column_is_an_error_not_null(document:
     with pytest.raises(AlderError, match="the field f has a value of another type") as caught:
         _rows([binding], {"int:f": pa.nulls(1, pa.int64()), "_doc": pa.array([document])})
     assert caught.value.reason is not Reason.INTERNAL
+
+
+def test_the_document_is_parsed_once_for_a_value_without_a_column() -> None:
+    plan = projection([_binding("c0", "f", "VARCHAR", "string", overflow=True)], {}, keyed=False)
+    assert plan.sql.count("json_extract") == 1
