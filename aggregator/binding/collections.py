@@ -63,6 +63,7 @@ class CollectionTable(Table):
         self._bindings = bindings
 
     def columns(self) -> Sequence[Column]:
+        self._bindings.omits_fields |= self._names.overflow
         fields = self._names.top_level() or [("_doc", Field("_doc", "JSON"))]
         return [Column(name, self._value(entry), True) for name, entry in fields]
 

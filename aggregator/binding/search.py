@@ -9,6 +9,7 @@ from functools import cache, partial
 from typing import Final
 
 from aggregator.binding import search_typos, search_values
+from aggregator.binding.collections import CollectionTable
 from aggregator.binding.scope import Joined, Scope, Table, find_in, unknown_column
 from aggregator.binding.search_pools import Pool
 from aggregator.binding.search_values import FALSE, Target
@@ -58,6 +59,13 @@ def _expand_search(context: Context, search: Search, scope: Scope) -> Expression
         raise over_limit(
             f"the terms of a search may apply to at most {TESTS_MAX} fields in total, not {count}; "
             "use fewer terms, or name their fields as in message:timeout"
+        )
+
+    is_indirect = not all(isinstance(one, CollectionTable) for one in scope.tables)
+    if is_indirect and context.omits_fields and not all(one.field for one in terms(search)):
+        context.warn(
+            "the search misses the fields that have no column, because * leaves them out; search "
+            "the collection itself"
         )
 
     def of_term(term: Term, above: frozenset[str]) -> Expression:

@@ -9,7 +9,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, timedelta
 from typing import Final
 
-from aggregator.binding import search_addresses, search_patterns, search_times, text_functions
+from aggregator.binding import (
+    search_addresses,
+    search_decimals,
+    search_patterns,
+    search_times,
+    text_functions,
+)
 from aggregator.binding.search_pools import COLUMNS_MAX, Pool, pooled
 from aggregator.functions import date_math
 from aggregator.functions.search_query import Bounds, Pattern, Regex, Substring, Term, Text
@@ -56,7 +62,6 @@ _LONG_NUMBERS: Final = (
     ("DOUBLE", f"CASE WHEN {ordering.IS_JSON_FLOAT} THEN CAST(a0 AS DOUBLE) END"),
 )
 """Slower, but also exact for integers beyond 64 bits."""
-_INTEGER_DIGITS_MAX: Final = 38
 _JSON_TYPE: Final = re.compile(r'(JSON|VARIANT|VARCHAR|BIGINT|DOUBLE|BOOLEAN|"NULL")(\[\])?')
 
 
@@ -307,9 +312,9 @@ def _compare_value(context: Context, value: Value, operator: str, text: str) -> 
     if kind is Kind.TIME and (key := text_times.key_of(text)) and not "1678" < key < "2262":
         # Timestamps with nanoseconds don't reach that far.
         value, text = Value(tree.cast(value.node, "TIMESTAMP"), types.TIMESTAMP), key[:19]
-    scale = kind is Kind.NUMBER and re.fullmatch(r"DECIMAL\(\d+,(\d+)\)", context.sql_type(value))
-    number = _number(text, int(scale[1]) if scale else 0)
-    if number and (kind is Kind.NUMBER or (kind is Kind.TEXT and is_order)):
+    if kind is Kind.NUMBER and (exact := search_decimals.compare(context, value, operator, text)):
+        return exact
+    if (number := _number(text)) and (kind is Kind.NUMBER or (kind is Kind.TEXT and is_order)):
         other = number
     elif (kind is Kind.TIME or (kind is Kind.TEXT and is_order)) and (
         time := date_math.parse(text)
@@ -327,11 +332,11 @@ def _compare_value(context: Context, value: Value, operator: str, text: str) -> 
     return comparisons.compare_values(context, operator, value, other)
 
 
-def _number(text: str, scale: int = 0) -> Value | None:
+def _number(text: str) -> Value | None:
     number = coercions.spelled_number(text)
     if number is None:
         return None
-    if number.lstrip("+-").isdigit() and (not scale or len(number) + scale <= _INTEGER_DIGITS_MAX):
+    if number.lstrip("+-").isdigit():
         return Value(comparisons.number_literal(str(int(number))), types.NUMBER)
     # With an exponent it is a DOUBLE. DuckDB may fail to cast a column to a decimal's type.
     double = repr(float(number))

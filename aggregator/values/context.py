@@ -70,6 +70,11 @@ class Context:
         self._bindings.ambiguities.add(Ambiguity.ABSENT, message)
         self.warn(message)
 
+    @property
+    def omits_fields(self) -> bool:
+        """True if a `*` has left out fields that have no column."""
+        return self._bindings.omits_fields
+
     def note_word_test(self) -> None:
         """Records that the statement searches for words."""
         self._bindings.has_word_tests = True

@@ -1,10 +1,13 @@
 """`search` with date math, wildcards, addresses and the other habits of Kibana's users."""
 
 import ipaddress
+import operator
 import random
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 
+import pyarrow as pa
 import pytest
 import volume
 from listening_server import ListeningServer, listening
@@ -209,6 +212,8 @@ def test_fields_beyond_the_column_limit(who: Connection) -> None:
     assert ids(who, "late.keyword:v li.s:v d.k:v late=v", "crowded") == [1]
     assert ids(who, "id:* -typo:v", "crowded", "if the name is misspelled") == [0, 1]
     assert ids(who, "id:* -_doc.late:v", "crowded") == [0]
+    assert ids(who, "v", "(SELECT * EXCLUDE (a, pad) FROM crowded)", "* leaves them out") == []
+    assert ids(who, "v", "(SELECT id, late FROM crowded)") == [1]
     with pytest.raises(alder.Error, match="another type"):
         who.execute("SELECT id FROM crowded WHERE a IS NULL").fetchall()
 
@@ -228,6 +233,20 @@ def test_generated_addresses(who: Connection) -> None:
         same = [(n, one) for n, one in enumerate(known) if one.version == bound.version]
         assert ids(who, f'ip:"{network}"', "addresses") == [n for n, a in same if a in network]
         assert ids(who, f'ip:<"{bound}"', "addresses") == [n for n, a in same if a < bound]
+
+
+@pytest.mark.parametrize(("digits", "scale"), [(20, 2), (38, 18), (38, 0), (4, 2), (38, 38)])
+def test_decimals_are_compared_exactly(who: Connection, digits: int, scale: int) -> None:
+    name, middle, end = f"decimals_{digits}_{scale}", 10 ** (digits - 1), 10**digits - 1
+    known = [Decimal(f"{n}e-{scale}") for n in (0, -1, middle, middle + 1, end, -end)]
+    values = pa.array(known, pa.decimal128(digits, scale))
+    load(who, name, pa.table({"id": range(len(known)), "d": values}))
+    between = [f"{n}e-{scale + 1}" for n in (-5, middle * 10 + 4, middle * 10 + 6, end * 10 + 1)]
+    signs = {"=": operator.eq, ">": operator.gt, ">=": operator.ge, "<": operator.lt}
+    for text in *(f"{one:f}" for one in known), *between, "1e300", "-1e300", "1e-300":
+        for sign, holds in {**signs, "<=": operator.le}.items():
+            expected = [n for n, one in enumerate(known) if holds(one, Decimal(text))]
+            assert ids(who, f"d:{sign}{text}", name) == expected, (sign, text)
 
 
 def test_an_unknown_field_is_an_error_only_where_it_must_match(who: Connection) -> None:
