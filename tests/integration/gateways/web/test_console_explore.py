@@ -4,6 +4,7 @@ import re
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 
+import pyarrow as pa
 import pytest
 from http_client import ENDLESS
 from listening_server import listening
@@ -24,6 +25,8 @@ from web_page import (
     view_reader,
     visit,
 )
+
+from alder import CollectionSettings
 
 # Ten hours with an event each minute, except for an outage in the sixth.
 LOGS = [
@@ -187,6 +190,64 @@ def test_the_events_around_one_ignore_the_search(page, server) -> None:
     expect(listed).to_have_text([f"m{n}" for n in range(97, 64, -2)])
     named(page, "button", "Show more").click()
     expect(listed).to_have_text([f"m{n}" for n in range(97, 24, -2)])
+
+
+def test_the_events_around_one_in_a_view_or_in_one_record(page, server) -> None:
+    lines = [{"tag": None if n < 5 else "t", "message": f"m{n:02}"} for n in range(40)]
+    load(server, "burst", [{"at": "2026-03-01T08:00:00Z", **one} for one in lines], time_path="at")
+    unpack = CollectionSettings(
+        transform_sql="SELECT unnest(_doc->>'$.lines[*]') AS message FROM _input"
+    )
+    load(server, "record", [{"lines": [one["message"] for one in lines]}], settings=unpack)
+    with server.connect() as admin:
+        admin.execute("CREATE VIEW bursts AS SELECT _time, tag, message FROM burst")
+    for table, current, expected in [
+        ("bursts", "m25", range(15, 36)),
+        ("bursts", "m02", [*range(32, 40), *range(5)]),
+        ("record", "m12", range(22, 1, -1)),
+    ]:
+        visit(page, "explore", table=table, q=current, column="message")
+        finds(page, 1)
+        page.locator("#events .event button").click()
+        named(page, "button", "Show surrounding events").click()
+        expect(page.locator("dialog .event td:last-child")).to_have_text(
+            [f"m{n:02}" for n in expected]
+        )
+        expect(page.locator("dialog [aria-current]")).to_contain_text(current)
+        press(page, "Escape")
+
+
+def test_levels_in_several_fields_and_of_several_types(page, server) -> None:
+    levels = [{"level": "error"}, {"level": 30}, {"level": ["a"]}, {"severity": "ERROR"}]
+    load(server, "mixed_levels", levels)
+    visit(page, "explore", table="mixed_levels")
+    finds(page, 4)
+    parts = "all => all.reduce((sum, one) => sum + Number(one.style.flexGrow), 0)"
+    assert page.locator("#bars [data-tone=bad]").evaluate_all(parts) == 2
+
+
+@pytest.mark.parametrize("kind", ["text", "typed", "day"])
+def test_a_click_on_a_time_finds_its_event_in_any_zone(page, server, kind: str) -> None:
+    times = [datetime(2026, 3, 1, 2), datetime(2026, 3, 1, 7)]
+    made = {"text": list(map(str, times)), "typed": times, "day": ["2026-03-01", "2026-03-02"]}
+    load(server, f"made_{kind}", pa.table({"made": made[kind], "message": ["A", "B"]}))
+    state = {"column": "message", "time": "_time", "zone": "America/New_York"}
+    visit(page, "explore", table=f"made_{kind}", **state)
+    finds(page, 2)
+    page.locator(".event button").last.click()
+    page.locator(".detail").get_by_role("button", name="Filter for made").click()
+    finds(page, 1)
+    expect(page.locator(".event td:last-child")).to_have_text(["A"])
+
+
+@pytest.mark.parametrize("time", ["_time::TIMESTAMP", "make_timestamp(epoch_us(_time))"])
+def test_a_view_with_times_without_a_zone_in_local_time(page, server, time: str) -> None:
+    with server.connect() as admin:
+        admin.execute(f"CREATE VIEW plain_{len(time)} AS SELECT {time} AS t FROM logs")
+    state = {"from": "2026-03-01 09:00:00", "zone": "America/New_York"}
+    visit(page, "explore", table=f"plain_{len(time)}", **state)
+    finds(page, 60)
+    expect(page.locator(".event button").first).to_have_text("2026-03-01 04:59:00.000")
 
 
 def test_local_time_is_shown_entered_and_searched(page) -> None:

@@ -64,9 +64,16 @@ export class Search {
     if (state.time && !times.has(state.time)) throw new Error(`${this.source.name} has no time field ${state.time}.`);
     this.timeField = state.time || times.keys().next().value;
     this.time = times.get(this.timeField);
-    const { rows: [bounds], info } = await query(this.settings + boundsSql(this.source, this.time), { signal, pin: state });
-    const range = this.time ? rangeOf(state, timeOf(bounds.now) + 1) : {};
+    const boundsAt = (settings, pin) => query(settings + boundsSql(this.source, this.time), { signal, pin });
+    let { columns, rows: [bounds], info } = await boundsAt(this.settings, state);
     this.pin = pinOf(info);
+    if (this.zone && columns[0].type.match(/^TIMESTAMP(_\w+)?$/)) {
+      // A view computes a time without a zone. It is local if it changes with the zone, else in UTC.
+      const [inUtc] = (await boundsAt("", this.pin)).rows;
+      this.time = inUtc.low === bounds.low && inUtc.high === bounds.high ? `timezone('UTC', ${this.time})` : `${this.time}::TIMESTAMPTZ`;
+      [bounds] = (await boundsAt(this.settings, this.pin)).rows;
+    }
+    const range = this.time ? rangeOf(state, timeOf(bounds.now) + 1) : {};
     this.newest = timeOf(bounds.high);
     this.from = range.from ?? timeOf(bounds.low);
     this.to = range.to ?? this.newest + 1;
@@ -78,7 +85,7 @@ export class Search {
 
   #splitBy(level) {
     this.level = level;
-    this.histogramSql = histogramSql(this.scope, this.time, this.width, level?.sql, this.zone);
+    this.histogramSql = histogramSql(this.scope, this.time, this.width, level, this.zone);
   }
 
   // Starts the statements that a state needs, and cancels those that it no longer needs.

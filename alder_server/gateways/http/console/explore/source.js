@@ -4,10 +4,12 @@ import { catalog, columnsOf, forget, quoting } from "../shared/catalog.js";
 import { isNumeric, timeOf } from "../shared/values.js";
 import { pathOf } from "./documents.js";
 import { LEVEL } from "./levels.js";
+import { levelSql } from "./statements.js";
 
 const TIME = /^(DATE|TIMESTAMP[\w ]*)$/;
 const PROBED_MAX = 60;
 const TIE_BREAKERS_MAX = 8;
+const LEVELS_MAX = 4;
 const probed = new Map();
 
 async function find(name) {
@@ -32,9 +34,10 @@ export async function sourceOf(name, signal) {
   // The first is the default. Without a time path, _time is only the time of arrival.
   const times = table.time_path ? [...system, ...typed.map(asTime)] : [...typed.map(asTime), ...system, ...texts.map(asTime)];
   const scalars = fields.filter((one) => isNumeric(one) || one.type === "VARCHAR").slice(0, TIE_BREAKERS_MAX);
-  const tieBreakers = table.isView ? scalars.map((one) => one.sql) : ["_offset DESC", "_id"];
-  const level = fields.find(({ type, path }) => type === "VARCHAR" && LEVEL.test(path));
-  return { ...table, sql, quote, fields, level, times: new Map(times), tieBreakers };
+  const tieBreakers = table.isView ? scalars.map((one) => one.sql) : ["_offset DESC", "length(_id) DESC", "_id DESC"];
+  const levels = fields.filter(({ type, path }) => LEVEL.test(path) && ["VARCHAR", "VARIANT"].includes(type));
+  const level = levelSql(levels.sort((a, b) => a.keys.length - b.keys.length).slice(0, LEVELS_MAX));
+  return { ...table, sql, quote, fields, level, times: new Map(times), scalars, tieBreakers };
 }
 
 // The string fields that hold times in a few sample rows.

@@ -3,13 +3,14 @@ import { literal } from "../shared/sql.js";
 import { textOf, timeText } from "../shared/values.js";
 import { VALUES_SHOWN } from "./documents.js";
 import { ORIGIN } from "./time.js";
+import { withOffset } from "./zone.js";
 
 const lines = (...parts) => parts.filter(Boolean).join("\n");
 export const quoted = (text) => (/^(?!(and|or|not)$)[a-z_][\w.-]*$/i.test(text) ? text : `"${text.replace(/["\\]/g, "\\$&")}"`);
 
 // A filter in the syntax of search(): the field has this value, or any value if none is given.
 export function termOf(keys, value) {
-  const test = value === undefined ? "*" : `=${typeof value === "string" ? quoted(value) : textOf(value)}`;
+  const test = value === undefined ? "*" : `=${typeof value === "string" ? quoted(withOffset(value)) : textOf(value)}`;
   return `${quoted(keys.join("."))}:${test}`;
 }
 
@@ -34,6 +35,12 @@ export function scopeSql({ sql }, { q, filter = [], zone }, time, { from, to } =
   return lines(`FROM ${sql}`, conditions.length && `WHERE ${conditions.join("\n  AND ")}`);
 }
 
+// Levels may be in several fields, and not all of their values are strings.
+export function levelSql(fields) {
+  const texts = fields.map(({ sql, type }) => (type === "VARCHAR" ? sql : `${sql}::VARCHAR`));
+  return texts.length > 1 ? `coalesce(${texts.join(", ")})` : texts[0];
+}
+
 export function histogramSql(scope, time, width, level, zone) {
   if (!width) return lines("SELECT count(*) AS events", scope);
   const bucket = `time_bucket(INTERVAL '${width.text}', ${time}${width.shift ? `, ${timeSql(ORIGIN - width.shift, zone)}` : ""})`;
@@ -41,22 +48,32 @@ export function histogramSql(scope, time, width, level, zone) {
 }
 
 // Ties are broken, so that a pinned link shows the same events.
-export function eventsSql({ isView, tieBreakers }, scope, time, limit, isOldestFirst) {
+export function eventsSql({ isView, tieBreakers }, scope, time, limit, isOldestFirst, skipped) {
   const columns = isView ? ["*", time && `${time} AS event_time`] : ["_id", "_doc", time];
   const newestFirst = [time && `${time} DESC`, ...tieBreakers].filter(Boolean);
-  const order = newestFirst.map((key) => (!isOldestFirst ? key : key.endsWith(" DESC") ? key.slice(0, -5) : `${key} DESC`)).join(", ");
-  return lines(`SELECT ${columns.filter(Boolean).join(", ")}`, scope, order && `ORDER BY ${order}`, `LIMIT ${limit}`);
+  const order = newestFirst.map((key) => (!isOldestFirst ? key : key.endsWith(" DESC") ? key.slice(0, -5) : `${key} DESC NULLS FIRST`)).join(", ");
+  return lines(`SELECT ${columns.filter(Boolean).join(", ")}`, scope, order && `ORDER BY ${order}`, `LIMIT ${limit}`, skipped && `OFFSET ${skipped}`);
 }
 
 export function offsetSql({ sql }, time, { id, exactTime }) {
   return `SELECT _offset AS position FROM ${sql} WHERE ${time} = ${literal(exactTime)} AND _id = ${literal(id)} LIMIT 1`;
 }
 
+// An event's `place` among the `ties`: those with its time, and with its offset if it has one.
+export function placeSql(source, time, { id, document, exactTime, offset }, filter) {
+  const isEqual = ({ name, sql }) => `${sql} ${document[name] === null ? "IS NULL" : `= ${literal(textOf(document[name]))}`}`;
+  const isEvent = source.isView ? source.scalars.map(isEqual).join(" AND ") || "true" : `_id = ${literal(id)}`;
+  const scope = scopeSql(source, { q: filter }, time, {}, `${time} = ${literal(exactTime)}`, offset !== undefined && `_offset = ${textOf(offset)}`);
+  const places = `row_number() OVER (ORDER BY ${[time, ...source.tieBreakers].join(", ")}) AS place, count(*) OVER () AS ties`;
+  return `SELECT place, ties FROM (SELECT ${places}, ${isEvent} AS is_event ${scope}) WHERE is_event ORDER BY place LIMIT 1`;
+}
+
 // The nearest events on one side of an event. The older side begins with the event itself.
-export function neighboursSql(source, time, { exactTime, offset }, filter, isNewer, limit) {
+export function neighboursSql(source, time, { exactTime, offset, place, ties }, filter, isNewer, limit) {
   const [moment, sign] = [literal(exactTime), isNewer ? ">" : "<"];
-  const ties = offset === undefined ? isNewer && `${time} > ${moment}` : `(${time} ${sign} ${moment} OR _offset ${isNewer ? ">" : "<="} ${textOf(offset)})`;
-  return eventsSql(source, scopeSql(source, { q: filter }, time, {}, `${time} ${sign}= ${moment}`, ties), time, limit, isNewer);
+  const byOffset = offset !== undefined && `(${time} ${sign} ${moment} OR _offset ${sign}= ${textOf(offset)})`;
+  const scope = scopeSql(source, { q: filter }, time, {}, `${time} ${sign}= ${moment}`, byOffset);
+  return eventsSql(source, scope, time, limit, isNewer, isNewer ? ties - place + 1 : place - 1);
 }
 
 // Frequent values that begin with a prefix. A sample is enough, and bounds the work for ids.

@@ -3,7 +3,7 @@ import { query } from "../shared/api.js";
 import { errorNotice, h, labelled, patch, showDialog } from "../shared/dom.js";
 import { clipped, textOf } from "../shared/values.js";
 import { eventsOf } from "./documents.js";
-import { neighboursSql, offsetSql, termOf } from "./statements.js";
+import { neighboursSql, offsetSql, placeSql, termOf } from "./statements.js";
 
 const STEP = 10;
 const SIDE_MAX = 500;
@@ -24,7 +24,9 @@ export function showSurroundings(search, event, tableOf) {
     const run = (sql) => query(settings + sql, { signal, pin });
     try {
       const offset = source.isView ? undefined : (await run(offsetSql(source, time, event))).rows[0]?.position;
-      const side = (isNewer) => run(neighboursSql(source, time, { ...event, offset }, only.value, isNewer, size + !isNewer));
+      const [place] = (await run(placeSql(source, time, { ...event, offset }, only.value))).rows;
+      if (!place) throw new Error("This event can't be found again. Choose another value, or repeat the search.");
+      const side = (isNewer) => run(neighboursSql(source, time, { ...event, offset, ...place }, only.value, isNewer, size + !isNewer));
       const [newer, older] = (await Promise.all([true, false].map(side))).map((result) => eventsOf(source, result, true));
       const isSame = (one) => (source.isView ? textOf(one.document) === textOf(event.document) : one.id === event.id);
       const hasMore = size < SIDE_MAX && (newer.length === size || older.length > size);

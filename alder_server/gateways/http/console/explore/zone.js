@@ -25,3 +25,6 @@ export function fromClock(clock, zone) {
 const isClock = (text) => Number.isFinite(timeOf(text)) && !/(Z|:\d\d[\d.]*[+-]\d\d:\d\d)$/.test(text);
 export const boundShown = (text, zone) => (zone && isClock(text) ? clockText(timeOf(text), zone) : text);
 export const boundStored = (text, zone) => (zone && isClock(text) ? timeText(fromClock(timeOf(text), zone)) : text);
+
+// A stored time without an offset is in UTC, whereas one in a search is local.
+export const withOffset = (text) => (isClock(text) && text.includes(":") && timeText(timeOf(text)).startsWith(text.slice(0, 10)) ? `${text}Z` : text);
