@@ -23,7 +23,7 @@ def compare(context: Context, value: Value, operator: str, text: str) -> Express
     number = coercions.spelled_number(text)
     if not (number and (found := _DECIMAL.fullmatch(context.sql_type(value)))):
         return None
-    with decimal.localcontext(prec=CHARACTERS_MAX, traps=[]) as digits:
+    with decimal.localcontext(decimal.Context(CHARACTERS_MAX, traps=[])) as digits:
         wanted, step = digits.create_decimal(number), decimal.Decimal(f"1e-{found[2]}")
         largest = (10 ** int(found[1]) - 1) * step
         nearest = max(-largest, min(largest, wanted)).quantize(step)
