@@ -5,7 +5,7 @@ import gzip
 import io
 import threading
 import zipfile
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from datetime import date
 from unittest.mock import AsyncMock
 from urllib.parse import urlencode
@@ -90,7 +90,11 @@ def begun(http, path, size_bytes=100, **more):
 
 def workers():
     children = psutil.Process().children()
-    return [one for one in children if "FileReader" in (one.as_dict(["cmdline"])["cmdline"] or ())]
+    found = []
+    for one in children:
+        with suppress(psutil.NoSuchProcess):  # It has ended since it was listed.
+            found += [one] if "FileReader" in one.cmdline() else []
+    return found
 
 
 def previewed(name, data, modified_ms=0, **options):
