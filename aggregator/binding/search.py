@@ -16,6 +16,7 @@ from aggregator.binding.search_values import FALSE, Target
 from aggregator.functions.search_query import Search, Term, parse, terms
 from aggregator.statement.filters import FalseForSomeNulls
 from aggregator.values.context import Context
+from alder.catalog.paths import ORIGIN_FIELD
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError
 from alder_common.syntax import tree
@@ -130,7 +131,9 @@ def _is_beyond_limit(keys: Sequence[str], scope: Scope) -> bool:
 def _of_table(context: Context, table: Table) -> Iterable[Target | Pool]:
     if (fields := table.all_fields()) and (pool := Pool.of([fields])):
         return [pool]
-    return search_values.inside(context, [(one.value, ()) for one in table.searched()])
+    # Otherwise the word "error" would find every line of error.log.
+    columns = (one for one in table.searched() if one.name.partition(".")[0] != ORIGIN_FIELD)
+    return search_values.inside(context, [(one.value, ()) for one in columns])
 
 
 def _find_columns(keys: Sequence[str], scope: Scope) -> list[Target]:

@@ -15,7 +15,7 @@ from alder.common_errors import invalid
 
 OPTIONS: Final = (
     "format", "encoding", "delimiter", "header", "skip", "decimal", "thousands", "dates", "types",
-    "sheet", "pattern", "follow", "links",
+    "sheet", "pattern", "follow", "links", "records", "origin",
 )  # fmt: skip
 _PATTERN_OPTION: Final = re.compile("(?:^|[?&])pattern=")
 

@@ -13,6 +13,8 @@ from typing import Final
 SYSTEM_FIELDS: Final = ("_id", "_time", "_log_time", "_source", "_partition", "_offset", "_doc")
 RECORD_FIELDS: Final = ("_key", "_headers")
 """Paths for the key and the headers of a Kafka record, which are stored like fields."""
+ORIGIN_FIELD: Final = "_origin"
+"""The field in which the lines of logs get their file and host."""
 _RESERVED: Final = frozenset((*SYSTEM_FIELDS, *RECORD_FIELDS))
 CAUSES: Final = "\\causes"
 """The path of an internal column for DIFF, which lists the log records that changed a row."""

@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
+from alder.catalog import paths
 from alder.catalog.date_formats import date_pattern
 from alder.catalog.line_pattern import line_pattern
 from alder.common_errors import invalid
 
-LOG_FORMATS: Final = ("access", "application", "cri", "logfmt", "syslog", "text")
+LOG_FORMATS: Final = ("access", "cri", "docker", "application", "syslog", "logfmt", "zeek", "text")
 FORMATS: Final = (
     "csv", "json", "jsonl", "xlsx", "parquet", "arrow", "orc", "avro", *LOG_FORMATS,
 )  # fmt: skip
@@ -43,7 +44,8 @@ class ReadOptions:
     ``month-first`` or a strptime format. ``types`` maps columns to one of :data:`KINDS`. ``sheet``
     is the name of a sheet, or its number counted from 1. ``pattern`` is a regular expression for
     the lines of a log. ``follow`` makes a source follow files that grow. ``links`` lists the
-    folders to which a source's symbolic links may lead.
+    folders to which a source's symbolic links may lead. ``records`` is the path of the JSON list
+    whose elements are the events. ``origin`` says whether records get the field ``_origin``.
     """
 
     format: str | None = None
@@ -59,6 +61,8 @@ class ReadOptions:
     pattern: str | None = None
     follow: bool = False
     links: str = ""
+    records: str | None = None
+    origin: bool | None = None
 
     @classmethod
     def parse(cls, texts: Mapping[str, str]) -> "ReadOptions":
@@ -85,7 +89,11 @@ class ReadOptions:
             pattern=texts.get("pattern") or None,
             follow=bool(_one_of("follow", texts, _YES_NO)),
             links=texts.get("links", ""),
+            records=texts.get("records") or None,
+            origin=_one_of("origin", texts, _YES_NO),
         )
+        if options.records:
+            _check_records(options)
         if options.pattern:
             line_pattern(options.pattern)
             if options.format not in {None, "text"}:
@@ -95,6 +103,15 @@ class ReadOptions:
                 "the options 'decimal' and 'thousands' can't be set to the same character"
             )
         return options
+
+
+def _check_records(options: ReadOptions) -> None:
+    try:
+        paths.split(options.records or "")
+    except ValueError as error:
+        raise invalid(f"records={options.records} is not a path: {error}") from None
+    if options.follow or options.pattern or options.format not in {None, "json", "jsonl"}:
+        raise invalid("the option records is only for JSON files, and not with follow=true")
 
 
 def _one_of(name: str, texts: Mapping[str, str], values: Mapping[str, _Value]) -> _Value | None:

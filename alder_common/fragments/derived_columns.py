@@ -14,17 +14,17 @@ from urllib.parse import unquote
 import orjson
 
 from alder.catalog.field_types import arrow_type, column_name
-from alder.catalog.paths import RECORD_FIELDS
+from alder.catalog.paths import ORIGIN_FIELD, RECORD_FIELDS
 from alder.common_errors import invalid
 from alder_common.catalog import members
 from alder_common.sql import text_search
 
 EVERY_FIELD: Final = ""
-"""The root that stands for all fields of the documents."""
+"""The root that stands for all fields of the documents, except for their origin."""
 _PREFIX: Final = "\\derived "
 _ESCAPES: Final = {ord("%"): "%25", ord("\\"): "%5C"}
 """A path must have no backslash of its own, which could make it look like that of a member."""
-_RECORD_PREFIXES: Final = tuple(f"{name}." for name in RECORD_FIELDS)
+_UNSEARCHED: Final = tuple(f"{name}." for name in (*RECORD_FIELDS, ORIGIN_FIELD))
 
 
 class Derivation(StrEnum):
@@ -65,7 +65,7 @@ class DerivedColumn:
     def covers(self, path: str) -> bool:
         """True if the values at a path count for the column."""
         if EVERY_FIELD in self._roots:
-            return not f"{path}.".startswith(_RECORD_PREFIXES)
+            return not f"{path}.".startswith(_UNSEARCHED)
         return path in self._roots or path.startswith(self._prefixes)
 
     def __str__(self) -> str:

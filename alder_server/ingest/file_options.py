@@ -24,6 +24,8 @@ _FLAGS: Final = {
     ),
     "sheet": ("SHEET", "Name or number of the spreadsheet sheet to read."),
     "pattern": ("REGEX", "Regular expression for the lines of a log; named groups become fields."),
+    "records": ("PATH", "JSON list whose elements are the events, such as Records."),
+    "origin": ("yes|no", "Whether rows name their file and host in _origin. Default: only logs."),
 }
 
 

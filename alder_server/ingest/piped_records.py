@@ -55,8 +55,7 @@ class PipedRecords:
         elif found in {"json", "jsonl"}:
             # The few lines of a head could be damaged UTF-8 as well as Windows-1252.
             head = pipe.head if found == "json" else b""
-            encoding = self._options.encoding
-            self._reader = json_reader(pipe, 0, self._limits, encoding, head, found == "json")
+            self._reader = json_reader(pipe, 0, self._limits, self._options, head, found == "json")
             yield from self._reader.batches(0)
         else:
             yield from self._copied(is_csv=found == "csv")
@@ -66,9 +65,9 @@ class PipedRecords:
         self._await_lines(1)
         if not _JSON_LINE.match(pipe.head):
             pipe.head += pipe.gather(_SAMPLE_S, HEAD_BYTES - len(pipe.head))
-        if streamed_format(self._sample() * 2, self._options) == "csv":
+        if streamed_format(self._sample() * 2, self._options, _now_us()) == "csv":
             self._await_lines(2 + (self._options.skip or 0))  # A single line may be a header.
-        return streamed_format(self._sample(), self._options)
+        return streamed_format(self._sample(), self._options, _now_us())
 
     def _await_lines(self, count: int) -> None:
         pipe = self._pipe

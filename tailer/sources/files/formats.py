@@ -15,6 +15,7 @@ from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from tailer.sources.files.archives import ZIP, ArchivedFile, ArchiveError, is_spreadsheet, only_file
 from tailer.sources.files.json.json_documents import JsonDocuments, comments_above, holds_documents
 from tailer.sources.files.json.json_lines import JsonLines
+from tailer.sources.files.json.json_lists import list_path
 from tailer.sources.files.logs.detection import detect
 from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.reader import LogFile
@@ -36,16 +37,18 @@ from tailer.sources.files.typed.typed_files import Runs, TableRows
 from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
-RULES: Final = 4
+RULES: Final = 5
 """The version of the reading rules for newly registered files.
 
 Version 0 reads all JSON line by line, and only plain machine-written CSV. Before version 2, ORC and
 Avro reading stops at a time that is out of range, and NaN in an Avro union becomes null. Before
 version 3, the JSON columns of Parquet and Arrow files are strings. Before version 4, logs and plain
-text are not detected.
+text are not detected. Before version 5, all lines of a log have one format, fewer formats are
+known, and rows don't name their file.
 """
 _JSON_COLUMNS_SINCE: Final = 3
 _LOGS_SINCE: Final = 4
+_MIXED_LOGS_SINCE: Final = 5
 _HEAD_BYTES: Final = 1 << 16
 _RUNS: Final[dict[str, Runs]] = {
     "parquet": parquet_runs,
@@ -132,8 +135,8 @@ def choose_format(
     """The reader of a file. Raises OSError."""
     is_log = options.pattern or options.format in LOG_FORMATS
     chosen = "" if is_log else options.format or _SUFFIXES.get(format_suffix(file.name), "")
-    head = b""
-    if rules and (not chosen or format_suffix(file.name) == ".zip"):
+    head, chosen = b"", "json" if options.records else chosen
+    if rules and (not chosen or options.records or format_suffix(file.name) == ".zip"):
         head = _head(file, options.encoding)
         if head.startswith(ZIP) and is_spreadsheet(file):
             chosen = "xlsx"
@@ -143,7 +146,7 @@ def choose_format(
             except ArchiveError as error:
                 return Unreadable(f"{file.name} can't be read: {error}")
         may_be_log = is_log or (rules >= _LOGS_SINCE and not chosen)
-        if may_be_log and (log := _log_reader(file, log_time_us, limits, options, head)):
+        if may_be_log and (log := _log_reader(file, log_time_us, limits, options, head, rules)):
             return log
         chosen = chosen or _found_format(head)
     if chosen in _RUNS:
@@ -154,17 +157,28 @@ def choose_format(
         return SpreadsheetRows(file, log_time_us, limits, options)
     if chosen == "csv":
         return CsvRows(file, log_time_us, limits, options, rules)
-    return json_reader(file, log_time_us, limits, options.encoding, head, chosen == "json")
+    return json_reader(file, log_time_us, limits, options, head, chosen == "json")
+
+
+def adds_origin(reader: object, options: ReadOptions) -> bool:
+    """Whether the records of a reader are to say where they came from. Those of logs do."""
+    is_log = isinstance(reader, LogFile) and not reader.log.has_first_rules
+    return is_log if options.origin is None else options.origin
 
 
 def _log_reader(
-    file: StoredFile, log_time_us: int, limits: ReadLimits, options: ReadOptions, head: bytes
+    file: StoredFile,
+    log_time_us: int,
+    limits: ReadLimits,
+    options: ReadOptions,
+    head: bytes,
+    rules: int,
 ) -> LogFile | None:
     encoding = options.encoding
     if b"\0" in head and not encoding and _found_format(head) in _LINE_FORMATS:
         encoding = marked_encoding(file)
         head = _head(file, encoding)
-    log = _found_log(head, options, file.name)
+    log = _found_log(head, options, log_time_us, file.name, rules)
     if log is None:
         return None
     return LogFile(file, log_time_us, limits, log, encoding, _ends_lines_with_cr(head))
@@ -174,12 +188,17 @@ def json_reader(
     file: StoredFile,
     log_time_us: int,
     limits: ReadLimits,
-    encoding: str | None,
+    options: ReadOptions,
     head: bytes,
     has_documents: bool,
 ) -> FileFormat:
     """Creates a JSON reader. ``head`` is the file's start, or empty if it was not examined."""
-    notes = []
+    notes, encoding = [], options.encoding
+    if not options.records and (path := list_path(head)):
+        notes.append(
+            f"most of the text is the list {path!r} inside one document, which becomes one row; "
+            f"for a row per element, set the option records to {path}"
+        )
     if encoding is None and begins_as_windows(head, len(head) < _HEAD_BYTES):
         encoding = WINDOWS
         notes.append(WINDOWS_NOTE)
@@ -189,21 +208,26 @@ def json_reader(
     if above:
         line = above.strip().partition(b"\n")[0][:40].decode(errors="replace")
         notes.append(f"the text begins with {line!r}, which is not JSON and was left out")
-    return JsonDocuments(file, log_time_us, limits, encoding, above, tuple(notes))
+    return JsonDocuments(file, log_time_us, limits, encoding, above, tuple(notes), options.records)
 
 
-def streamed_format(head: bytes, options: ReadOptions) -> LogFormat | str:
+def streamed_format(head: bytes, options: ReadOptions, now_us: int) -> LogFormat | str:
     """The format of input that starts with these bytes; empty if it must be converted first."""
     if is_compressed(head) or b"\0" in head or _ends_lines_with_cr(head):
         return ""
+    if options.records:
+        return "json"
     head = head.removeprefix(codecs.BOM_UTF8)[:_HEAD_BYTES]
-    return _found_log(head, options, "") or options.format or _found_format(head)
+    return _found_log(head, options, now_us, "", RULES) or options.format or _found_format(head)
 
 
-def _found_log(head: bytes, options: ReadOptions, name: str) -> LogFormat | None:
+def _found_log(
+    head: bytes, options: ReadOptions, written_us: int, name: str, rules: int
+) -> LogFormat | None:
     found = _found_format(head)
-    may_be_log = found in _LINE_FORMATS or options.format or options.pattern
-    return detect(head, options, name, is_table=found == "csv") if may_be_log else None
+    if not (found in _LINE_FORMATS or options.format or options.pattern):
+        return None
+    return detect(head, options, written_us, name, found == "csv", rules < _MIXED_LOGS_SINCE)
 
 
 def _ends_lines_with_cr(head: bytes) -> bool:

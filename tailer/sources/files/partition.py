@@ -19,9 +19,9 @@ import numpy as np
 from alder.catalog.read_options import ReadOptions
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
-from tailer.sources.files.formats import NO_OPTIONS, RULES, FileFormat, choose_format
+from tailer.sources.files.formats import NO_OPTIONS, RULES, FileFormat, adds_origin, choose_format
 from tailer.sources.files.links import ANY_LINKS, Links
-from tailer.sources.files.logs.reader import LogFile
+from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.storage import stored_file, time_us_of
 from tailer.sources.model import PartitionSource, RawBatch, ReadLimits, empty_batch
 
@@ -87,15 +87,20 @@ class FileSource(PartitionSource):
             self._format = choose_format(
                 self._file, time_us, self._limits, self._options, self._rules
             )
-            if isinstance(self._format, LogFile) and not offset:
-                logger.info("%s is %s", self._file.name, self._format.log.note)
         if self._batches is None or self._position != offset:
             self._batches = self._format.batches(offset)
             self._position = 0
         for batch in self._batches:
             self._position = batch.end
-            if batch.end > offset:
-                return _from_offset(batch, offset)
+            if batch.end <= offset:
+                continue
+            for note in () if offset else self._format.notes:
+                logger.info("%s: %s", self._file.name, note)
+            new = _from_offset(batch, offset)
+            if adds_origin(self._format, self._options):
+                # Every tailer must build the same rows, so they can't name its host.
+                return replace(new, records=with_origin(new.records, origin_of(self._file.name)))
+            return new
         self._batches = None
         return empty_batch(offset, source_end=max(self._position, offset))
 

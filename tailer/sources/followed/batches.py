@@ -1,6 +1,7 @@
 """Turns the next lines of a text into records for the log."""
 
 import re
+import socket
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Final
@@ -17,6 +18,7 @@ from tailer.sources.files.logs.detection import HEAD_BYTES, detect
 from tailer.sources.files.logs.documents import documents
 from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.records import group
+from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.streams import is_compressed
 from tailer.sources.followed.positions import Position, Text, tail_at
 from tailer.sources.model import ReadLimits
@@ -64,7 +66,8 @@ class Batches:
         # Checked after reading, because the file may be truncated at any moment.
         if not (len(ends) or is_full) or not position.is_in(text):
             return None
-        position = replace(position, format=self._format(position, head, text.name))
+        log = self._format(position, head, text.name, written_us)
+        position = replace(position, format=log.state)
         if not len(ends):
             end = _line_end(text, offset + len(data), writer)
             if end is None:
@@ -73,7 +76,6 @@ class Batches:
                 table = self._table(pa.array([data]), pa.array([end - offset]))
                 return table, position.at(end, head, tail_at(text, end))
             data, ends = text.read(offset, end - offset), np.array([end - offset])
-        log = LogFormat(position.format, self.options)
         lines = pc.split_pattern(pa.array([data[: ends[-1]]]), "\n").flatten()[: len(ends)]
         records = group(log, lines, is_final=writer >= Writer.PAUSED and not is_full)
         if is_full and not records.consumed:
@@ -81,17 +83,21 @@ class Batches:
         if not records.consumed:
             return None
         is_json = self.options.format not in {None, *LOG_FORMATS}
-        values = records.heads if is_json else documents(log, records, written_us)[0]
+        values = records.heads if is_json else documents(records, written_us)[0]
+        if self.options.origin is not False:
+            values = with_origin(values, origin_of(text.last_path, socket.gethostname()))
         size = int(ends[records.consumed - 1])
         table = self._table(values.cast(pa.binary()), pc.binary_length(values))
+        position = replace(position, format=records.log.state)
         return table, position.at(offset + size, head, before + data[:size])
 
-    def _format(self, position: Position, head: bytes, name: str) -> str:
+    def _format(self, position: Position, head: bytes, name: str, written_us: int) -> LogFormat:
         """A log may begin with a banner, so plain text is examined again while it is short."""
-        if position.format and (position.format != "text" or position.offset >= HEAD_BYTES):
-            return position.format
+        known = LogFormat.restored(position.format, self.options)
+        if known.name and (known.name != "text" or position.offset >= HEAD_BYTES):
+            return known
         whole = head[: head.rfind(b"\n") + 1] or head
-        log = detect(whole, self.options, name)
+        log = detect(whole, self.options, written_us, name)
         is_chosen = self.options.format or self.options.pattern or position.format
         is_log = (log or _JSON_LINE.search(head) or whole.isspace()) and not _TABLE_NAME.search(
             name
@@ -101,7 +107,7 @@ class Batches:
                 "only logs and JSON Lines in UTF-8 can be followed, plain or compressed with gzip "
                 "or zstd; exclude it from the pattern, or add format=text if it is text"
             )
-        return log.name if log else "text"
+        return log or LogFormat("text", self.options)
 
     def _table(self, values: pa.Array, sizes: pa.Array) -> pa.Table:
         """Of an oversized record, only the start is kept, for the quarantine."""

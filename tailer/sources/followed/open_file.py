@@ -29,6 +29,7 @@ class OpenFile:
         self.status = os.fstat(self._descriptor)
         self.inode = self.status.st_ino
         self.path = self.name = self.stamp = ""
+        self.last_path = path
         self.changed_s = 0.0
         self._zeros = 0
         self._unpacked: _Unpacked | None = None
@@ -43,6 +44,7 @@ class OpenFile:
             self._unpacked = _Unpacked(self._descriptor, codec) if codec else None
         if (path, stamp) != (self.path, self.stamp):
             self.path, self.stamp, self.changed_s = path, stamp, now_s
+            self.last_path = path or self.last_path
             self.name = os.fsencode(os.path.basename(path)).decode(errors="replace") or self.name
 
     @property

@@ -24,6 +24,7 @@ class Text(Protocol):
     """The uncompressed content of a file. ``name`` is the file's name without its folder."""
 
     name: str
+    last_path: str
     inode: int
 
     @property
@@ -41,7 +42,7 @@ T = TypeVar("T", bound=Text)
 class Position:
     """The first byte of a text that is not in the log, and the file that had the text last.
 
-    ``format`` is the name of its log format. ``stamp`` is the size and modification time of a
+    ``format`` is the state of its log format. ``stamp`` is the size and modification time of a
     compressed file that is completely read, and so need not be decompressed again.
     """
 

@@ -14,7 +14,9 @@ import orjson
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.catalog import paths
 from tailer.sources.files.damage import broken_reason
+from tailer.sources.files.json.json_lists import Lists, NoList
 from tailer.sources.files.json.json_structure import Edges, Structure
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
@@ -71,7 +73,8 @@ class JsonDocuments:
     """Reads a file of JSON documents that are concatenated, or are the elements of an array.
 
     If ``encoding`` is None, the encoding is detected. The argument ``above`` has the bytes to skip
-    at the start of the file, such as comments.
+    at the start of the file, such as comments. If ``records`` is set, it is the path of a list in
+    each document, whose elements are read instead.
     """
 
     file: StoredFile
@@ -80,6 +83,7 @@ class JsonDocuments:
     encoding: str | None = None
     above: bytes = b""
     notes: tuple[str, ...] = ()
+    records: str | None = None
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
         """Yields consecutive batches for the whole file, including those before ``offset``."""
@@ -87,12 +91,18 @@ class JsonDocuments:
             line = 1 + self.above.count(b"\n")
             pieces = _Pieces(self.file.name, self.log_time_us, self.limits, line)
             above = len(self.above)
+            lists = Lists(paths.split(self.records)) if self.records else None
             for block in utf8_blocks(stream, self.limits.size_bytes_max, self.encoding):
-                batch = pieces.add(block[above:])
+                for text in lists.add(block[above:]) if lists else [block[above:]]:
+                    if isinstance(text, NoList):
+                        batch = pieces.refuse(f"a document has no list {self.records!r}", text.text)
+                    else:
+                        batch = pieces.add(text)
+                    if batch.end > batch.begin:
+                        yield batch
                 above = max(0, above - len(block))
-                if batch.end > batch.begin:
-                    yield batch
-            batch = pieces.finish(stream.broken)
+            is_cut = lists and not lists.is_complete
+            batch = pieces.finish(stream.broken or ("it ends inside a document" if is_cut else ""))
             if batch.end > batch.begin:
                 yield batch
 
@@ -143,6 +153,12 @@ class _Pieces:
         self._keep(text, int(bounds[-1]), edges)
         records = pieces.filter(pa.array(edges.is_end))
         return self._batch(begin, records, numbers[edges.is_end], refused)
+
+    def refuse(self, reason: str, start: bytes) -> RawBatch:
+        """Quarantines a document that was left out of the text, given its start."""
+        self._next += 1
+        entry = Quarantined(self._next - 1, f"{self._name}: {reason}: {start[:60]!r}", b"", 0)
+        return self._batch(entry.offset, _NO_RECORDS, np.empty(0, np.int64), [entry])
 
     def finish(self, broken: str) -> RawBatch:
         """Quarantines any incomplete or invalid text that is left at the end of the file."""

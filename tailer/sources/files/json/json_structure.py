@@ -17,10 +17,11 @@ Places = NDArray[np.int64]
 _QUOTE: Final = ord('"')
 _BACKSLASH: Final = ord("\\")
 _LIST: Final = ord("[")
-_STEPS: Final = np.zeros(256, np.int64)
-_STEPS[list(b"[{")] = 1
-_STEPS[list(b"]}")] = -1
-_MARKS: Final = _STEPS != 0
+STEPS: Final = np.zeros(256, np.int64)
+"""How each character changes the depth of nesting."""
+STEPS[list(b"[{")] = 1
+STEPS[list(b"]}")] = -1
+_MARKS: Final = STEPS != 0
 _MARKS[_QUOTE] = True
 
 
@@ -56,8 +57,8 @@ class Structure:
 
     def edges(self, block: bytes) -> Edges:
         """Returns the start and end positions of documents within the next block."""
-        places, marks = self._brackets(np.frombuffer(block, np.uint8))
-        steps = _STEPS[marks]
+        places, marks = self.brackets(np.frombuffer(block, np.uint8))
+        steps = STEPS[marks]
         after = self._depth + np.cumsum(steps)
         if self.is_lost or (len(after) and after.min() < 0):
             sound = 0 if self.is_lost else int(np.argmax(after < 0))
@@ -76,7 +77,7 @@ class Structure:
         # The brackets of the array itself are at depth 0, and its elements at depth 1.
         return Edges(places[edges] + is_end[edges], is_end[edges], in_list[edges])
 
-    def _brackets(self, data: NDArray[np.uint8]) -> tuple[Places, NDArray[np.uint8]]:
+    def brackets(self, data: NDArray[np.uint8]) -> tuple[Places, NDArray[np.uint8]]:
         """The positions and the characters of the brackets outside strings."""
         places = np.flatnonzero(_MARKS[data])
         marks = data[places]

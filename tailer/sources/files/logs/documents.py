@@ -1,80 +1,106 @@
 """Converts the records of a log to JSON documents. Each document depends only on its record."""
 
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tailer.decode.model import Mask
+from tailer.decode.model import RowIndices
 from tailer.sources.files.logs import json_values
-from tailer.sources.files.logs.lines import matches
+from tailer.sources.files.logs.application import application_fields
+from tailer.sources.files.logs.containers import cri_documents, docker_documents
+from tailer.sources.files.logs.kinds import patterns
 from tailer.sources.files.logs.logfmt import logfmt_documents
-from tailer.sources.files.logs.model import LogFormat
-from tailer.sources.files.logs.patterns import JSON_LINE, LOGFMT_LINE, NUMBERS
-from tailer.sources.files.logs.plain_access import PLAIN_ACCESS_LINE, plain_access_documents
+from tailer.sources.files.logs.model import Kind, LogFormat
+from tailer.sources.files.logs.patterns import NUMBERS
+from tailer.sources.files.logs.plain_access import plain_access_documents
 from tailer.sources.files.logs.records import Records
-from tailer.sources.files.logs.timestamps import iso_timestamps
+from tailer.sources.files.logs.timestamps import DATED_TIME, FIXED_TIME, Calendar, iso_timestamps
+from tailer.sources.files.logs.zeek import zeek_documents
 
 _LEVELS: Final = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug")
 _FACILITIES: Final = (
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv",
     "ftp", "ntp", "audit", "alert", "clock", *(f"local{number}" for number in range(8)),
 )  # fmt: skip
+_Converted = Iterator[tuple[RowIndices, pa.Array]]
 
 
-def documents(log: LogFormat, records: Records, written_us: int) -> tuple[pa.Array, int]:
-    """Returns one document (binary) for each record, and how many did not match the format.
+def documents(records: Records, written_us: int) -> tuple[pa.Array, Counter[str]]:
+    """Returns one document (binary) for each record, and how many records each format has.
 
-    Those have their text in the field ``message``. ``written_us`` is a time at or shortly after the
-    last record, such as the file's modification time; it gives syslog's dates their year.
+    Records without a format count as ``text``, and are stored in the field ``message``.
+    ``written_us`` is a time at or shortly after the last record, such as the file's modification
+    time; it gives dates without a year their year.
     """
-    heads, left = records.heads, np.arange(len(records.heads))
-    texts, rows = [], []
-
-    def add(is_parsed: Mask, parsed: pa.Array) -> None:
-        nonlocal heads, left
-        texts.append(parsed)
-        rows.append(left[is_parsed])
-        heads, left = heads.filter(~is_parsed), left[~is_parsed]
-
-    if log.name == "access" and not log.options.types:
-        is_parsed = matches(heads, PLAIN_ACCESS_LINE)
-        if is_parsed.all() and len(heads):
-            return plain_access_documents(heads, written_us).cast(pa.binary()), 0
-        if is_parsed.any():
-            add(is_parsed, plain_access_documents(heads.filter(is_parsed), written_us))
-    for pattern in log.patterns:
-        if len(left) and (groups := pc.extract_regex(heads, pattern)).null_count < len(left):
-            is_parsed = np.asarray(groups.is_valid())
-            tails = records.tails.take(left[is_parsed])
-            add(is_parsed, _objects(log, groups.drop_null(), tails, written_us))
-    if log.name == "logfmt" and (is_parsed := matches(heads, LOGFMT_LINE)).any():
-        add(is_parsed, logfmt_documents(heads.filter(is_parsed), log.text_fields))
-    if log.keeps_json and (is_parsed := matches(heads, JSON_LINE)).any():
-        add(is_parsed, heads.filter(is_parsed))
-    texts.append(json_values.objects({"message": json_values.escaped(heads)}))
-    order = np.argsort(np.concatenate([*rows, left]), kind="stable")
-    unmatched = 0 if log.name == "text" else len(left)
-    return pa.concat_arrays(texts).take(order).cast(pa.binary()), unmatched
+    log, counts = records.log, Counter[str]()
+    calendar = Calendar(written_us, "" if log.name == "zeek" else log.detail)
+    texts, rows, is_left = [], [], np.ones(len(records.heads), np.bool_)
+    for kind in map(Kind, np.flatnonzero(np.bincount(records.kinds))):
+        own = np.flatnonzero(records.kinds == kind)
+        for found, converted in _convert(records, kind, own, calendar):
+            texts.append(converted)
+            rows.append(own[found])
+            is_left[own[found]] = False
+            counts[kind.format] += len(converted)
+    if len(texts) == 1 and not is_left.any():
+        return texts[0].cast(pa.binary()), counts
+    left = pc.binary_join_element_wise(records.heads, records.tails, "").filter(is_left)
+    counts["text"] = len(left)
+    texts.append(json_values.objects({"message": json_values.escaped(left)}))
+    order = np.argsort(np.concatenate([*rows, np.flatnonzero(is_left)]), kind="stable")
+    return pa.concat_arrays(texts).take(order).cast(pa.binary()), +counts
 
 
-def _objects(log: LogFormat, groups: pa.StructArray, tails: pa.Array, written_us: int) -> pa.Array:
+def _convert(records: Records, kind: Kind, own: RowIndices, calendar: Calendar) -> _Converted:
+    """Yields the documents of the records ``own``, each time with their indices among those."""
+    log, heads, tails, left = records.log, records.heads, records.tails, np.arange(len(own))
+    if len(own) < len(heads):
+        heads, tails = heads.take(own), tails.take(own)
+    if kind is Kind.JSON:
+        yield left, heads
+    elif kind is Kind.PLAIN_ACCESS:
+        yield left, plain_access_documents(heads, calendar)
+    elif kind is Kind.LOGFMT:
+        yield left, logfmt_documents(heads, log.text_fields)
+    elif kind is Kind.DOCKER:
+        yield left, docker_documents(heads, tails)
+    elif kind is Kind.ZEEK and records.headers is not None:
+        yield from zeek_documents(heads, records.headers.take(own))
+    elif kind is Kind.CRI and not log.has_first_rules:
+        yield left, cri_documents(heads, tails, calendar)
+    elif kind is Kind.APPLICATION and not log.has_first_rules:
+        for found, fields in application_fields(heads, calendar):
+            yield found, _objects(log, fields, tails.take(found))
+    elif kind not in {Kind.OTHER, Kind.FOREIGN}:
+        is_free = kind is Kind.PATTERN and not log.has_first_rules
+        for pattern in patterns(log, kind):
+            if (groups := pc.extract_regex(heads, pattern)).null_count == len(groups):
+                continue
+            is_found = np.asarray(groups.is_valid())
+            fields = dict(zip(groups.type.names, groups.drop_null().flatten(), strict=True))
+            if "timestamp" in fields and "timestamp" not in log.text_fields:
+                spelling = DATED_TIME if is_free else FIXED_TIME
+                fields["timestamp"] = iso_timestamps(fields["timestamp"], spelling, calendar)
+            yield left[is_found], _objects(log, fields, tails.take(left[is_found]))
+            heads, left = heads.filter(~is_found), left[~is_found]
+
+
+def _objects(log: LogFormat, groups: Mapping[str, pa.Array], tails: pa.Array) -> pa.Array:
     is_built_in = not log.options.pattern
     fields = {}
-    for name, texts in zip(groups.type.names, groups.flatten(), strict=True):
+    for name, texts in groups.items():
         if name == "message":
             fields[name] = pc.binary_join_element_wise(texts, tails, "")
-            continue
-        present = json_values.present(texts)
-        if name == "priority" and is_built_in:
-            priority = present.cast(pa.int32())
+        elif name == "priority" and is_built_in:
+            priority = json_values.present(texts).cast(pa.int32())
             fields["facility"] = pa.array(_FACILITIES).take(pc.shift_right(priority, 3))
             fields["level"] = pa.array(_LEVELS).take(pc.bit_wise_and(priority, 7))
-        elif name == "timestamp" and name not in log.text_fields:
-            fields[name] = iso_timestamps(present, written_us)
         else:
-            fields[name] = present
+            fields[name] = json_values.present(texts)
     typed = (NUMBERS if is_built_in else frozenset(fields)).difference(log.text_fields)
     return json_values.objects(
         {

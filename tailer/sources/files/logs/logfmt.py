@@ -8,8 +8,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tailer.sources.files.logs import json_values
-from tailer.sources.files.logs.lines import joined
-from tailer.sources.files.logs.patterns import LOGFMT_PAIR
+from tailer.sources.files.logs.lines import joined, matches
+from tailer.sources.files.logs.patterns import LOGFMT_FLAG, LOGFMT_PAIR
 
 _HEX: Final = "[[:xdigit:]]"
 _JSON_STRING: Final = (
@@ -19,10 +19,12 @@ _JSON_STRING: Final = (
 
 
 def logfmt_documents(lines: pa.Array, text_fields: Collection[str]) -> pa.Array:
-    """Converts lines that match ``LOGFMT_LINE``. Of repeated keys, the last one wins.
+    """Converts lines of pairs. Of repeated keys, the last one wins, and a key alone is true.
 
     Quoted values and the values of ``text_fields`` are always strings.
     """
+    if not matches(lines, f"^(?:{LOGFMT_PAIR})+$").all():
+        lines = _with_flag_values(lines)
     split = pc.split_pattern(pc.replace_substring_regex(lines, LOGFMT_PAIR, "\n\\1\n\\2"), "\n")
     parts = pc.list_slice(split, 1)
     rows = np.asarray(pc.list_parent_indices(parts))[::2]
@@ -34,6 +36,14 @@ def logfmt_documents(lines: pa.Array, text_fields: Collection[str]) -> pa.Array:
     is_text = pc.is_in(names, pa.array(text_fields, pa.string()))
     members = pc.binary_join_element_wise(json_values.strings(names), _values(values, is_text), ":")
     return pc.binary_join_element_wise("{", joined(members, np.bincount(rows[kept]), ","), "}", "")
+
+
+def _with_flag_values(lines: pa.Array) -> pa.Array:
+    # RE2 can't replace conditionally, so each flag first gets line feeds around it.
+    marked = pc.replace_substring_regex(lines, f"{LOGFMT_PAIR}|{LOGFMT_FLAG}", "\\0\n\\3\n")
+    return pc.replace_substring_regex(
+        pc.replace_substring(marked, "\n\n", ""), r"[ \t]*\n[^\n]+\n", "=true "
+    )
 
 
 def _values(texts: pa.Array, is_text: pa.Array) -> pa.Array:

@@ -1,34 +1,74 @@
 """The description of how one log is read."""
 
 from dataclasses import dataclass
+from enum import IntEnum
 from typing import Final
 
-from alder.catalog.line_pattern import line_pattern
 from alder.catalog.read_options import ReadOptions
-from tailer.sources.files.logs.patterns import PATTERNS
+
+
+class Kind(IntEnum):
+    """The format of one line."""
+
+    OTHER = 0
+    """No format is known, so the line may continue a record."""
+    FOREIGN = 1
+    """Begins a record, in another format than the one that the user has set."""
+    JSON = 2
+    PLAIN_ACCESS = 3
+    ACCESS = 4
+    APPLICATION = 5
+    CRI = 6
+    DOCKER = 7
+    LOGFMT = 8
+    SYSLOG = 9
+    ZEEK = 10
+    ZEEK_HEADER = 11
+    PATTERN = 12
+
+    @property
+    def format(self) -> str:
+        """The name of the format in options and notes."""
+        return self.name.lower().removeprefix("plain_").removesuffix("_header")
+
 
 _TITLES: Final = {
     "access": "a web server's access log",
     "application": "an application log",
     "cri": "a container log",
+    "docker": "Docker's log of a container",
     "logfmt": "key=value pairs",
     "syslog": "syslog",
     "text": "plain text, with each line in the field message",
+    "zeek": "a table of Zeek",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class LogFormat:
-    """A log format: ``name`` is one of ``LOG_FORMATS``, or ``pattern`` for the user's pattern."""
+    """The format of most lines of a log: one of ``LOG_FORMATS``, or ``pattern``.
+
+    ``detail`` is what earlier lines have shown about later ones: the header of a Zeek table, or
+    else the order of the parts of a date. ``warning`` says what detection had to guess.
+    ``has_first_rules`` is true for a file that was registered under version 4 of the reading rules.
+    """
 
     name: str
     options: ReadOptions
+    detail: str = ""
+    warning: str = ""
+    has_first_rules: bool = False
+
+    @classmethod
+    def restored(cls, state: str, options: ReadOptions) -> "LogFormat":
+        """The inverse of :attr:`state`."""
+        name, _, detail = state.partition(":")
+        return cls(name, options, detail)
 
     @property
-    def patterns(self) -> tuple[str, ...]:
-        """The RE2 patterns for the first line of a record."""
-        pattern = self.options.pattern
-        return (line_pattern(pattern),) if pattern else PATTERNS.get(self.name, ())
+    def state(self) -> str:
+        """What must be stored to continue reading the log later."""
+        return f"{self.name}:{self.detail}" if self.detail else self.name
 
     @property
     def keeps_json(self) -> bool:

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.patterns import MONTH
-from tailer.sources.files.logs.timestamps import iso_timestamps
+from tailer.sources.files.logs.timestamps import FIXED_TIME, Calendar, iso_timestamps
 
 _WORD: Final = r'[^\x00-\x20"\\]+'
 _NUMBER: Final = r"(?:0|[1-9]\d{0,17}|-)"
@@ -23,7 +23,7 @@ PLAIN_ACCESS_LINE: Final = (
 )
 
 
-def plain_access_documents(lines: pa.Array, written_us: int) -> pa.Array:
+def plain_access_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
     """Converts lines that match :data:`PLAIN_ACCESS_LINE`."""
     words = _split(lines, " ", 12)
     client, _, user, time, zone, method, target, protocol, status, size, referer, rest = words
@@ -35,7 +35,7 @@ def plain_access_documents(lines: pa.Array, written_us: int) -> pa.Array:
         {
             "client": present(client),
             "user": present(user),
-            "timestamp": iso_timestamps(times, written_us),
+            "timestamp": iso_timestamps(times, FIXED_TIME, calendar),
             "method": pc.ascii_ltrim(method, '"'),
             "path": path,
             "query": present(query),

@@ -1,5 +1,6 @@
 """Reads a text log as JSON documents. A record's offset is the number of its first line, from 0."""
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
@@ -71,18 +72,21 @@ class LogText:
         self._held = _NO_LINES
         self._return = b""
         self._begin = 0
-        self._unmatched = 0
+        self._counts: Counter[str] = Counter()
         self._continued = 0
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """One line that names the format, and counts what did not fit into it so far."""
+        """Names the format, counts what did not fit into it so far, and says what was guessed."""
         note = self._log.note
         if self._continued:
             note += f"; records of several lines: {self._continued:,}"
-        if self._unmatched:
-            note += f"; other lines, stored whole in the field message: {self._unmatched:,}"
-        return (note,)
+        for name, count in self._counts.items():
+            if name not in {self._log.name, "text"}:
+                note += f"; lines in the format {name}: {count:,}"
+        if self._log.name != "text" and (count := self._counts["text"]):
+            note += f"; other lines, stored whole in the field message: {count:,}"
+        return tuple(filter(None, (note, self._log.warning)))
 
     def add(self, block: bytes) -> Iterator[RawBatch]:
         """Takes the next block of text, and yields the records that it completes."""
@@ -129,11 +133,11 @@ class LogText:
         lines = pa.concat_arrays([self._held, new])
         records = group(self._log, lines, is_final)
         begin, end = self._begin, self._begin + records.consumed
-        self._held, self._begin = lines[records.consumed :], end
+        self._held, self._begin, self._log = lines[records.consumed :], end, records.log
         if end > max(begin, self._offset):
             time_us = self._clock()
-            texts, unmatched = documents(self._log, records, time_us)
-            self._unmatched += unmatched
+            texts, counts = documents(records, time_us)
+            self._counts += counts
             self._continued += pc.not_equal(records.tails, "").true_count
             times = np.full(len(texts), time_us, np.int64)
             yield RawBatch(begin, end, texts, begin + records.starts, times)

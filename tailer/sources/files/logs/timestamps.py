@@ -1,58 +1,206 @@
-"""Rewrites the timestamps of logs as ISO 8601, which queries compare and index without parsing."""
+"""Finds the times in logs, and rewrites them as ISO 8601, which queries compare without parsing."""
 
 import re
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import date, timedelta
 from typing import Final
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-_MONTHS: Final = re.findall("...", "JanFebMarAprMayJunJulAugSepOctNovDec")
-_PARTS: Final = (
-    r"^(?P<date>.{5,11})[T :](?P<clock>\d\d:\d\d:\d\d(?:[.,]\d+)?)"
-    r" ?(?P<zone>Z|UTC|[+-]\d\d:?\d\d|)$"
+from alder.catalog.read_options import DAY_FIRST, MONTH_FIRST
+from tailer.decode.zone_names import AMBIGUOUS_ZONES, ZONE_OFFSETS
+from tailer.sources.files.logs.lines import split_header
+from tailer.sources.files.logs.patterns import CLOCK, MONTH
+
+YEAR_FIRST: Final = "year-first"
+_MONTHS: Final = re.findall("...", "janfebmaraprmayjunjulaugsepoctnovdec")
+_NAME: Final = rf"(?i:{MONTH}(?:uary|ruary|ch|il|e|y|ust|t|tember|ober|ember)?)"
+_WEEKDAY: Final = "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*,? +"
+_YEAR: Final = r"[12]\d\d\d"
+_MONTH_DAY: Final = r"[01]\d[0-3]\d"
+_SPELLED_DATE: Final = (
+    rf"\d{{4}}[-/.](?:\d\d?|{_NAME})[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.](?:\d{{4}}|\d\d)"
+    rf"|\d\d?[-/ ]{_NAME}(?:[-/ ](?:\d{{4}}|\d\d))?|{_NAME} +\d\d?(?:,? {_YEAR})?"
 )
-_DATES: Final = (
-    re.compile(r"(?P<year>\d{4})[-/](?P<month>\d\d)[-/](?P<day>\d\d)"),
-    re.compile(r"(?P<day>\d\d)[-/](?P<month>[A-Z]\w\w)[-/](?P<year>\d{4})"),
-    re.compile(r"(?P<month>[A-Z]\w\w) +(?P<day>\d\d?)(?P<year>)"),
+_COMPACT_DATE: Final = rf"(?:[12]\d)?\d\d{_MONTH_DAY}"
+_HOURS: Final = r"\d\d?:\d\d:\d\d(?:[.,:]\d+)?"
+_NAMES: Final = "|".join([*ZONE_OFFSETS, *AMBIGUOUS_ZONES])
+_ZONE: Final = (
+    r"(?P<zone>(?: ?(?i:[AP]M))?(?: ?(?:UTC|GMT)?[+-](?:\d\d:?\d\d|0\d|1[0-4])"
+    rf"(?: \(?(?:{_NAMES})\)?)?| ?(?:{_NAMES}))?)"
 )
+DATED_TIME: Final = (
+    # As C's asctime writes it, with the year at the end.
+    rf"(?:{_WEEKDAY}(?P<date>{_NAME} +\d\d?) (?P<clock>{_HOURS}){_ZONE} (?P<date>{_YEAR})"
+    rf"|(?:{_WEEKDAY})?(?:(?P<date>{_SPELLED_DATE}|{_COMPACT_DATE}|[01]\d[-/.][0-3]\d)"
+    rf"(?:[T_:-]|,? +|\t| - )(?P<clock>{_HOURS}|\d\d\.\d\d\.\d\d(?:\.\d+)?)"
+    rf"|(?P<date>{_SPELLED_DATE})[T ](?P<clock>\d\d?:\d\d)"
+    rf"|(?P<date>{_COMPACT_DATE})[T ](?P<clock>[0-2]\d[0-5]\d[0-5]\d(?:[.,]\d+)?)){_ZONE})"
+)
+"""A date and a time of day in any common spelling."""
+OTHER_TIME: Final = rf"(?:(?P<clock>{CLOCK}){_ZONE}|(?P<epoch>1\d{{9}}\.\d+|1\.\d+e\+(?:09|11)))"
+"""A time of day alone, or Unix time with a fraction. Both count only at the start of a line."""
+KLOG_TIME: Final = rf"(?P<date>{_MONTH_DAY}) (?P<clock>{CLOCK})"
+FIXED_TIME: Final = (
+    rf"(?P<date>\d{{4}}[-/]\d\d[-/]\d\d|\d\d[-/]{MONTH}[-/]\d{{4}}|{MONTH} +\d\d?)[T :]"
+    rf"(?P<clock>{CLOCK}) ?(?P<zone>Z|UTC|[+-]\d\d:?\d\d|)"
+)
+"""The spellings of access logs, syslog and container logs."""
+_NUMERIC_DATE: Final = re.compile(r"(\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d)")
+_OFFSET: Final = re.compile(r"([+-]\d\d):?(\d\d)?")
 _AHEAD: Final = timedelta(days=7)
 """How far a record may be ahead of its file's time, because of time zones and wrong clocks."""
+_RECENT: Final = timedelta(days=21)
 _YEARS_BETWEEN_LEAP_DAYS_MAX: Final = 8
+_FIRST_SHORT_YEAR: Final = 69
 
 
-def iso_timestamps(texts: pa.Array, written_us: int) -> pa.Array:
-    """Rewrites the timestamps that have a known format, and leaves the others as they are.
+@dataclass(frozen=True, slots=True)
+class Calendar:
+    """Completes dates. ``written_us`` is a time at or shortly after the last record.
 
-    A date without a year gets the latest year in which it is not after the time ``written_us``.
+    ``order`` says how to read dates like ``01/02/03``, and is empty if there is no evidence.
     """
+
+    written_us: int
+    order: str = ""
+
+    @property
+    def latest(self) -> date:
+        """The last day that a record can have."""
+        return date(1970, 1, 1) + timedelta(microseconds=self.written_us) + _AHEAD
+
+    def day(self, text: str) -> date | None:
+        """A date without a year gets the latest possible one. None if the date does not exist."""
+        if readings := _readings(text):
+            return readings.get(self.order) or next(iter(readings.values()))
+        year, month, day = _year_month_day(text, self.order)
+        if year:
+            return _valid_date(year, month, day)
+        years = range(self.latest.year, self.latest.year - _YEARS_BETWEEN_LEAP_DAYS_MAX - 1, -1)
+        days = (_valid_date(str(one), month, day) for one in years)
+        return next((one for one in days if one and one <= self.latest), None)
+
+
+def date_order(texts: Iterable[str], written_us: int) -> tuple[str, bool]:
+    """How a log that begins with these dates orders their parts, and whether that is a guess."""
+    dates = [readings for readings in map(_readings, texts) if readings]
+    orders = [order for order in (dates[0] if dates else ()) if all(order in one for one in dates)]
+    latest = Calendar(written_us).latest
+    ages = {order: latest - max(one[order] for one in dates) for order in orders}
+    past = [order for order in orders if ages[order] >= timedelta()] or orders
+    recent = [order for order in past if ages[order] <= _RECENT]
+    return next(iter(recent or past), ""), len(orders) > 1
+
+
+def iso_timestamps(texts: pa.Array, spelling: str, calendar: Calendar) -> pa.Array:
+    """Rewrites the times that match the pattern ``spelling``, and leaves the others as they are."""
     distinct = texts.dictionary_encode()
-    days, clocks, zones = pc.extract_regex(distinct.dictionary, _PARTS).flatten()
-    days, zones = days.dictionary_encode(), zones.dictionary_encode()
-    latest = date(1970, 1, 1) + timedelta(microseconds=written_us) + _AHEAD
-    iso_days = pa.array([_date(text, latest) for text in days.dictionary.to_pylist()], pa.string())
-    iso_zones = pc.replace_substring_regex(zones.dictionary, r"(\d\d)(\d\d)", r"\1:\2")
-    iso = pc.binary_join_element_wise(
-        iso_days.take(days.indices),
-        "T",
-        pc.replace_substring(clocks, ",", "."),
-        pc.replace_substring(iso_zones, "UTC", "Z").take(zones.indices),
-        "",
-    )
-    return pc.coalesce(iso, distinct.dictionary).take(distinct.indices)
+    is_time, parts, _ = split_header(distinct.dictionary, f"^{spelling}$")
+    iso = pc.coalesce(iso_times(parts, calendar), distinct.dictionary.filter(is_time))
+    return pc.replace_with_mask(distinct.dictionary, is_time, iso).take(distinct.indices)
 
 
-def _date(text: str, latest: date) -> str | None:
-    found = next(filter(None, (pattern.fullmatch(text) for pattern in _DATES)), None)
-    if found is None:
-        return None
-    year, month, day = found.group("year", "month", "day")
-    for age in range(1 if year else _YEARS_BETWEEN_LEAP_DAYS_MAX + 1):
-        with suppress(ValueError):
-            number = int(month) if month.isdigit() else _MONTHS.index(month) + 1
-            candidate = date(int(year or latest.year - age), number, int(day))
-            if year or candidate <= latest:
-                return candidate.isoformat()
+def iso_times(parts: Mapping[str, pa.Array], calendar: Calendar) -> pa.Array:
+    """Combines the groups of a time's pattern. A time without a valid date becomes null."""
+    days, zones = parts["date"].dictionary_encode(), parts["zone"].dictionary_encode()
+    iso_days = pa.array(map(calendar.day, days.dictionary.to_pylist()), pa.date32())
+    names = zones.dictionary.to_pylist()
+    clocks = _iso_clocks(parts["clock"])
+    if any(halves := [_half_day(name) for name in names]):
+        clocks = _in_24_hours(clocks, np.array(halves)[np.asarray(zones.indices)])
+    iso_zones = pa.array(map(_iso_zone, names), pa.string()).take(zones.indices)
+    dates = iso_days.cast(pa.string()).take(days.indices)
+    times = pc.binary_join_element_wise(dates, "T", clocks, iso_zones, "")
+    if "epoch" in parts and (is_epoch := pc.not_equal(parts["epoch"], "")).true_count:
+        times = pc.replace_with_mask(times, is_epoch, iso_epochs(parts["epoch"].filter(is_epoch)))
+    return times
+
+
+def iso_epochs(texts: pa.Array) -> pa.Array:
+    """Rewrites seconds since 1970, to the microsecond."""
+    micros = pc.round(pc.multiply(texts.cast(pa.float64()), 1e6)).cast(pa.int64())
+    spaced = micros.cast(pa.timestamp("us")).cast(pa.string())
+    return pc.binary_join_element_wise(pc.replace_substring(spaced, " ", "T"), "Z", "")
+
+
+def _iso_clocks(clocks: pa.Array) -> pa.Array:
+    clocks = pc.replace_substring(clocks, ",", ".")
+    is_odd = pc.invert(pc.match_substring_regex(clocks, r"^(?:\d\d:\d\d:\d\d(?:\.\d+)?)?$"))
+    if not is_odd.true_count:
+        return clocks
+    odd = clocks.filter(is_odd)
+    for old, new in (
+        (r"^\d:", r"0\0"),
+        (r"^\d\d:\d\d$", r"\0:00"),
+        (r"^(\d\d)\.?(\d\d)\.?(\d\d)", r"\1:\2:\3"),
+        # After a colon, milliseconds are a number of their own, which may lack its leading zeros.
+        (r"^(.{8}):(\d)$", r"\1.00\2"),
+        (r"^(.{8}):(\d\d)$", r"\1.0\2"),
+        (r"^(.{8}):", r"\1."),
+    ):
+        odd = pc.replace_substring_regex(odd, old, new)
+    return pc.replace_with_mask(clocks, is_odd, odd)
+
+
+def _half_day(suffix: str) -> int:
+    """1 for AM, 2 for PM, else 0."""
+    return {"AM": 1, "PM": 2}.get(suffix.lstrip()[:2].upper(), 0)
+
+
+def _in_24_hours(clocks: pa.Array, halves: np.ndarray) -> pa.Array:
+    marked = clocks.filter(halves > 0)
+    hours = np.asarray(pc.utf8_slice_codeunits(marked, 0, 2).cast(pa.int64()))
+    hours = np.where(hours > 12, hours, hours % 12 + 12 * (halves[halves > 0] - 1))
+    digits = pc.utf8_lpad(pa.array(hours).cast(pa.string()), 2, "0")
+    changed = pc.binary_join_element_wise(digits, pc.utf8_slice_codeunits(marked, 2), "")
+    return pc.replace_with_mask(clocks, halves > 0, changed)
+
+
+def _iso_zone(suffix: str) -> str:
+    """An ambiguous abbreviation stays, so that the collection's time zone can decide it."""
+    if offset := _OFFSET.search(suffix):
+        return f"{offset[1]}:{offset[2] or '00'}"
+    name = suffix.strip()[2 if _half_day(suffix) else 0 :].strip()
+    return ZONE_OFFSETS.get(name, f" {name}".rstrip())
+
+
+def _readings(text: str) -> dict[str, date]:
+    """The valid meanings of a date like ``01/02/03`` by their order, the most usual one first."""
+    found = _NUMERIC_DATE.fullmatch(text)
+    if not found:
+        return {}
+    first, sign, second, third = found.groups()
+    dates = {
+        YEAR_FIRST: _valid_date(first, second, third) if len(first) == len(third) else None,
+        MONTH_FIRST: _valid_date(third, first, second),
+        DAY_FIRST: _valid_date(third, second, first),
+    }
+    orders = [DAY_FIRST, *dates] if sign == "." else dates
+    return {order: day for order in orders if (day := dates[order])}
+
+
+def _year_month_day(text: str, order: str) -> tuple[str, str, str]:
+    """The year is empty if the date has none."""
+    numbers = re.findall(r"\d+", text)
+    if name := re.search("[a-z]{3}", text.lower()):
+        day, *year = numbers[::-1] if len(numbers[0]) == 4 else numbers
+        return "".join(year), str(_MONTHS.index(name[0]) + 1), day
+    if len(numbers) == 2:
+        month, day = numbers[::-1] if order == DAY_FIRST else numbers
+        return "", month, day
+    if len(numbers) == 3 and len(numbers[0]) == 4:
+        return numbers[0], numbers[1], numbers[2]
+    digits = "".join(numbers) if len(numbers) == 1 else ""
+    return digits[:-4], digits[-4:-2], digits[-2:]
+
+
+def _valid_date(year: str, month: str, day: str) -> date | None:
+    with suppress(ValueError):
+        century = 0 if len(year) > 2 else 2000 if int(year) < _FIRST_SHORT_YEAR else 1900
+        return date(century + int(year), int(month), int(day))
     return None

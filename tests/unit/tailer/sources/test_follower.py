@@ -4,6 +4,7 @@ import gzip
 import json
 import os
 import random
+import socket
 from contextlib import closing
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import pytest
 import volume
 
 from alder.catalog.read_options import ReadOptions
+from tailer.sources.files.origin import origin_of
 from tailer.sources.followed import batches
 from tailer.sources.followed.follower import PAUSE_S, REOPEN_S, Follower
 from tailer.sources.model import ReadLimits
@@ -224,3 +226,38 @@ def test_an_unfinished_line_counts_as_unread(log: Followed) -> None:
     assert (log.poll(), log.follower.unread_bytes()) == (["first"], 3)
     log.write(b"ond\n")
     assert (log.settled(), log.follower.unread_bytes()) == (["first", "second"], 0)
+
+
+def test_followed_lines_name_their_file_and_host(log: Followed):
+    log.write(b'{"message": "a", "_origin": {"file": "forged"}}\nb\n')
+    assert log.settled() == ["a", "b"]
+    origin = {"file": str(log.folder / "app.log"), "host": socket.gethostname()}
+    assert [json.loads(one["value"])["_origin"] for one in log.records] == [origin] * 2
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/var/log/pods/shop_web-7d_0f3a-11/side-car/2.log.20260301-080000.gz",
+        f"/var/log/containers/web-7d_shop_side-car-{'0f' * 32}.log",
+    ],
+)
+def test_the_paths_of_kubernetes_name_the_pod(path: str):
+    expected = {"file": path, "namespace": "shop", "pod": "web-7d", "container": "side-car"}
+    assert origin_of(path) == expected
+
+
+def test_what_the_start_of_a_file_has_shown_is_kept_across_a_restart(tmp_path: Path):
+    with closing(Followed(tmp_path, origin="no")) as log:
+        log.write(b"#fields\tmessage\n#types\tstring\na\n")
+        log.write(b"13/02/2025 08:00:00 INFO b\n", "app.log2")
+        log.settled()
+        log.restart()
+        log.write(b"#fields\tmessage\tn\n#types\tstring\tcount\n")
+        log.settled()
+        log.write(b"c\t1\n")
+        log.write(b"01/03/2025 08:00:00 INFO d\n", "app.log2")
+        log.settled()
+        found = {(row := json.loads(one["value"])).pop("message"): row for one in log.records}
+    assert found["c"] == {"n": 1}
+    assert found["d"] == {"timestamp": "2025-03-01T08:00:00", "level": "INFO"}

@@ -3,21 +3,19 @@
 import gzip
 import json
 import random
-from dataclasses import dataclass, replace
-from datetime import datetime
+from dataclasses import replace
 from urllib.parse import quote
 
 import pyarrow as pa
 import pytest
+from text_files import LIMITS, by_offset, reader, rows
 
 from alder.catalog.file_url import FileUrl, check_options
 from alder.catalog.read_options import ReadOptions
 from alder.errors import AlderError
-from tailer.sources.files.formats import RULES, choose_format
-from tailer.sources.files.logs import documents, records
-from tailer.sources.model import ReadLimits
+from tailer.sources.files.formats import RULES
+from tailer.sources.files.logs import kinds, records
 
-LIMITS = ReadLimits(1 << 20, 1_000, 1 << 20, 20)
 AT, ISO = "2026-03-01 08:00:00,100", "2026-03-01T08:00:00.100"
 VISIT = "192.0.2.1 - - [01/Mar/2026:08:00:00 -0130]"
 VISITED = {"client": "192.0.2.1", "timestamp": "2026-03-01T08:00:00-01:30"}
@@ -62,38 +60,10 @@ LINES = [
 ]  # fmt: skip
 
 
-@dataclass
-class File:
-    name: str
-    data: bytes
-
-    def open(self):
-        return pa.BufferReader(self.data)
-
-
-def reader(text, name="a", limits=LIMITS, rules=RULES, written="2026-03-02", **options):
-    file = File(name, text if isinstance(text, bytes) else text.encode())
-    time_us = int(datetime.fromisoformat(f"{written}T00:00Z").timestamp()) * 10**6
-    return choose_format(file, time_us, limits, ReadOptions.parse(options), rules)
-
-
-def by_offset(opened, offset=0):
-    found, end = {}, None
-    for batch in opened.batches(offset):
-        assert batch.begin <= offset if end is None else batch.begin == end
-        end = batch.end
-        found |= zip(batch.offsets, map(json.loads, batch.records.to_pylist()), strict=True)
-        found |= {entry.offset: entry for entry in batch.quarantined}
-    return {at: found[at] for at in sorted(found) if at >= offset}
-
-
-def rows(text, **options):
-    return list(by_offset(reader(text, **options)).values())
-
-
+@pytest.mark.parametrize("rules", [4, RULES])
 @pytest.mark.parametrize(("name", "line", "expected"), LINES)
-def test_formats_are_detected_and_parsed(name, line, expected):
-    opened = reader(f"{line}\n{line}")
+def test_formats_are_detected_and_parsed(name, line, expected, rules):
+    opened = reader(f"{line}\n{line}", rules=rules)
     assert list(by_offset(opened).values()) == [expected] * 2
     [note] = opened.notes
     assert f"(format={name})" in note
@@ -107,7 +77,17 @@ def test_formats_are_detected_and_parsed(name, line, expected):
         ("a", f"{AT},INFO\n{AT},WARN\n", "CsvRows"),
         ("a", f"{ISO} UTC,5\n{ISO} UTC,6\n", "CsvRows"),
         ("a.csv", f"{AT} INFO a\n{AT} INFO b\n", "CsvRows"),
-        ("a.log", f'{AT} INFO a\n{{"a": 1}}\n', "JsonLines"),
+        ("a.log", f'{AT} INFO a\n{{"a": 1}}\n', "LogFile"),
+        ("a.jsonl", f'{{"a": 1}}\n{AT} INFO a\n', "JsonLines"),
+        ("a", "[1772352000.5, 3]\n[1772352001.5, 4]\n", "JsonLines"),
+        ("a", "name, city\nAnn, Oslo\n", "CsvRows"),
+        ("a", f"{ISO}\ttea\t5\n{ISO}\tmilk\t6\n", "CsvRows"),
+        ("a", f"1\t{AT[:-4]}\t5\n2\t{AT[:-4]}\t6\n", "CsvRows"),
+        ("a", f"{ISO}, 1, 5\n{ISO}, 2, 6\n", "CsvRows"),
+        ("a.log", f"{ISO}|tea|5\n{ISO}|milk|6\n", "LogFile"),
+        ("a", f"{ISO} saved a, b\n{ISO} saved c, d\n", "LogFile"),
+        ("a", "user ann logged in, from Oslo\nbob logged out, from Rome\n", "LogFile"),
+        ("a", "a,b\nc,d\ne\nf\n", "LogFile"),
         ("a.jsonl", "damaged\n", "JsonLines"),
         ("a", bytes(range(256)), "JsonLines"),
         ("a.log.1", "one, two\nthree, four\nfive\n", "LogFile"),
@@ -120,6 +100,15 @@ def test_tables_and_json_are_not_taken_for_logs(name, text, kind):
 def test_files_of_earlier_rules_are_read_as_before():
     assert type(reader(f"{AT} INFO a\n{AT} INFO b\n", rules=3)).__name__ == "CsvRows"
     assert type(reader("text\n", rules=3)).__name__ == "JsonLines"
+    ruby = f"I, [{ISO} #7]  INFO -- : saved\n"
+    assert type(reader(ruby * 2, rules=4)).__name__ == "CsvRows"
+    visit = f'{VISIT} "GET / HTTP/1.1" 200 5'
+    assert rows(f"{AT} INFO saved\n{AT} CET up\n{visit}\n", rules=4) == [
+        SAVED,
+        {"timestamp": ISO, "message": f"CET up\n{visit}"},
+    ]
+    parts = f'{ISO}Z stdout P a\n{ISO}Z stderr F b\n{ISO}Z stdout F {{"c": 1}}\n'
+    assert [row["message"] for row in rows(parts, rules=4)] == ["a", "b", '{"c": 1}']
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
@@ -140,7 +129,7 @@ def test_other_lines_are_kept_and_counted():
     assert by_offset(opened) == {
         0: {"a": 1, "b": "2"}, 1: {"message": "panic"}, 2: {"c": 3}, 3: {"a": 4, "b": "5"},
     }  # fmt: skip
-    assert opened.notes[0].endswith("in the field message: 1")
+    assert opened.notes[0].endswith("json: 1; other lines, stored whole in the field message: 1")
 
 
 def test_a_truncated_log_keeps_its_complete_lines():
@@ -219,7 +208,7 @@ def test_damaged_logs_give_the_same_valid_documents_however_they_are_read(name, 
         assert found == {at: row for at, row in whole.items() if at >= offset}
 
 
-def test_plain_access_lines_give_the_documents_of_the_general_pattern(monkeypatch):
+def test_plain_access_lines_give_the_documents_of_the_general_pattern():
     rng = random.Random(2)
     parts = [
         [VISIT, "- - é [31/Feb/2026:08:00:00 +0000]"],
@@ -232,11 +221,11 @@ def test_plain_access_lines_give_the_documents_of_the_general_pattern(monkeypatc
     for row in range(1_000):
         at = rng.randrange(len(lines[row]))
         lines[row] = lines[row][:at] + rng.choice(' "\\\t?-]') + lines[row][at:]
-    assert documents.matches(pa.array(lines), documents.PLAIN_ACCESS_LINE).sum() > 200
+    assert kinds.matches(pa.array(lines), kinds.PLAIN_ACCESS_LINE).sum() > 200
     opened = reader("\n".join(lines), format="access")
     fast = [batch.records for batch in opened.batches(0)]
-    monkeypatch.setattr(documents, "PLAIN_ACCESS_LINE", "^$")
-    assert fast == [batch.records for batch in opened.batches(0)]
+    general = reader("\n".join(lines), format="access", types="none:text")
+    assert fast == [batch.records for batch in general.batches(0)]
 
 
 def test_any_text_survives_as_a_message_and_as_a_logfmt_value():

@@ -1,0 +1,48 @@
+"""Adds the field ``_origin`` to records, which says from which file, host and pod they came."""
+
+import os
+import re
+from collections.abc import Mapping
+from typing import Final
+
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from alder.catalog.paths import ORIGIN_FIELD
+
+Origin = Mapping[str, str]
+_NAME: Final = "[a-z0-9.-]+"
+_KUBERNETES_PATHS: Final = (
+    re.compile(
+        rf"/(?P<namespace>{_NAME})_(?P<pod>{_NAME})_[0-9a-f-]+/(?P<container>{_NAME})/\d+\.log[^/]*$"
+    ),
+    re.compile(
+        rf"/(?P<pod>{_NAME})_(?P<namespace>{_NAME})_(?P<container>{_NAME})-[0-9a-f]{{64}}\.log[^/]*$"
+    ),
+)
+"""How the kubelet names the logs in /var/log/pods, and the links in /var/log/containers."""
+
+
+def origin_of(path: str, host: str = "") -> Origin:
+    """The origin of a file's records. ``host`` is empty if any machine may read the file."""
+    origin = {"file": os.fsencode(path).decode(errors="replace")} | ({"host": host} if host else {})
+    found = next(filter(None, (pattern.search(path) for pattern in _KUBERNETES_PATHS)), None)
+    return origin | (found.groupdict() if found else {})
+
+
+def with_origin(records: pa.Array | pa.Table, origin: Origin) -> pa.Array | pa.Table:
+    """Adds the origin to each row or JSON object.
+
+    It comes last, so that it replaces an origin that a program has written into its own log.
+    """
+    if isinstance(records, pa.Table):
+        others = [name for name in records.column_names if name != ORIGIN_FIELD]
+        return records.select(others).append_column(ORIGIN_FIELD, pa.repeat(origin, len(records)))
+    texts = pc.ascii_rtrim_whitespace(records.cast(pa.binary()).view(pa.string())).view(pa.binary())
+    is_object = pc.and_(pc.match_substring_regex(texts, r'^\s*\{\s*"'), pc.ends_with(texts, "}"))
+    end = b"," + orjson.dumps({ORIGIN_FIELD: origin})[1:]
+    changed = pc.binary_replace_slice(texts, -1, 2**31, end)
+    return (
+        changed if is_object.true_count == len(texts) else pc.if_else(is_object, changed, records)
+    )
