@@ -27,7 +27,7 @@ from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
-RULES_NEWEST: Final = 6
+RULES_NEWEST: Final = 7
 """The rules version that new collections get; see :attr:`Collection.rules`."""
 PROTOCOL: Final = 3
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
@@ -88,6 +88,7 @@ class CollectionSettings:
     - ``ordinal_bits``: the number of bits reserved for numbering the documents made from one
       record; 0 if a record yields at most one document. The server sets it.
     - ``columns``: the columns of CREATE TABLE, which apply to INSERT, UPDATE and COPY.
+    - ``time_zone``: the zone of event times that have none, such as Europe/Berlin; empty for UTC.
 
     ``retain_us`` and ``history_us`` are in microseconds, counted back from the newest time in the
     log. The following settings need a collection with a key:
@@ -111,6 +112,7 @@ class CollectionSettings:
     transform_sql: str = ""
     ordinal_bits: int = 0
     columns: tuple[DeclaredColumn, ...] = ()
+    time_zone: str = ""
 
     @property
     def effective_history_us(self) -> int:

@@ -213,3 +213,20 @@ def plain(value: object) -> object:
             field.name: plain(getattr(value, field.name)) for field in dataclasses.fields(value)
         }
     return list(map(plain, value)) if isinstance(value, tuple | list) else value
+
+
+def time_options(default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Adds ``--time`` and ``--time-zone`` to a command. ``default`` describes the time without."""
+    path = click.option(
+        "--time",
+        "time_path",
+        metavar="PATH",
+        help="Field with the event time; 'auto' finds it in each document, and '_log_time' is the "
+        f"time of the append (default: {default}).",
+    )
+    zone = click.option(
+        "--time-zone",
+        metavar="ZONE",
+        help="Zone of event times that have none, such as Europe/Berlin. A new collection has UTC.",
+    )
+    return lambda command: path(zone(command))

@@ -6,6 +6,7 @@ from typing import Final
 from alder import dbapi_errors as errors
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import Collection, CollectionSettings, Snapshot
+from alder.catalog.time_paths import AUTO_RULES_MIN
 from alder.client.calls import Calls, checked_count
 from alder.client.model import (
     CollectionDescription,
@@ -38,9 +39,11 @@ class CollectionCalls(Calls):
         A path is the name of a field; names of nested fields are joined by dots.
 
         ``key_path`` is the path of the primary key: a new document replaces the earlier one with
-        the same key. ``time_path`` is the path of the event time. Documents with the same value at
-        ``shard_by_path`` are stored in the same shard. ``source_urls`` lists files (``file://``,
-        with wildcards) or Kafka topics (``kafka://host:port/topic``) to read documents from.
+        the same key. ``time_path`` is the path of the event time, or ``"auto"`` to find the time in
+        each document; ``settings.time_zone`` is the zone of times that have none. Documents with
+        the same value at ``shard_by_path`` are stored in the same shard. ``source_urls`` lists
+        files (``file://``, with wildcards) or Kafka topics (``kafka://host:port/topic``) to read
+        documents from.
 
         ``shards``, ``replicas`` and ``log_partitions`` are the numbers of shards, of replicas per
         shard and of partitions of the log; None selects the server's default. ``settings`` controls
@@ -64,6 +67,12 @@ class CollectionCalls(Calls):
                 f"{name} was created with only one replica, because the server is too old for "
                 "replication; upgrade the server",
             )
+        if request.settings.time_zone and response.collection.rules < AUTO_RULES_MIN:
+            raise errors.NotSupportedError(
+                Reason.UNSUPPORTED,
+                f"{name} was created without its time zone, because the server is too old for "
+                "that; drop the collection, and upgrade the server",
+            )
         return Collection.from_proto(response.collection)
 
     def rebuild(
@@ -74,6 +83,8 @@ class CollectionCalls(Calls):
         transform_sql: str | None = None,
         retain_us: int | None = None,
         history_us: int | None = None,
+        time_path: str | None = None,
+        time_zone: str | None = None,
         indexes: Sequence[IndexSetting] = (),
         remove_sources: Sequence[str] = (),
         from_earliest: bool = False,
@@ -85,11 +96,12 @@ class CollectionCalls(Calls):
         Queries use the old copy until the rebuild is finished. ``step`` selects the action: begin,
         finish (the new copy replaces the old copy) or abort (the new copy is deleted).
 
-        When beginning, ``transform_sql``, ``retain_us`` and ``history_us`` set these settings of
-        the new copy: None keeps a setting, and "" or 0 removes it. ``indexes`` replace the index
-        settings of their paths. The new copy lacks the sources in ``remove_sources`` and their
-        rows. With ``from_earliest``, it also lacks the oldest records of the log and of topics if
-        those have removed them. When finishing, ``collection_id`` must be the id of the new copy.
+        When beginning, ``transform_sql``, ``retain_us``, ``history_us``, ``time_path`` and
+        ``time_zone`` set these settings of the new copy: None keeps a setting, and "" or 0 removes
+        it. ``indexes`` replace the index settings of their paths. The new copy lacks the sources in
+        ``remove_sources`` and their rows. With ``from_earliest``, it also lacks the oldest records
+        of the log and of topics if those have removed them. When finishing, ``collection_id`` must
+        be the id of the new copy.
 
         The first step returns the new copy. The other two steps return the copy that queries now
         use.
@@ -100,6 +112,8 @@ class CollectionCalls(Calls):
             transform_sql=transform_sql,
             retain_us=retain_us,
             history_us=history_us,
+            time_path=time_path,
+            time_zone=time_zone,
             indexes=[catalog_pb2.IndexSetting(path=one.path, kind=one.kind) for one in indexes],
             remove_sources=remove_sources,
             from_earliest=from_earliest,
@@ -110,6 +124,7 @@ class CollectionCalls(Calls):
         if step == catalog_pb2.REBUILD_STEP_BEGIN and not (
             retain_us in (None, made.settings.retain_us)
             and history_us in (None, made.settings.history_us)
+            and (made.rules >= AUTO_RULES_MIN or (time_path is None and time_zone is None))
             and set(indexes) <= set(made.settings.indexes)
             and not made.with_found(remove_sources)
         ):

@@ -170,7 +170,7 @@ class IndexSetting(_message.Message):
     def __init__(self, path: _Optional[str] = ..., kind: _Optional[str] = ...) -> None: ...
 
 class CollectionSettings(_message.Message):
-    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns")
+    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone")
     CLUSTER_BY_PATHS_FIELD_NUMBER: _ClassVar[int]
     RETAIN_US_FIELD_NUMBER: _ClassVar[int]
     HISTORY_US_FIELD_NUMBER: _ClassVar[int]
@@ -182,6 +182,7 @@ class CollectionSettings(_message.Message):
     TRANSFORM_SQL_FIELD_NUMBER: _ClassVar[int]
     ORDINAL_BITS_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
     cluster_by_paths: _containers.RepeatedScalarFieldContainer[str]
     retain_us: int
     history_us: int
@@ -193,7 +194,8 @@ class CollectionSettings(_message.Message):
     transform_sql: str
     ordinal_bits: int
     columns: _containers.RepeatedCompositeFieldContainer[DeclaredColumn]
-    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ...) -> None: ...
+    time_zone: str
+    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ...) -> None: ...
 
 class DeclaredColumn(_message.Message):
     __slots__ = ("name", "sql_type", "required")
@@ -432,7 +434,7 @@ class DropCollectionResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class RebuildRequest(_message.Message):
-    __slots__ = ("name", "step", "transform_sql", "collection_id", "accept_loss", "retain_us", "history_us", "indexes", "remove_sources", "from_earliest")
+    __slots__ = ("name", "step", "transform_sql", "collection_id", "accept_loss", "retain_us", "history_us", "indexes", "remove_sources", "from_earliest", "time_path", "time_zone")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     TRANSFORM_SQL_FIELD_NUMBER: _ClassVar[int]
@@ -443,6 +445,8 @@ class RebuildRequest(_message.Message):
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     REMOVE_SOURCES_FIELD_NUMBER: _ClassVar[int]
     FROM_EARLIEST_FIELD_NUMBER: _ClassVar[int]
+    TIME_PATH_FIELD_NUMBER: _ClassVar[int]
+    TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
     name: str
     step: RebuildStep
     transform_sql: str
@@ -453,7 +457,9 @@ class RebuildRequest(_message.Message):
     indexes: _containers.RepeatedCompositeFieldContainer[IndexSetting]
     remove_sources: _containers.RepeatedScalarFieldContainer[str]
     from_earliest: bool
-    def __init__(self, name: _Optional[str] = ..., step: _Optional[_Union[RebuildStep, str]] = ..., transform_sql: _Optional[str] = ..., collection_id: _Optional[int] = ..., accept_loss: _Optional[bool] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., from_earliest: _Optional[bool] = ...) -> None: ...
+    time_path: str
+    time_zone: str
+    def __init__(self, name: _Optional[str] = ..., step: _Optional[_Union[RebuildStep, str]] = ..., transform_sql: _Optional[str] = ..., collection_id: _Optional[int] = ..., accept_loss: _Optional[bool] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., from_earliest: _Optional[bool] = ..., time_path: _Optional[str] = ..., time_zone: _Optional[str] = ...) -> None: ...
 
 class RebuildResponse(_message.Message):
     __slots__ = ("collection", "revision")

@@ -20,9 +20,7 @@ def checked_zone(name: str) -> str:
         return ""
     found = _zones().get(name.lower())
     if found is None:
-        raise invalid(
-            f"there is no time zone {name[:80]!r}; set TimeZone to a name such as 'Europe/Berlin'"
-        )
+        raise invalid(f"there is no time zone {name[:80]!r}; use a name such as 'Europe/Berlin'")
     return found
 
 

@@ -15,14 +15,16 @@ import click
 from alder.catalog.read_options import ReadOptions
 from alder.cli.commands.sql import script_of
 from alder.cli.errors import CommandError
+from alder.cli.options import time_options
 from alder.cli.prompt.catalog import spelled
 from alder.cli.prompt.loop import exiting_on_signals, run_prompt
 from alder.cli.results.choices import Choices
 from alder.cli.results.running import run_script
 from alder.client import connect
 from alder.system.terminal import one_line
-from alder_server.commands.ingest import WAIT_S, send_files
+from alder_server.commands.ingest import WAIT_S, create_for, send_files
 from alder_server.ingest.document_input import DocumentInput
+from alder_server.ingest.event_times import TimeCheck, TimeOptions
 from alder_server.ingest.file_options import file_options
 from alder_server.serve.demo_stream import DEMO_COLLECTION, DEMO_INBOX, demo_stream
 from alder_server.serve.temporary_server import temporary_server
@@ -40,9 +42,16 @@ _STEM_LENGTH_MAX: Final = 55
     help="Keep the data in this new directory, for `alder serve --data DIR`.",
 )
 @click.option("--demo", is_flag=True, help="Generate live service logs in the collection `events`.")
+@time_options("found in each FILE")
 @file_options
 def dev(
-    files: tuple[str, ...], into: str | None, keep: Path | None, demo: bool, options: ReadOptions
+    files: tuple[str, ...],
+    into: str | None,
+    keep: Path | None,
+    demo: bool,
+    time_path: str | None,
+    time_zone: str | None,
+    options: ReadOptions,
 ) -> None:
     """Load each FILE into a collection named after it, and open a SQL prompt and a web page.
 
@@ -64,7 +73,12 @@ def dev(
     _clear_client_credentials()
     _say("starting a server ...")
     with exiting_on_signals(), temporary_server(keep, demo) as server, ExitStack() as stack:
-        _load(server.address, collections, keep_going=script is None)
+        _load(
+            server.address,
+            collections,
+            TimeOptions(time_path, time_zone),
+            keep_going=script is None,
+        )
         if demo:
             _say(f"generating live service logs in {DEMO_COLLECTION} ...")
             stack.enter_context(demo_stream(server.address))
@@ -109,7 +123,9 @@ def _clear_client_credentials() -> None:
             del os.environ[name]
 
 
-def _load(address: str, collections: dict[str, list[DocumentInput]], keep_going: bool) -> None:
+def _load(
+    address: str, collections: dict[str, list[DocumentInput]], time: TimeOptions, keep_going: bool
+) -> None:
     """Creates the collections and loads their files.
 
     With ``keep_going``, a damaged file is reported but does not stop the load. An interactive user
@@ -117,9 +133,9 @@ def _load(address: str, collections: dict[str, list[DocumentInput]], keep_going:
     """
     with connect(address) as connection:
         for name, inputs in collections.items():
-            connection.create_collection(name)
             try:
-                send_files(connection, name, inputs, WAIT_S, resumable=False)
+                times = TimeCheck(create_for(connection, name, time, inputs[0]))
+                send_files(connection, name, inputs, WAIT_S, resumable=False, times=times)
             except CommandError as error:
                 if not keep_going:
                     raise

@@ -19,11 +19,11 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from alder.catalog.field_types import quote
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, CollectionSettings
 from alder.catalog.read_options import ReadOptions
 from alder.cli.connecting import connect
 from alder.cli.errors import CommandError
-from alder.cli.options import server_option
+from alder.cli.options import server_option, time_options
 from alder.client import Connection, Token
 from alder.client.producers import InDoubt
 from alder.common_errors import ignoring
@@ -31,7 +31,7 @@ from alder.errors import AlderError, Reason
 from alder.system.terminal import one_line
 from alder_server.ingest import preview
 from alder_server.ingest.document_input import DamagedInputError, DocumentInput
-from alder_server.ingest.event_times import TimeCheck
+from alder_server.ingest.event_times import TimeCheck, TimeOptions, choose_time_path, describe_time
 from alder_server.ingest.file_options import file_options
 from alder_server.ingest.resuming import Uploads
 from alder_server.ingest.sent_records import Before, SentFile, count_refused
@@ -46,6 +46,7 @@ RETRY_S: Final = 0.1
 @click.argument("files", nargs=-1, required=True, metavar="FILE...")
 @click.option("--wait", is_flag=True, help="Wait until queries see every event.")
 @click.option("--create", is_flag=True, help="Create the collection if it does not exist.")
+@time_options("found in the first FILE, with --create")
 @click.option(
     "--timeout",
     "timeout_s",
@@ -66,6 +67,8 @@ def ingest(
     files: tuple[str, ...],
     wait: bool,
     create: bool,
+    time_path: str | None,
+    time_zone: str | None,
     timeout_s: float,
     dry_run: bool,
     start_over: bool,
@@ -93,8 +96,8 @@ def ingest(
             _print_notes(source)
         return
     with connect(server) as connection:
-        existing = _ensure_collection(connection, name, create)
-        times = TimeCheck(existing) if existing else None
+        wanted = TimeOptions(time_path, time_zone)
+        times = TimeCheck(_ensure_collection(connection, name, create, wanted, inputs[0]))
         wait_s = timeout_s if wait else 0
         send_files(connection, name, inputs, wait_s, start_over=start_over, times=times)
 
@@ -137,15 +140,28 @@ def send_files(
         raise CommandError("; ".join(failures))
 
 
-def _ensure_collection(connection: Connection, name: str, create: bool) -> Collection | None:
-    """Returns the collection, or None if it had to be created."""
+def create_for(
+    connection: Connection, name: str, wanted: TimeOptions, first: DocumentInput
+) -> Collection:
+    """Creates a collection for files, of which ``first`` shows where the event time is."""
+    path = choose_time_path(first.first_documents()) if wanted.path is None else wanted.path
+    settings = CollectionSettings(time_zone=wanted.zone or "")
+    collection = connection.create_collection(name, time_path=path, settings=settings)
+    click.echo(one_line(f"created {name}: {describe_time(collection)}"), err=True)
+    return collection
+
+
+def _ensure_collection(
+    connection: Connection, name: str, create: bool, wanted: TimeOptions, first: DocumentInput
+) -> Collection:
     known = {collection.name: collection for collection in connection.collections()}
     if name in known:
+        wanted.check(known[name])
         return known[name]
     if create:
         with ignoring(Reason.ALREADY_EXISTS):
-            connection.create_collection(name)
-        return None
+            return create_for(connection, name, wanted, first)
+        return _ensure_collection(connection, name, False, wanted, first)
     near = difflib.get_close_matches(name, known, n=1)
     meant = f" (did you mean {near[0]}?)" if near else ""
     raise CommandError(f"there is no collection {name}{meant}; create it first, or add --create")

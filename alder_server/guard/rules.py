@@ -126,7 +126,8 @@ def _define(
 
 
 def _rebuild(caller: Identity, name: str, request: catalog_pb2.RebuildRequest) -> None:
-    changes = any(map(request.HasField, ("transform_sql", "retain_us", "history_us")))
+    settings = "transform_sql", "retain_us", "history_us", "time_path", "time_zone"
+    changes = any(map(request.HasField, settings))
     if changes or request.indexes or request.remove_sources or not caller.may(OPERATE, name):
         caller.require(DEFINE, name)
     if request.remove_sources or request.from_earliest:

@@ -6,9 +6,11 @@ partly unreadable, all its readable documents are returned first, and then an er
 
 import io
 import os
+import socket
 import sys
 from collections.abc import Iterator
 from dataclasses import astuple, dataclass, replace
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final, cast
 
@@ -31,7 +33,8 @@ from alder_server.ingest.pipe import Pipe
 from alder_server.ingest.piped_records import PipedRecords
 from tailer.decode.typed.tables import TableDecoder
 from tailer.sources.files.damage import BEFORE_IS_KEPT
-from tailer.sources.files.formats import NO_OPTIONS, FileFormat, choose_format
+from tailer.sources.files.formats import NO_OPTIONS, FileFormat, adds_origin, choose_format
+from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.storage import time_us_of
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 
@@ -84,6 +87,7 @@ class DocumentInput:
         self._options = options
         self._format: FileFormat | None = None
         self._damages: list[str] = []
+        self._begun: Iterator[Batch] | None = None
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -129,16 +133,21 @@ class DocumentInput:
             return None  # The reader reports the error later.
         return digest.hexdigest()
 
+    def first_documents(self) -> list[Document]:
+        """Reads ahead the first batch, which the next call of :meth:`batches` still yields."""
+        rest = self._begun or self._readable_batches()
+        first = list(islice(rest, 1))
+        self._begun = chain(first, rest)
+        return first[0].documents if first else []
+
     def batches(self) -> Iterator[Batch]:
         """Yields all documents. Raises DamagedInputError after the last readable batch."""
-        decoder = TableDecoder()
+        readable, self._begun = self._begun or self._readable_batches(), None
         taken = "nothing from this file was ingested"
-        for batch, position_bytes in self.records():
-            if documents := self._documents(batch, decoder):
-                yield Batch(documents, position_bytes)
+        for batch in readable:
+            yield batch
+            if batch.documents:
                 taken = "everything before that was ingested"
-            elif self.is_growing:
-                yield Batch([], position_bytes)
         if self._damages:
             more = len(self._damages) - _DAMAGES_NAMED
             named = "; ".join(self._damages[:_DAMAGES_NAMED])
@@ -155,8 +164,20 @@ class DocumentInput:
         else:
             file = self._file
             self._format = choose_format(file, time_us_of(file.identity()), _LIMITS, self._options)
+            origin = origin_of(self.name)
+            if self._path:  # Links are not resolved, because their names may describe pods.
+                origin = origin_of(os.path.abspath(self._path), socket.gethostname())
             for batch in self._format.batches(0):
-                yield batch, file.position_bytes
+                records = batch.records
+                if adds_origin(self._format, self._options):
+                    records = with_origin(records, origin)
+                yield replace(batch, records=records), file.position_bytes
+
+    def _readable_batches(self) -> Iterator[Batch]:
+        decoder = TableDecoder()
+        for batch, position_bytes in self.records():
+            if (documents := self._documents(batch, decoder)) or self.is_growing:
+                yield Batch(documents, position_bytes)
 
     def _piped(self, stream: io.BufferedReader) -> Iterator[tuple[RawBatch, int]]:
         pipe = Pipe(self.name, stream)

@@ -1,46 +1,104 @@
-"""Suggests a time path for a file, and warns if documents have no time at the chosen path."""
+"""Chooses the time path of a new collection, and warns if documents have no time at a path."""
 
 import difflib
 import re
+import shlex
 from collections.abc import Sequence
-from typing import Final
+from itertools import accumulate
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
 from alder.catalog.model import RULES_NEWEST, Collection
+from alder.catalog.time_paths import AUTO, is_auto, is_usual, stored_time_path, usual_paths
+from alder.common_errors import conflict
 from alder.conversion.documents import Document, TypedDocument
+from alder_common.sql.zone_names import checked_zone
 from tailer.decode import JsonDecoder
 from tailer.decode.engine import Engine
-from tailer.rows.event_time import event_times
+from tailer.rows.event_time import DAY_US, event_times, is_recent
 from tailer.rows.rules import rules_of
 
-_SAMPLE_ROWS: Final = 100
+SAMPLE_ROWS: Final = 100
+_SAMPLE_BYTES: Final = 1 << 20
+_PATHS_TRIED: Final = 200
 _PATHS_NAMED: Final = 8
 _NO_TIME: Final = np.iinfo(np.int64).min
 _TIME_NAME: Final = re.compile(r"(?i:time|date|epoch|created|(\b|_)(ts|at|t)$)|[a-z]At$")
-_USUAL_NAMES: Final = ("@timestamp", "timestamp", "time", "ts", "event_time", "created_at")
-_PLAUSIBLE_US: Final = np.array(["1990", "2100"], "datetime64[us]").astype(np.int64)
+
+
+class TimeOptions(NamedTuple):
+    """The time path and the time zone that a user has asked for; None if one was not given."""
+
+    path: str | None = None
+    zone: str | None = None
+
+    def check(self, collection: Collection) -> None:
+        """Raises AlderError(CONFLICT) if the collection has another time path or time zone."""
+        name = collection.name
+        if self.path and stored_time_path(self.path) != collection.time_path:
+            what, option = "time path", "--time"
+        elif self.zone and checked_zone(self.zone) != collection.settings.time_zone:
+            what, option = "time zone", "--time-zone"
+        else:
+            return
+        raise conflict(
+            f"{name} already exists with another {what}; choose another name, or change it with "
+            f"`alder rebuild {name} {option} ...`"
+        )
+
+
+def choose_time_path(documents: Sequence[Document]) -> str:
+    """The time path for a new collection that begins with these documents.
+
+    A usual name gives ``auto``, because later documents may come from a logger with another one.
+    """
+    columns = _decode_sample(documents, JsonDecoder(), repairs=True)
+    paths = dict.fromkeys(split_column_name(name)[1] for name in columns.column_names)
+    named_first = sorted(paths, key=lambda path: not (is_usual(path) or _TIME_NAME.search(path)))
+    best = next(iter(time_paths(columns, named_first[:_PATHS_TRIED])), AUTO)
+    return AUTO if is_usual(best) else best
+
+
+def describe_time(collection: Collection) -> str:
+    """Tells a user where a collection takes its event time from."""
+    path, zone = collection.time_path, collection.settings.time_zone or "UTC"
+    if not path:
+        return "_time is the time of arrival"
+    source = f"the field {path}"
+    if is_auto(path, collection.rules):
+        source = "each event's @timestamp, timestamp, time or similar field, else its arrival"
+    return f"_time comes from {source}; times without a zone are in {zone}"
 
 
 def time_paths(columns: pa.Table, paths: Sequence[str]) -> list[str]:
-    """Those of ``paths`` that look like the event time of these rows, the most likely first."""
-    columns, rules, engine = columns.slice(0, _SAMPLE_ROWS), rules_of(RULES_NEWEST), Engine()
+    """Those of ``paths`` that look like the event time of these rows, the most likely first.
+
+    ``auto`` comes first if the rows have their times under several of the usual names.
+    """
+    columns, rules, engine = columns.slice(0, SAMPLE_ROWS), rules_of(RULES_NEWEST), Engine()
     missing = np.full(len(columns), _NO_TIME)
     tags = {path: tag for tag, path in map(split_column_name, columns.column_names)}
-    ranks = {}
+    usual, ranks, counts = usual_paths(paths), {}, {}
     for path in paths:
         times = event_times(columns, path, missing, rules, engine)
-        is_time, is_named = times != _NO_TIME, bool(_TIME_NAME.search(path))
+        is_time, is_named = times != _NO_TIME, path in usual or bool(_TIME_NAME.search(path))
         tag = tags.get(path, "")
         if not tag.startswith(("timestamp", "date")):
-            # Any number is a valid Unix time, also an id or a duration.
-            is_time &= (times >= _PLAUSIBLE_US[0]) & (times < _PLAUSIBLE_US[1])
-            is_time &= is_named or tag == "string"
-        if 2 * is_time.sum() > len(columns):
-            ranks[path] = path.lower() not in _USUAL_NAMES, tag == "date", not is_named
-    return sorted(ranks, key=ranks.__getitem__)
+            is_time &= is_recent(times) & (is_named or tag == "string")
+        counts[path] = is_time.sum()
+        if 2 * counts[path] > len(columns):
+            has_only_dates = not (times[is_time] % DAY_US).any()
+            ranks[path] = (
+                usual.index(path) if path in usual else len(usual),
+                has_only_dates,
+                not is_named,
+            )
+    found = (event_times(columns, AUTO, missing, rules, engine) != _NO_TIME).sum()
+    is_mixed = 2 * found > len(columns) and all(counts[path] < found for path in usual)
+    return [AUTO] * bool(is_mixed) + sorted(ranks, key=ranks.__getitem__)
 
 
 class TimeCheck:
@@ -51,6 +109,8 @@ class TimeCheck:
         # With these settings, the path refers to another document than the one that is sent.
         is_indirect = settings.converts_records or settings.merge
         self._path = "" if is_indirect else collection.time_path
+        self._is_auto = is_auto(self._path, collection.rules)
+        self._name = collection.name
         self._rules = rules_of(min(collection.rules, RULES_NEWEST))
         self._decoder = JsonDecoder()
         self._engine = Engine()
@@ -59,9 +119,17 @@ class TimeCheck:
         """The warning for a file that begins with these documents; empty if any has a time."""
         if not self._path or self._has_time(self._columns(documents[:1])):
             return ""
-        columns = self._columns(documents[:_SAMPLE_ROWS])
+        columns = self._columns(documents)
         if not len(columns) or self._has_time(columns):
             return ""
+        remedy = f"`alder rebuild {self._name} --time"
+        if self._is_auto:
+            if (other := choose_time_path(documents)) == AUTO:
+                return ""
+            return (
+                "the first events have no time in a field with a usual name, so their _time is the "
+                f"time of ingest; to take it from {other}, run {remedy} {shlex.quote(other)}`"
+            )
         paths = {split_column_name(name)[1]: name for name in columns.column_names}
         if self._path in paths:
             found = f"it has values like {columns[paths[self._path]].drop_null()[0].as_py()!r:.60}"
@@ -70,16 +138,24 @@ class TimeCheck:
             found = f"their fields include {', '.join(nearest) or 'none'}"
         return (
             f"the first events have no time at the collection's --time path {self._path!r} "
-            f"({found}), so their _time is the time of ingest; if the path is wrong, create the "
-            "collection again"
+            f"({found}), so their _time is the time of ingest; if the path is wrong, run "
+            f"{remedy} PATH`"
         )
 
     def _columns(self, documents: Sequence[Document]) -> pa.Table:
-        sample = (one.text if isinstance(one, TypedDocument) else one for one in documents)
-        texts = pa.array([one for one in sample if isinstance(one, bytes | str)], pa.binary())
-        return self._decoder.decode(texts, repairs=self._rules.repairs_json).batch
+        return _decode_sample(documents, self._decoder, self._rules.repairs_json)
 
     def _has_time(self, columns: pa.Table) -> bool:
         missing = np.full(len(columns), _NO_TIME)
         times = event_times(columns, self._path, missing, self._rules, self._engine)
         return bool((times != _NO_TIME).any())
+
+
+def _decode_sample(documents: Sequence[Document], decoder: JsonDecoder, repairs: bool) -> pa.Table:
+    """Decodes the first documents: at least one, and no more than a server can afford."""
+    sample = (
+        one.text if isinstance(one, TypedDocument) else one for one in documents[:SAMPLE_ROWS]
+    )
+    texts = [one for one in sample if isinstance(one, bytes | str)]
+    count = sum(size_bytes <= _SAMPLE_BYTES for size_bytes in accumulate(map(len, texts)))
+    return decoder.decode(pa.array(texts[: count or 1], pa.binary()), repairs=repairs).batch

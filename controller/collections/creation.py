@@ -5,9 +5,11 @@ from dataclasses import replace
 from typing import Final
 
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, LogTrimming, Snapshot
+from alder.catalog.time_paths import stored_time_path
 from alder.common_errors import over_limit
 from alder.v1 import catalog_pb2, log_pb2
 from alder_common.rpc.caller import IDENTITY
+from alder_common.sql.zone_names import checked_zone
 from controller.changes import CatalogState, Change, PutCollection
 from controller.collections import connectors, requests
 from controller.nodes import check_upgraded
@@ -42,13 +44,14 @@ def created(
     replicas = request.replicas or settings.replicas_default
     if replicas > 1:
         check_upgraded(state.snapshot)
+    kept = CollectionSettings.from_proto(request.settings)
     collection = Collection(
         name=request.name,
         collection_id=state.next_collection_id,
         key_path=request.key_path,
-        time_path=request.time_path,
+        time_path=stored_time_path(request.time_path),
         shard_by_path=request.shard_by_path,
-        settings=CollectionSettings.from_proto(request.settings),
+        settings=replace(kept, time_zone=checked_zone(kept.time_zone)),
         sources=requests.sources(request.source_urls, topic.topic_id, topic.partitions),
         shards=place_shards(state.snapshot, shards, replicas),
         replicas=replicas,

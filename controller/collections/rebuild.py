@@ -8,6 +8,7 @@ collection, never a mixture.
 
 from collections.abc import Sequence
 from dataclasses import replace
+from operator import attrgetter
 
 from alder.catalog.model import LOG_SOURCE, RULES_NEWEST, Collection, next_name
 from alder.catalog.positions import PositionVector
@@ -94,7 +95,8 @@ def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
     """
     known = state.snapshot.collections.get(next_name(wanted.name))
     if known is not None:
-        if (known.settings, known.removed_sources) != (wanted.settings, wanted.removed_sources):
+        definition = attrgetter("settings", "time_path", "removed_sources")
+        if definition(known) != definition(wanted):
             raise conflict(
                 f"{wanted.name} is being rebuilt with another transformation, other settings or "
                 "other sources; repeat the command that began that rebuild, or abort it with "

@@ -10,10 +10,17 @@ from dataclasses import replace
 from alder.auth.model import Identity, Right
 from alder.catalog.index_settings import IndexSetting, with_index_settings
 from alder.catalog.model import Collection
+from alder.catalog.time_paths import stored_time_path
 from alder.common_errors import forbidden
 from alder.v1 import catalog_pb2
+from alder_common.sql.zone_names import checked_zone
 from controller.collections import connectors
-from controller.collections.requests import check_has_no_reader, check_storage, check_transformed
+from controller.collections.requests import (
+    check_has_no_reader,
+    check_path,
+    check_storage,
+    check_transformed,
+)
 from controller.collections.sources import without_sources
 
 
@@ -33,6 +40,11 @@ def redefined(
         settings = replace(settings, retain_us=request.retain_us)
     if request.HasField("history_us"):
         settings = replace(settings, history_us=request.history_us)
+    if request.HasField("time_zone"):
+        settings = replace(settings, time_zone=checked_zone(request.time_zone))
+    if request.HasField("time_path"):
+        check_path("time", request.time_path)
+        serving = replace(serving, time_path=stored_time_path(request.time_path))
     indexes = [IndexSetting(one.path, one.kind) for one in request.indexes]
     settings = replace(settings, indexes=with_index_settings(settings.indexes, indexes))
     if settings != serving.settings:
@@ -54,6 +66,8 @@ def check_reveals_nothing(caller: Identity, serving: Collection, wanted: Collect
         what = "change its transformation, because that can reveal dropped fields and deleted rows"
     elif _is_longer(new.retain_us, old.retain_us):
         what = "lengthen or remove its retention, because that can bring back expired rows"
+    elif old.retain_us and (wanted.time_path, new.time_zone) != (serving.time_path, old.time_zone):
+        what = "change its event time, because that can bring back expired rows"
     elif _is_longer(new.effective_history_us, old.effective_history_us):
         what = "lengthen its history, because that can reveal deleted and expired rows"
     else:

@@ -24,6 +24,7 @@ from alder.sql.tokens import name_of, tokens
 from alder.v1 import catalog_pb2
 from alder_common.catalog.slots import SLOTS
 from alder_common.rpc.caller import IDENTITY
+from alder_common.sql.zone_names import checked_zone
 from controller.settings import ControllerSettings
 
 PERIOD_US_MIN: Final = 60_000_000
@@ -49,7 +50,7 @@ def check_create(
         ("time", request.time_path),
         ("shard-by", request.shard_by_path),
     ):
-        _check_path(what, path)
+        check_path(what, path)
     if request.key_path and request.shard_by_path not in {"", request.key_path}:
         raise invalid(
             "a collection with a key is sharded by its key, so that all documents of a key are "
@@ -63,7 +64,8 @@ def check_create(
 
 
 def check_storage(kept: CollectionSettings) -> None:
-    """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the indexes or the periods are invalid."""
+    """Raises AlderError(INVALID_ARGUMENT, LIMIT) for invalid indexes, periods or time zone."""
+    checked_zone(kept.time_zone)
     check_index_settings(kept.indexes, INDEX_SETTINGS_MAX, TEXT_CHARACTERS_MAX)
     _check_period("the retention period", kept.retain_us)
     _check_period("the history period", kept.history_us)
@@ -77,8 +79,8 @@ def check_replicas(replicas: int) -> None:
 
 def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:
     kept = request.settings
-    _check_path("version", kept.version_path)
-    _check_path("deleted", kept.deleted_path)
+    check_path("version", kept.version_path)
+    check_path("deleted", kept.deleted_path)
     if kept.envelope not in {"", DEBEZIUM}:
         raise invalid(f"{kept.envelope!r} is not a supported envelope; use {DEBEZIUM}")
     wanted = {
@@ -156,10 +158,11 @@ def _check_cluster_by(cluster_by: Sequence[str]) -> None:
             raise invalid("a cluster-by path is empty")
         if path in paths.SYSTEM_FIELDS and path != "_time":
             raise invalid(f"rows can't be ordered by {path}; use fields of the documents, or _time")
-        _check_path("cluster-by", path)
+        check_path("cluster-by", path)
 
 
-def _check_path(what: str, path: str) -> None:
+def check_path(what: str, path: str) -> None:
+    """Raises AlderError(INVALID_ARGUMENT, LIMIT) for a malformed path. ``what`` names its use."""
     if len(path) > TEXT_CHARACTERS_MAX:
         raise over_limit(f"the path is too long; use at most {TEXT_CHARACTERS_MAX} characters")
     if path:

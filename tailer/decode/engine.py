@@ -4,7 +4,8 @@ DuckDB invalidates its database after an internal error. So after an error, call
 get a new connection.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 import duckdb
 import pyarrow as pa
@@ -60,6 +61,17 @@ class Engine:
                 self._takes[key] = False
         return self._takes[key]
 
+    @contextmanager
+    def in_zone(self, zone: str) -> Iterator[None]:
+        """Evaluates expressions in a time zone while the ``with`` block runs; "" is UTC."""
+        if zone:
+            duckdb_engine.set_zone(self._connection, zone)
+        try:
+            yield
+        finally:
+            if zone:
+                duckdb_engine.set_zone(self._connection, "")
+
     def reset(self) -> None:
         """Closes the connection; the next call opens a new one."""
         if self._opened is not None:
@@ -69,7 +81,7 @@ class Engine:
     @property
     def _connection(self) -> duckdb.DuckDBPyConnection:
         if self._opened is None:
-            self._opened = duckdb_engine.connect()
+            self._opened = duckdb_engine.connect(zones=True)
         return self._opened
 
 

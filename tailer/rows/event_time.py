@@ -1,6 +1,6 @@
 """Finds each row's event time: the value at the collection's time path, else the log time.
 
-The result depends only on the value. Typed times are used as they are; strings and numbers are
+The result depends only on the document. Typed times are used as they are; strings and numbers are
 parsed by the collection's rules. Any other value, or a time out of range, counts as missing.
 """
 
@@ -11,8 +11,11 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
+from alder.catalog import paths
 from alder.catalog.field_types import split_column_name
+from alder.catalog.time_paths import AUTO, usual_paths
 from tailer.decode.engine import Engine
 from tailer.rows.epochs import Times
 from tailer.rows.rules import Rules
@@ -20,24 +23,65 @@ from tailer.sources.model import TimesUs
 
 logger = logging.getLogger(__name__)
 
-_DAY_US: Final = 86_400_000_000
+DAY_US: Final = 86_400_000_000
+_RECENT_US: Final = np.array(["1990", "2100"], "datetime64[us]").astype(np.int64)
+_PLAUSIBLE_US: Final = np.array(["1000", "9999"], "datetime64[us]").astype(np.int64)
+"""Excludes the years 1 and 9999, which programs write for an unknown time."""
+_TYPED: Final = ("timestamp", "timestamp_ns", "date")
+_NUMBER: Final = r"^\s*[+-]?\d+(\.\d*)?([eE][+-]?\d+)?\s*$"
 
 
 def event_times(
-    columns: pa.Table, time_path: str, log_times_us: TimesUs, rules: Rules, engine: Engine
+    columns: pa.Table,
+    time_path: str,
+    log_times_us: TimesUs,
+    rules: Rules,
+    engine: Engine,
+    docs: pa.Array | None = None,
 ) -> TimesUs:
-    """Returns the event time of each decoded row, in microseconds since 1970 UTC (int64)."""
-    times = log_times_us
+    """Returns the event time of each decoded row, in microseconds since 1970 UTC (int64).
+
+    ``docs`` has the JSON text of each row. Without it, typed times ignore the rules' time zone.
+    """
     if not time_path:
-        return times
-    times = times.copy()
-    for name in columns.column_names:
-        tag, path = split_column_name(name)
-        if path == time_path:
+        return log_times_us
+    fields = [(*split_column_name(name), name) for name in columns.column_names]
+    searches = time_path == AUTO and rules.finds_time
+    times, is_missing = log_times_us.copy(), np.ones(len(log_times_us), np.bool_)
+    for wanted in usual_paths(path for _, path, _ in fields) if searches else [time_path]:
+        is_open = is_missing.copy()
+        for tag, path, name in fields:
+            if path != wanted or not is_open.any():
+                continue
             column = columns.column(name).combine_chunks()
             found, is_time = _times_of(tag, column, rules, engine)
+            if rules.time_zone and tag in _TYPED and docs is not None:
+                # A typed column does not tell whether its values had a zone, but their text does.
+                texts = rules.text_at(paths.split(path), docs, engine)
+                local, is_local = _filled(rules.text_times(texts, engine))
+                found = np.where(is_local, local, found)
+            if searches:
+                is_time = is_time & is_open & _is_plausible(tag, column, found)
             times[is_time] = found[is_time]
+            is_missing &= ~is_time
     return times
+
+
+def is_recent(times_us: TimesUs) -> NDArray[np.bool_]:
+    """True for times in the years 1990 to 2099. Few ids and durations are such Unix times."""
+    return np.asarray((times_us >= _RECENT_US[0]) & (times_us < _RECENT_US[1]))
+
+
+def _is_plausible(tag: str, column: pa.Array, times_us: TimesUs) -> NDArray[np.bool_]:
+    """Any number is a valid Unix time, so it must be recent. A date may be older."""
+    is_plausible = is_recent(times_us)
+    if tag == "string" or tag in _TYPED:
+        is_date = ~is_plausible & (times_us >= _PLAUSIBLE_US[0]) & (times_us < _PLAUSIBLE_US[1])
+        if tag == "string" and is_date.any():
+            is_number = pc.match_substring_regex(column.filter(is_date), _NUMBER)
+            is_date[is_date] = ~np.asarray(pc.fill_null(is_number, True))
+        is_plausible |= is_date
+    return is_plausible
 
 
 def warn_if_missing(columns: pa.Table, time_path: str, collection: str) -> None:
@@ -69,7 +113,7 @@ def _times_of(tag: str, column: pa.Array, rules: Rules, engine: Engine) -> Times
         return nanoseconds // 1_000, is_time
     if tag == "date":
         days, is_time = _filled(column.cast(pa.int32()).cast(pa.int64()))
-        return days * _DAY_US, is_time
+        return days * DAY_US, is_time
     return np.zeros(len(column), np.int64), np.zeros(len(column), np.bool_)
 
 

@@ -42,6 +42,7 @@ def builder_of(
         collection.rules,
         any(one.name == source and one.is_sole(partition) for one in collection.sources),
         collection.name,
+        kept.time_zone,
     )
     rules = rules_of(collection.rules)
     transformation = None

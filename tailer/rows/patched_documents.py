@@ -44,7 +44,8 @@ class MergedDocuments:
         self._time_path = collection.time_path
         self._key_path = collection.key_path
         self._shard_by_path = collection.shard_by_path
-        self._rules = rules_of(collection.rules, collection.settings.envelope)
+        settings = collection.settings
+        self._rules = rules_of(collection.rules, settings.envelope, settings.time_zone)
         self.distinct_paths: Final = self._rules.distinct_paths
         self.typed_changes: Final = self._rules.typed_changes
         self.has_patch_modes: Final = collection.rules >= patch_modes.RULES_MIN
@@ -91,7 +92,9 @@ class MergedDocuments:
             places = np.full(len(documents), -1)
             places[decoded.kept] = np.arange(len(decoded.kept))
             fields = fields.take(pa.array(places, mask=places < 0))
-        times = event_times(fields, self._time_path, log_times_us, self._rules, self._engine)
+        times = event_times(
+            fields, self._time_path, log_times_us, self._rules, self._engine, documents
+        )
         table = pa.table(
             [pa.array(times).view(pa.timestamp("us")), *fields.columns],
             names=["_time", *fields.column_names],

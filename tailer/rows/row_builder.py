@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import split_column_name
+from alder.catalog.time_paths import is_auto, is_usual
 from alder.conversion.arrow_ipc import exceeds
 from alder_common.catalog.schema import FirstSeen
 from alder_common.catalog.slots import slots_of_offsets
@@ -67,11 +68,14 @@ class RowSpec:
     rules: int = 0
     is_sole: bool = False
     collection: str = ""
+    time_zone: str = ""
 
     def is_special(self, column: str) -> bool:
         """True if the builder reads the values of a column."""
+        path = split_column_name(column)[1]
         paths = self.key_path, self.time_path, self.shard_by_path
-        return split_column_name(column)[1] in (*paths, self.version_path, self.deleted_path)
+        is_time = is_auto(self.time_path, self.rules) and is_usual(path)
+        return is_time or path in (*paths, self.version_path, self.deleted_path)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +116,7 @@ class RowBuilder:
         self._decoder = decoder
         self._tables = TableDecoder(decoder)
         self._engine = decoder.engine
-        self._rules = rules_of(spec.rules, spec.envelope)
+        self._rules = rules_of(spec.rules, spec.envelope, spec.time_zone)
         self._has_rows = False
 
     def build(self, raw: RawBatch) -> list[Rows]:
@@ -194,7 +198,7 @@ class RowBuilder:
 
     def _layouts(self, records: pa.Table, decoded: Decoded) -> pa.DictionaryArray | None:
         spec = self._spec
-        reads_texts = spec.merge or spec.version_path or spec.deleted_path
+        reads_texts = spec.merge or spec.version_path or spec.deleted_path or spec.time_zone
         if reads_texts or not self._rules.row_layouts or has_json_columns(records):
             return None
         wanted = np.ones(len(decoded.kept), np.bool_)
@@ -215,10 +219,11 @@ class RowBuilder:
         """Returns the table of rows without its key columns, and the ``shard_by`` values."""
         spec, columns = self._spec, decoded.batch
         offsets, log_times = raw.offsets[decoded.kept], raw.log_times_us[decoded.kept]
-        times = event_times(columns, spec.time_path, log_times, self._rules, self._engine)
+        times = event_times(columns, spec.time_path, log_times, self._rules, self._engine, docs)
         if spec.time_path and len(times) and not self._has_rows and not spec.merge:
             self._has_rows = True
-            warn_if_missing(columns, spec.time_path, spec.collection)
+            if not is_auto(spec.time_path, spec.rules):
+                warn_if_missing(columns, spec.time_path, spec.collection)
         system: dict[str, pa.Array] = {
             "_offset": pa.array(offsets),
             "_time": _timestamps(times),

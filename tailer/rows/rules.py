@@ -8,6 +8,7 @@ under their key.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 import pyarrow as pa
@@ -20,6 +21,7 @@ from tailer.rows.epochs import Times, database_times, epoch_times
 from tailer.rows.equal_values import canonical_nested, text_at, value_at
 from tailer.rows.text_times import times_in_texts
 from tailer.rows.text_versions import ordered_versions
+from tailer.rows.zoned_times import times_in_zone
 
 Read = Callable[[Sequence[str], pa.Array, Engine], pa.Array]
 """Reads the value at a key path from JSON documents; null where it is absent."""
@@ -45,7 +47,9 @@ class Rules:
     once, however often it repeats in a list. If ``row_layouts`` is set, typed rows are sent without
     their text, which changes their digests. If ``repairs_json`` is set, NaN and infinities become
     null and the last value of a repeated key wins; otherwise such documents go to quarantine. If
-    ``typed_changes`` is set, change events keep the types that their log record declares.
+    ``typed_changes`` is set, change events keep the types that their log record declares. If
+    ``finds_time`` is set, the time path ``auto`` stands for the usual names of time fields.
+    ``time_zone`` is the zone of event times that have none; empty for UTC.
     """
 
     text_at: Read
@@ -62,10 +66,12 @@ class Rules:
     row_layouts: bool = False
     repairs_json: bool = False
     typed_changes: bool = False
+    finds_time: bool = False
+    time_zone: str = ""
 
 
-def rules_of(version: int, envelope: str = "") -> Rules:
-    """The rules with this version number, adapted to the envelope format if there is one.
+def rules_of(version: int, envelope: str = "", time_zone: str = "") -> Rules:
+    """The rules with this version number, adapted to a collection's envelope format and time zone.
 
     Raises AlderError(UNSUPPORTED) for a version from a newer release.
     """
@@ -76,6 +82,9 @@ def rules_of(version: int, envelope: str = "") -> Rules:
             f"this node supports up to {len(_VERSIONS) - 1}); upgrade this node",
         )
     rules = _VERSIONS[version]
+    if time_zone:
+        text_times = partial(times_in_zone, zone=time_zone)
+        rules = replace(rules, text_times=text_times, time_zone=time_zone)
     return replace(rules, number_times=database_times) if envelope and rules.meanings else rules
 
 
@@ -125,4 +134,5 @@ _RULES_3: Final = replace(_RULES_2, text_versions=ordered_versions, exact_change
 _RULES_4: Final = replace(_RULES_3, distinct_paths=True)
 _RULES_5: Final = replace(_RULES_4, row_layouts=True)
 _RULES_6: Final = replace(_RULES_5, repairs_json=True, typed_changes=True)
-_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4, _RULES_5, _RULES_6)
+_RULES_7: Final = replace(_RULES_6, text_times=times_in_zone, finds_time=True)
+_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4, _RULES_5, _RULES_6, _RULES_7)

@@ -1,7 +1,8 @@
 """Parses times from strings: common ISO 8601 forms, mail and HTTP dates, and Unix timestamps.
 
-A time without a zone is UTC. The result depends only on the string. Dates with an ambiguous order
-of day and month (``05/06/2024``) are not parsed, nor are numeric dates with two-digit years.
+A time without a zone is in the engine's zone. No result depends on other strings. Dates with an
+ambiguous order of day and month (``05/06/2024``) are not parsed, nor are numeric dates with
+two-digit years.
 
 Most strings are in the ISO form that DuckDB parses. The others are grouped by *shape*: strings of
 one shape have digits, letters and punctuation at the same positions. So one regular expression
@@ -76,10 +77,12 @@ _SHAPE[ord("A") : ord("Z") + 1] = ord("a")
 _SHAPE[[ord("T"), ord("Z")]] = ord("T"), ord("Z")
 
 
-def times_in_texts(texts: pa.Array, engine: Engine, *, with_epochs: bool = True) -> pa.Array:
+def times_in_texts(
+    texts: pa.Array, engine: Engine, *, with_epochs: bool = True, default_zone: str = "Z"
+) -> pa.Array:
     """Parses strings that hold a time or a Unix timestamp, as microseconds since 1970 UTC.
 
-    Any other string becomes null.
+    Any other string becomes null. If the engine has a time zone, ``default_zone`` must be empty.
     """
     # DuckDB is slow to reject a string, so it gets only strings that it is likely to parse.
     data = texts.cast(pa.binary())
@@ -89,11 +92,11 @@ def times_in_texts(texts: pa.Array, engine: Engine, *, with_epochs: bool = True)
     left = pc.and_(pc.is_valid(texts), pc.is_null(times))
     if not left.true_count:
         return times
-    found = _of_other_forms(texts.filter(left), engine, with_epochs)
+    found = _of_other_forms(texts.filter(left), engine, with_epochs, default_zone)
     return pc.replace_with_mask(times, left, found)
 
 
-def _of_other_forms(texts: pa.Array, engine: Engine, with_epochs: bool) -> pa.Array:
+def _of_other_forms(texts: pa.Array, engine: Engine, with_epochs: bool, zone: str) -> pa.Array:
     texts = pc.utf8_trim_whitespace(texts)
     texts = pc.if_else(pc.less_equal(pc.binary_length(texts), _LENGTH_MAX), texts, "")
     times, is_time = np.zeros(len(texts), np.int64), np.zeros(len(texts), np.bool_)
@@ -105,7 +108,7 @@ def _of_other_forms(texts: pa.Array, engine: Engine, with_epochs: bool) -> pa.Ar
         forms = (form.fullmatch(sample) for form in _FORMS)
         found = next((match for match in forms if match is not None), None)
         if found is not None:
-            dates.append(_iso(alike, found))
+            dates.append(_iso(alike, found, zone))
             dated.append(rows)
         elif with_epochs and _NUMBER.fullmatch(sample):
             times[rows], is_time[rows] = _epochs(alike)
@@ -131,7 +134,7 @@ def _rows_by_shape(texts: pa.Array) -> list[NDArray[np.int64]]:
     return np.split(order, np.flatnonzero(np.diff(codes[order])) + 1)
 
 
-def _iso(texts: pa.Array, found: re.Match[str]) -> pa.Array:
+def _iso(texts: pa.Array, found: re.Match[str], default_zone: str) -> pa.Array:
     """Rewrites time strings as ISO 8601.
 
     All strings must have their fields at the same positions. ``found`` is the regular expression
@@ -164,7 +167,7 @@ def _iso(texts: pa.Array, found: re.Match[str]) -> pa.Array:
     if groups.get("fraction"):
         begin, end = found.span("fraction")
         pieces += [_repeated(".", len(table)), table[:, begin:end]]
-    return _texts(np.hstack([*pieces, part("zone", "Z")]))
+    return _texts(np.hstack([*pieces, part("zone", default_zone)]))
 
 
 def _repeated(text: str, count: int) -> _Bytes:

@@ -26,6 +26,7 @@ from alder.sql.tokens import Token
 from alder.v1.catalog_pb2 import Collection as CollectionMessage
 from alder.v1.catalog_pb2 import CreateCollectionRequest, DropCollectionRequest
 from alder_common.sql.token_reader import TokenReader
+from alder_common.sql.zone_names import checked_zone
 
 _FORM: Final = (
     "CREATE [OR REPLACE] TABLE [IF NOT EXISTS] NAME [(COLUMN TYPE [NOT NULL] [PRIMARY KEY], ...)] "
@@ -36,7 +37,7 @@ _OPTIONS: Final = {
     "REPLICAS": "replicas", "PARTITIONS": "log_partitions", "SOURCE": "source_urls",
     "VERSION": "version_path", "DELETED": "deleted_path", "MERGE": "merge", "ENVELOPE": "envelope",
     "RETAIN": "retain_us", "HISTORY": "history_us", "TRANSFORM": "transform_sql",
-    "CLUSTER_BY": "cluster_by_paths",
+    "CLUSTER_BY": "cluster_by_paths", "TIME_ZONE": "time_zone",
 }  # fmt: skip
 """The field of the request or of its settings for each option."""
 _REFUSED: Final = (
@@ -144,6 +145,8 @@ async def new_collection(
     try:
         if created.collection.settings.columns != request.settings.columns:
             raise unsupported("the controller can't store columns yet; finish the upgrade")
+        if created.collection.settings.time_zone != request.settings.time_zone:
+            raise unsupported("the controller can't store a time zone yet; finish the upgrade")
         await wait_for_revision(server, run, created.revision)
         yield Collection.from_proto(created.collection)
     except (AlderError, asyncio.CancelledError):
@@ -260,6 +263,8 @@ def _option(reader: TokenReader, request: CreateCollectionRequest) -> None:
                 if not (digits := reader.take().text).replace("_", "").isdecimal():
                     raise ValueError("write a whole number without a sign or quotes")
                 setattr(owner, name, int(digits))
+            case str() if name == "time_zone":
+                setattr(owner, name, checked_zone(reader.text()))
             case str():
                 setattr(owner, name, reader.text())
             case several:

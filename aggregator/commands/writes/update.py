@@ -24,6 +24,7 @@ from aggregator.execution.model import Run
 from aggregator.statement.names import SYSTEM_TYPES, Keys
 from alder.catalog import paths
 from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.time_paths import is_auto, usual_paths
 from alder.common_errors import invalid, unsupported
 from alder.conversion import log_records
 from alder.conversion.documents import Document, TypedDocument, batches
@@ -254,7 +255,8 @@ class _Changes:
         if not collection.settings.merge:
             return after
         needed = collection.key_path, collection.settings.version_path, collection.time_path
-        sent = [*map(paths.split, filter(None, needed)), *keys]
+        times = usual_paths(after) if is_auto(collection.time_path, collection.rules) else ()
+        sent = [*map(paths.split, filter(None, (*needed, *times))), *keys]
         return {key: _patch(before.get(key), after[key]) for key, *_ in sent if key in after}
 
 

@@ -16,6 +16,7 @@ from alder.cli.options import (
     print_table,
     server_option,
     text_or_file,
+    time_options,
 )
 
 
@@ -51,7 +52,7 @@ def collection() -> None:
     help="With --key: records are Debezium change events; --version is then a path in the "
     "change event, such as source.lsn.",
 )
-@click.option("--time", metavar="PATH", help="Event time (default: the time of the append).")
+@time_options("_log_time")
 @click.option(
     "--shard-by",
     metavar="PATH",
@@ -115,7 +116,8 @@ def create(
     deleted: str | None,
     merge: bool,
     envelope: str | None,
-    time: str | None,
+    time_path: str | None,
+    time_zone: str | None,
     shard_by: str | None,
     shards: int | None,
     replicas: int | None,
@@ -136,7 +138,7 @@ def create(
         made = connection.create_collection(
             name,
             key_path=key or "",
-            time_path=time or "",
+            time_path=time_path or "",
             shard_by_path=shard_by or "",
             shards=shards,
             replicas=replicas,
@@ -152,6 +154,7 @@ def create(
                 merge,
                 envelope or "",
                 text_or_file(transform or ""),
+                time_zone=time_zone or "",
             ),
         )
         count = len(made.shards)
@@ -217,6 +220,7 @@ def show(name: str, form: str, server: str | None) -> None:
             ("merge", "yes" if entry.settings.merge else ""),
             ("envelope", entry.settings.envelope),
             ("time", entry.time_path),
+            ("time zone", entry.settings.time_zone),
             ("shard by", entry.shard_by_path),
             ("cluster by", ", ".join(entry.settings.cluster_by_paths)),
             ("indexes", ", ".join(map(str, entry.settings.indexes))),

@@ -11,7 +11,13 @@ from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import next_name
 from alder.catalog.positions import PositionVector, cut
 from alder.cli.connecting import connect
-from alder.cli.options import index_settings_value, period_value, server_option, text_or_file
+from alder.cli.options import (
+    index_settings_value,
+    period_value,
+    server_option,
+    text_or_file,
+    time_options,
+)
 from alder.client import ClusterStatus, Connection
 from alder.states.health import State
 from alder.states.source_state import problems
@@ -64,6 +70,7 @@ def _new_period(context: click.Context, option: click.Parameter, value: str | No
     callback=index_settings_value,
     help="A new index for PATH; 'auto' selects the default. Other paths keep theirs; repeatable.",
 )
+@time_options("keep the current one")
 @from_earliest_option
 @click.option("--abort", is_flag=True, help="Abort the running rebuild and keep the old copy.")
 @server_option
@@ -74,6 +81,8 @@ def rebuild(
     retain: int | None,
     history: int | None,
     indexes: tuple[IndexSetting, ...],
+    time_path: str | None,
+    time_zone: str | None,
     from_earliest: bool,
     abort: bool,
     server: str | None,
@@ -85,7 +94,8 @@ def rebuild(
     """
     if (transform is not None) + no_transform + abort > 1:
         raise click.UsageError("use at most one of --transform, --no-transform and --abort")
-    if abort and (retain is not None or history is not None or indexes or from_earliest):
+    has_values = any(one is not None for one in (retain, history, time_path, time_zone))
+    if abort and (has_values or indexes or from_earliest):
         raise click.UsageError("--abort changes no settings; leave the other options out")
     with connect(server) as connection:
         if abort:
@@ -99,6 +109,8 @@ def rebuild(
             transform_sql=sql,
             retain_us=retain,
             history_us=history,
+            time_path=time_path,
+            time_zone=time_zone,
             indexes=indexes,
             from_earliest=from_earliest,
         )

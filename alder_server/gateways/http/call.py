@@ -17,7 +17,9 @@ from alder.errors import AlderError
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.errors import json_response
+from alder_server.gateways.intake.first_use import requested_time
 from alder_server.gateways.silence import Silence
+from alder_server.ingest.event_times import TimeOptions
 
 BODY_BYTES_MAX: Final = 2 << 20
 BODY_S: Final = 60.0
@@ -75,6 +77,11 @@ class Call:
     def name(self) -> str:
         """The collection name in the URL path."""
         return str(self.request.path_params["name"])
+
+    @property
+    def time(self) -> TimeOptions:
+        """The event time that the request asks for, in case it creates a collection."""
+        return requested_time(self.request.headers, self.request.query_params)
 
     def option(self, name: str, *values: str) -> str:
         """A URL parameter that must have one of ``values``. The first is the default."""

@@ -1,8 +1,10 @@
 """Appends the documents in a request body to the log while the body is still arriving."""
 
+import asyncio
 import hashlib
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
 from typing import Final
 
 from alder.catalog.model import Collection
@@ -11,19 +13,22 @@ from alder.client.token import Token
 from alder.common_errors import conflict, invalid, unsupported
 from alder.conversion.documents import DOCUMENT_BYTES_MAX, Target, batches, message
 from alder.errors import AlderError
-from alder.v1 import catalog_pb2, log_pb2
+from alder.v1 import log_pb2
 from alder_server.gateways.backend import TIMEOUT_S, sized_work
 from alder_server.gateways.http.call import Call, media_type
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.http.layouts import AnyLayout, Record, json_documents
 from alder_server.gateways.intake import collections
 from alder_server.gateways.intake.checks import REASONS_MAX, TOO_LARGE, Checks
+from alder_server.ingest.event_times import choose_time_path, describe_time
 
 KEY_CHARACTERS_MAX: Final = 255
 _FORM: Final = "application/x-www-form-urlencoded"
 _MEDIA_TYPES: Final = re.compile(rf"|text/plain|.*json.*|application/octet-stream|{_FORM}")
 """Includes the defaults of curl and of HTTP libraries."""
 _Messages = list[tuple[log_pb2.AppendRequest, int]]
+_Parser = Callable[[bool], list[Record]]
+"""Returns the records of a piece of the body. Its argument says whether JSON may have NaN."""
 
 
 class _Packer:
@@ -59,16 +64,20 @@ async def append(call: Call) -> None:
             "unsupported Content-Type; send application/x-ndjson or application/json, or use "
             "`alder ingest` for other formats"
         )
-    wanted = catalog_pb2.CreateCollectionRequest(name=call.name)
     creates = call.option("create", "true", "false") == "true"
-    packer = _Packer(await collections.opened(backend, call.identity, wanted, creates), target)
+    body = _Body(call)
+    collection = await collections.opened(
+        backend, call.identity, call.name, call.time, body.find_time_path, creates=creates
+    )
+    call.time.check(collection)
+    packer = _Packer(collection, target)
     before = count = 0
     if producer:
         asked = log_pb2.ProducerRequest(topic=call.name, producer=producer)
         before = (await backend.log.producer(asked, TIMEOUT_S)).next_sequence
     ends = PositionVector()
     try:
-        async for messages in _messages(call, packer):
+        async for messages in body.messages(packer):
             for request, documents in messages:
                 request.producer, request.sequence = producer, count
                 ends = ends.merged(await collections.append(backend, request))
@@ -87,6 +96,8 @@ async def append(call: Call) -> None:
     result = {"documents": count, "repeated": before, "positions": positions}
     if packer.quarantined:
         result |= {"quarantined": packer.quarantined, "reasons": packer.reasons}
+    if body.is_sampled:
+        result["event_time"] = describe_time(collection)
     await call.reply(result)
 
 
@@ -111,21 +122,48 @@ def _target(call: Call) -> Target:
     return Target(call.name, None if partition is None else int(partition))
 
 
-async def _messages(call: Call, packer: _Packer) -> AsyncIterator[_Messages]:
-    kind = media_type(call.request)
-    layout = AnyLayout(is_lines="ndjson" in kind or "jsonl" in kind, may_be_form=kind == _FORM)
+class _Body:
+    """The records in a request body. The first ones can be read before the collection exists."""
 
-    def of_text(text: str) -> _Messages:
-        return packer.pack([one.encode() for one in json_documents(text, packer.checks.allows_nan)])
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._pieces = self._parsers()
+        self._sample: list[Record] = []
+        self.is_sampled = False
 
-    def of_piece(piece: bytes) -> _Messages:
-        return packer.pack(layout.feed(piece))
+    async def find_time_path(self) -> str:
+        """Chooses the time path for a new collection from the first records that arrive."""
+        self.is_sampled = True
+        while not self._sample and (piece := await anext(self._pieces, None)):
+            # The rules of a new collection allow NaN.
+            self._sample = await sized_work(*piece, True)
+        return await asyncio.to_thread(choose_time_path, self._sample)
 
-    if kind == JSON:
-        text = await call.text(DOCUMENT_BYTES_MAX)
-        yield await sized_work(len(text), of_text, text)
-        return
-    async for piece, held_bytes in call.pieces():
-        yield await sized_work(len(piece) + layout.held_bytes, of_piece, piece)
-        call.hold(held_bytes + layout.held_bytes)
-    yield await sized_work(layout.held_bytes, lambda: packer.pack(layout.end()))
+    async def messages(self, packer: _Packer) -> AsyncIterator[_Messages]:
+        """Yields the messages for each piece of the body."""
+
+        def pack(parse: _Parser) -> _Messages:
+            return packer.pack(parse(packer.checks.allows_nan))
+
+        if self._sample:
+            yield await asyncio.to_thread(packer.pack, self._sample)
+            self._sample = []
+        async for size_bytes, parse in self._pieces:
+            yield await sized_work(size_bytes, pack, parse)
+
+    async def _parsers(self) -> AsyncIterator[tuple[int, _Parser]]:
+        """Yields the size of each piece, and the function to call before the next is read."""
+        call, kind = self._call, media_type(self._call.request)
+        if kind == JSON:
+            text = await call.text(DOCUMENT_BYTES_MAX)
+            yield len(text), lambda nan: [one.encode() for one in json_documents(text, nan)]
+            return
+        layout = AnyLayout(is_lines="ndjson" in kind or "jsonl" in kind, may_be_form=kind == _FORM)
+
+        def feed(piece: bytes, _: bool) -> list[Record]:
+            return layout.feed(piece)
+
+        async for piece, held_bytes in call.pieces():
+            yield len(piece) + layout.held_bytes, partial(feed, piece)
+            call.hold(held_bytes + layout.held_bytes)
+        yield layout.held_bytes, lambda _: layout.end()

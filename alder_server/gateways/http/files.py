@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
 from typing import Any, Final
 
 import orjson
@@ -21,10 +22,10 @@ from alder.auth.quotas import Quotas
 from alder.catalog.model import check_collection_name
 from alder.catalog.positions import PositionVector
 from alder.client.token import Token
-from alder.common_errors import conflict, invalid, over_limit, unsupported
+from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion.documents import Target
 from alder.errors import AlderError, Reason
-from alder.v1 import catalog_pb2, log_pb2
+from alder.v1 import log_pb2
 from alder_common.processes.limited_process import LimitedProcess, LimitExceeded, Limits
 from alder_server.gateways.backend import TIMEOUT_S
 from alder_server.gateways.http.call import Call, media_type
@@ -32,6 +33,7 @@ from alder_server.gateways.http.errors import error_response
 from alder_server.gateways.intake import collections
 from alder_server.gateways.intake.checks import Checks
 from alder_server.gateways.intake.file_reader import FileReader
+from alder_server.ingest.event_times import describe_time
 
 PARAMETERS: Final = ("filename", "modified_ms", "option")
 FILE_BYTES_MAX: Final = 100 << 20
@@ -82,17 +84,15 @@ async def _lines(steps: AsyncIterator[object]) -> AsyncIterator[bytes]:
 async def _load(call: Call) -> AsyncGenerator[object]:
     """Yields the progress before each append, and finally the result."""
     backend, name = call.backend, call.name
-    time_path = call.request.query_params.get("time_path", "")
-    await _check(call)
+    is_new = await _check(call)
     async with _worker(call.identity) as reader:
         await _receive(call, reader)
         # Converting everything first means that a file over a limit changes nothing.
         count, digest = await reader("convert", CONVERTED_BYTES_MAX)
         producer = _producer(call, digest)
-        wanted = catalog_pb2.CreateCollectionRequest(name=name, time_path=time_path)
-        collection = await collections.opened(backend, call.identity, wanted)
-        if time_path not in ("", collection.time_path):
-            raise conflict(f"{name} already exists with another time path; choose another name")
+        find = partial(reader, "choose_time_path")
+        collection = await collections.opened(backend, call.identity, name, call.time, find)
+        call.time.check(collection)
         asked = log_pb2.ProducerRequest(topic=name, producer=producer)
         repeated = (await backend.log.producer(asked, TIMEOUT_S)).next_sequence
         # The changes of a key are ordered only within one partition.
@@ -103,6 +103,8 @@ async def _load(call: Call) -> AsyncGenerator[object]:
             request.producer = producer
             ends = ends.merged(await collections.append(backend, request))
         result = await reader("summary")
+    if is_new:
+        result["event_time"] = describe_time(collection)
     yield {**result, "repeated": repeated, "positions": str(Token({name: ends}))}
 
 
@@ -112,14 +114,15 @@ def _producer(call: Call, digest: str) -> str:
     return "file-" + hashlib.sha256(f"{call.identity.user}\n{key}\n{digest}".encode()).hexdigest()
 
 
-async def _check(call: Call) -> None:
-    """Refuses what can be refused without reading the body."""
+async def _check(call: Call) -> bool:
+    """Refuses what can be refused without reading the body. True if the collection is missing."""
     check_collection_name(call.name)
-    await collections.must_create(call.backend, call.identity, call.name)
+    is_new = await collections.must_create(call.backend, call.identity, call.name)
     headers = call.request.headers
     _check_size(int(headers.get("content-length", 0)))
     if "content-encoding" in headers or media_type(call.request).startswith("multipart/"):
         raise unsupported("send the file itself as the body, without a form or a Content-Encoding")
+    return is_new
 
 
 def _check_size(size_bytes: int) -> None:

@@ -14,6 +14,7 @@ from alder.errors import AlderError
 from alder_server.gateways.http.call import Call, Endpoint, media_type
 from alder_server.gateways.http.errors import JSON, OUTCOMES, error_headers, json_response
 from alder_server.gateways.intake.collections import check_may_append, for_shippers
+from alder_server.gateways.intake.first_use import TIME_PARAMETERS
 from alder_server.gateways.otlp.encoding import Encoding
 from alder_server.gateways.otlp.export import COLLECTION_HEADER, export
 from alder_server.gateways.otlp.json_encoding import JsonEncoding
@@ -31,7 +32,9 @@ async def _answer(signal: Signal, call: Call) -> None:
     if (encoding := _ENCODINGS.get(media_type(call.request))) is None:
         raise unsupported(f"unsupported Content-Type; send {PROTOBUF} or {JSON}")
     data = await call.data(REQUEST_BYTES_MAX)
-    response = await export(call.backend, call.identity, signal, encoding, name, data, call.hold)
+    response = await export(
+        call.backend, call.identity, signal, encoding, name, call.time, data, call.hold
+    )
     await call.respond(_encoded(response, call.request, 200, {}))
 
 
@@ -49,6 +52,6 @@ def _encoded(
 
 
 ROUTES: Final = (
-    Endpoint("POST", "/v1/logs", partial(_answer, LOGS), (), _error_response),
-    Endpoint("POST", "/v1/traces", partial(_answer, TRACES), (), _error_response),
+    Endpoint("POST", "/v1/logs", partial(_answer, LOGS), TIME_PARAMETERS, _error_response),
+    Endpoint("POST", "/v1/traces", partial(_answer, TRACES), TIME_PARAMETERS, _error_response),
 )

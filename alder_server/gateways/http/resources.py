@@ -19,7 +19,12 @@ from alder_server.gateways.backend import TIMEOUT_S
 from alder_server.gateways.http.call import Call, members
 
 QUARANTINE_PAGE: Final = 100
-COLLECTION_MEMBERS: Final = {"key_path": "string", "time_path": "string", "shards": "integer"}
+COLLECTION_MEMBERS: Final = {
+    "key_path": "string",
+    "time_path": "string",
+    "time_zone": "string",
+    "shards": "integer",
+}
 _PROBLEM: Final = "collection part state message"
 
 
@@ -57,7 +62,8 @@ async def create_collection(call: Call) -> None:
     """Creates a collection that receives its documents through appends."""
     given = members(await call.text(), COLLECTION_MEMBERS)
     given["shards"] = checked_count("shards", given.get("shards"))
-    request = catalog_pb2.CreateCollectionRequest(name=call.name, **given)
+    settings = catalog_pb2.CollectionSettings(time_zone=given.pop("time_zone", ""))
+    request = catalog_pb2.CreateCollectionRequest(name=call.name, settings=settings, **given)
     await call.backend.catalog.create_collection(request, TIMEOUT_S)
     await call.reply({"name": call.name}, 201)
 

@@ -1,6 +1,7 @@
 """Finds, creates and appends to collections, with the privileges and quotas of the caller."""
 
-from collections.abc import Sequence
+import logging
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 import numpy as np
@@ -13,9 +14,14 @@ from alder.catalog.positions import PositionVector
 from alder.common_errors import unavailable
 from alder.conversion import arrow_ipc, log_records
 from alder.errors import AlderError, Reason
-from alder.v1 import catalog_pb2, log_pb2, query_pb2
+from alder.system.terminal import one_line
+from alder.v1 import log_pb2, query_pb2
 from alder_common.rpc.uploads import as_stream
 from alder_server.gateways.backend import TIMEOUT_S, Backend
+from alder_server.gateways.intake.first_use import new_collection
+from alder_server.ingest.event_times import TimeOptions, describe_time
+
+logger = logging.getLogger(__name__)
 
 RECORDS_MAX: Final = 200_000
 """The limit for a request that is converted as a whole."""
@@ -76,17 +82,35 @@ async def must_create(backend: Backend, caller: Identity, name: str, creates: bo
     return True
 
 
+async def create(
+    backend: Backend, name: str, time: TimeOptions, found_path: str, has_ids: bool
+) -> None:
+    """Creates a collection as :func:`new_collection` defines it, and logs its event time."""
+    wanted = new_collection(name, time, found_path, has_ids)
+    created = await backend.catalog.create_collection(wanted, TIMEOUT_S)
+    description = describe_time(Collection.from_proto(created.collection))
+    logger.info("created %s on first use: %s", name, one_line(description))
+
+
 async def opened(
     backend: Backend,
     caller: Identity,
-    wanted: catalog_pb2.CreateCollectionRequest,
+    name: str,
+    time: TimeOptions,
+    find_time_path: Callable[[], Awaitable[str]] | str,
+    *,
+    has_ids: bool = False,
     creates: bool = True,
 ) -> Collection:
-    """Returns the collection to append to. If it is missing, creates it as ``wanted``."""
-    name, follower = wanted.name, backend.follower
+    """Returns the collection to append to, and creates it if it is missing.
+
+    ``find_time_path`` is the time path of the request's documents, or a function that finds it.
+    """
+    follower = backend.follower
     if await must_create(backend, caller, name, creates):
+        path = find_time_path if isinstance(find_time_path, str) else await find_time_path()
         try:
-            await backend.catalog.create_collection(wanted, TIMEOUT_S)
+            await create(backend, name, time, path, has_ids)
         except AlderError:
             if not await exists(backend, name):  # Another request may have been faster.
                 raise

@@ -24,7 +24,7 @@ from alder.system.terminal import one_line
 from alder.v1.log_pb2 import AppendRequest
 from alder_server.gateways.intake.checks import REASONS_MAX, TOO_LARGE, Checks, value_at
 from alder_server.ingest.document_input import DamagedInputError, DocumentInput
-from alder_server.ingest.event_times import time_paths
+from alder_server.ingest.event_times import choose_time_path, time_paths
 from alder_server.ingest.local_file import MemoryFile
 from alder_server.ingest.preview import sample
 from tailer.sources.files.damage import BEFORE_IS_KEPT
@@ -92,11 +92,15 @@ class FileReader:
             raise invalid(self._damage or f"{self._input.name} has no records")
         return count, digest.hexdigest()
 
+    def choose_time_path(self) -> str:
+        """The time path for a new collection. Call it between ``convert`` and ``next_message``."""
+        return choose_time_path(_unpack(*self._batches[0]).values)
+
     def next_message(self, target: Target, checks: Checks) -> AppendRequest | None:
         """Returns the next converted batch with its sequence number, or None after the last."""
         if not self._batches:
             return None
-        batch: Batch = pickle.loads(pa.decompress(*self._batches.popleft(), "zstd"))
+        batch = _unpack(*self._batches.popleft())
         problems = checks.problems(batch.values)
         for at in list(problems)[: REASONS_MAX - len(self._reasons)]:
             reason = TOO_LARGE if batch.original_sizes[at] else problems[at]
@@ -139,6 +143,11 @@ class FileReader:
         except Exception as error:
             # If the worker exited instead, the client would be told to retry, which can't help.
             raise invalid(one_line(f"{self._input.name} can't be read: {error}")) from error
+
+
+def _unpack(data: bytes, size_bytes: int) -> Batch:
+    batch: Batch = pickle.loads(pa.decompress(data, size_bytes, "zstd"))
+    return batch
 
 
 def _cell(document: Any, path: str) -> str | None:

@@ -10,15 +10,16 @@ from google.protobuf.message import Message
 from alder.auth.model import UNRESTRICTED, Identity
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
-from alder.v1.catalog_pb2 import CreateCollectionRequest
 from alder_common.rpc.server import Server
 from alder_server.gateways.backend import Backend, sized_work
 from alder_server.gateways.held_bodies import HeldBodies
 from alder_server.gateways.intake import collections
+from alder_server.gateways.intake.first_use import requested_time
 from alder_server.gateways.otlp.encoding import Encoding
 from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import converted
 from alder_server.gateways.otlp.signals import LOGS, TIME_PATH, TRACES, Signal
+from alder_server.ingest.event_times import TimeOptions
 
 COLLECTION_HEADER: Final = "alder-collection"
 
@@ -29,6 +30,7 @@ async def export(
     signal: Signal,
     encoding: Encoding,
     name: str,
+    time: TimeOptions,
     data: bytes,
     hold: Callable[[int], None],
 ) -> Message:
@@ -40,8 +42,7 @@ async def export(
     found = await asyncio.to_thread(converted, signal, encoding, data)
     hold(len(data) + found.size_bytes)
     if found.documents:
-        wanted = CreateCollectionRequest(name=name, time_path=TIME_PATH)
-        collection = await collections.opened(backend, caller, wanted)
+        collection = await collections.opened(backend, caller, name, time, TIME_PATH)
         packing = sized_work(found.size_bytes, collections.messages, collection, found.documents)
         for message, _ in await packing:
             await collections.append(backend, message)
@@ -63,7 +64,8 @@ async def _answer(
     name, hold = headers.get(COLLECTION_HEADER, signal.collection), partial(held.hold, object())
     try:
         await collections.check_may_append(backend, caller, name)
-        return await export(backend, caller, signal, ProtobufEncoding(), name, data, hold)
+        time = requested_time(headers, {})
+        return await export(backend, caller, signal, ProtobufEncoding(), name, time, data, hold)
     except AlderError as error:
         # Exporters disagree on whether to retry RESOURCE_EXHAUSTED, so it is never sent.
         if collections.is_temporary(error):

@@ -11,32 +11,18 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from alder.catalog import paths
 from alder.catalog.model import Collection
 from alder.common_errors import invalid
 from alder.errors import AlderError
-from alder.v1.catalog_pb2 import CreateCollectionRequest
 from alder_common.records import patch_modes
 from alder_server.gateways.http.elasticsearch.actions import Action
 from alder_server.gateways.intake.checks import Checks, parsed, value_at
 
-ID_PATH: Final = paths.join(["_id"])
-TIME_PATH: Final = "@timestamp"
 _UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", "detect_noop"})
 _PATCH: Final = "{"
 _EXACT: Final = json.JSONDecoder(
     parse_int=orjson.Fragment, parse_float=orjson.Fragment, parse_constant=orjson.Fragment
 )
-
-
-def new_collection(name: str, has_ids: bool, sample: bytes) -> CreateCollectionRequest:
-    """The collection for a new index. Logs have no ids, and are far cheaper without a key."""
-    request = CreateCollectionRequest(name=name)
-    if has_ids:
-        request.key_path, request.settings.merge = ID_PATH, True
-    if orjson.dumps(TIME_PATH) in sample:
-        request.time_path = TIME_PATH
-    return request
 
 
 class Records:

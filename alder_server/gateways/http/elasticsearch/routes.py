@@ -8,15 +8,16 @@ from starlette.datastructures import Headers
 
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector
+from alder.catalog.time_paths import AUTO
 from alder.common_errors import unsupported
 from alder.v1 import log_pb2
 from alder_server.gateways.backend import TIMEOUT_S
 from alder_server.gateways.http.call import Answer, Call, Endpoint
 from alder_server.gateways.http.elasticsearch.actions import collection_name
-from alder_server.gateways.http.elasticsearch.records import new_collection
 from alder_server.gateways.http.elasticsearch.responses import error_response, reply
 from alder_server.gateways.http.elasticsearch.writes import bulk, single
 from alder_server.gateways.intake import collections
+from alder_server.gateways.intake.first_use import TIME_PARAMETERS
 
 VERSION: Final = "8.19.0"
 """Clients choose their request format by the server's version."""
@@ -30,11 +31,12 @@ _ABOUT: Final = {
 _LICENSE: Final = {"license": {"uid": "alder", "type": "basic", "status": "active"}}
 _HEALTH: Final = {"cluster_name": "alder", "status": "green", "timed_out": False}
 _PARAMETERS: Final = (
-    "refresh", "op_type", "timeout", "master_timeout", "filter_path", "pretty", "human", "format",
+    *TIME_PARAMETERS, "refresh", "op_type",
+    "timeout", "master_timeout", "filter_path", "pretty", "human", "format",
     "error_trace", "routing", "retry_on_conflict", "wait_for_active_shards", "wait_for_status",
     "require_alias", "require_data_stream", "include_source_on_error", "create",
 )  # fmt: skip
-"""Only the first two have an effect. One that would change the stored documents is refused."""
+"""Only the first line has an effect. One that would change the stored documents is refused."""
 
 
 class _Index(StringConvertor):
@@ -63,8 +65,8 @@ async def _exists(call: Call) -> None:
 
 
 async def _create(call: Call) -> None:
-    wanted = new_collection(_name(call), True, await call.data())
-    await call.backend.catalog.create_collection(wanted, TIMEOUT_S)
+    await call.data()
+    await collections.create(call.backend, _name(call), call.time, AUTO, has_ids=True)
     index_name = call.request.path_params["index"]
     await reply(call, {"acknowledged": True, "shards_acknowledged": True, "index": index_name})
 

@@ -1,7 +1,9 @@
 """The endpoints that write documents: ``_bulk``, and those for a single document."""
 
+import asyncio
 import time
 from collections import defaultdict
+from functools import partial
 from typing import Final
 
 import orjson
@@ -18,9 +20,10 @@ from alder_server.gateways.http.elasticsearch.actions import (
     collection_name,
     split,
 )
-from alder_server.gateways.http.elasticsearch.records import Records, new_collection
+from alder_server.gateways.http.elasticsearch.records import Records
 from alder_server.gateways.http.elasticsearch.responses import item_of, reply
 from alder_server.gateways.intake import collections
+from alder_server.ingest.event_times import SAMPLE_ROWS, choose_time_path
 
 INDEXES_MAX: Final = 256
 _NOT_VISIBLE: Final = '299 Alder "the documents are stored, but queries may not see them yet"'
@@ -108,10 +111,15 @@ class _Write:
     async def _store(self, name: str, items: list[int]) -> None:
         backend, actions, unstored = self._call.backend, self.actions, items
         has_ids = any(actions[item].id is not None for item in items)
-        wanted = new_collection(name, has_ids, self._sources[items[0]])
+        sample = [
+            self._sources[one] for one in items[:SAMPLE_ROWS] if actions[one].kind != "update"
+        ]
+        caller, find = self._call.identity, partial(asyncio.to_thread, choose_time_path, sample)
         creates = any(actions[item].kind != "delete" for item in items)
         try:
-            collection = await collections.opened(backend, self._call.identity, wanted, creates)
+            collection = await collections.opened(
+                backend, caller, name, self._call.time, find, has_ids=has_ids, creates=creates
+            )
             records, size_bytes = Records(collection), self._size_bytes
             self.errors |= await sized_work(size_bytes, records.add, items, actions, self._sources)
             unstored = records.items

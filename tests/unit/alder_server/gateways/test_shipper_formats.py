@@ -17,8 +17,9 @@ from alder.catalog import CollectionSettings
 from alder.catalog.model import RULES_NEWEST, Collection
 from alder.errors import AlderError
 from alder_server.gateways.http.elasticsearch.actions import Action, split
-from alder_server.gateways.http.elasticsearch.records import ID_PATH, Records
+from alder_server.gateways.http.elasticsearch.records import Records
 from alder_server.gateways.intake.checks import Checks
+from alder_server.gateways.intake.first_use import ID_PATH
 from alder_server.gateways.otlp import attributes, requests
 from alder_server.gateways.otlp.json_encoding import JsonEncoding
 from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding

@@ -9,6 +9,7 @@ import { showSurroundings } from "./surroundings.js";
 import { clockText } from "./zone.js";
 
 const SUMMARY_FIELDS = 12;
+const USUAL_TIME = /^(@timestamp|timestamp|time|ts)$/i;
 const VALUES_MAX = 50;
 const joined = (field, length) => clipped(field.values.slice(0, VALUES_MAX).map(valueText).join(", "), length);
 let drawn = [];
@@ -74,7 +75,8 @@ function cell({ fields }, path) {
 }
 
 function summary({ fields }, timePath) {
-  const first = fields.entries().filter(([path]) => path !== timePath).take(SUMMARY_FIELDS);
+  const isTime = (path) => (timePath === "auto" ? USUAL_TIME.test(path) : path === timePath);
+  const first = fields.entries().filter(([path]) => !isTime(path)).take(SUMMARY_FIELDS);
   return [...first].map(([, field]) => [h("span", { class: "key" }, field.keys.join(".")), `\u00a0${joined(field, 160)} `]);
 }
 

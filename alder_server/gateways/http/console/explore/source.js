@@ -30,9 +30,9 @@ export async function sourceOf(name, signal) {
   const typed = fields.filter(({ type, path }) => TIME.test(type) && path !== table.time_path);
   const asTime = ({ path, type, sql: own }) => [path, type === "TIMESTAMP" ? own : `TRY_CAST(${own} AS TIMESTAMPTZ)`];
   const system = table.isView ? [] : ["_time", table.time_path && "_log_time"].filter(Boolean).map((one) => [one, one]);
-  const texts = table.time_path ? [] : await textTimes(sql, fields, signal);
+  const texts = table.time_path && table.time_path !== "auto" ? [] : await textTimes(sql, fields, signal);
   // The first is the default. Without a time path, _time is only the time of arrival.
-  const times = table.time_path ? [...system, ...typed.map(asTime)] : [...typed.map(asTime), ...system, ...texts.map(asTime)];
+  const times = table.time_path ? [...system, ...[...typed, ...texts].map(asTime)] : [...typed.map(asTime), ...system, ...texts.map(asTime)];
   const scalars = fields.filter((one) => isNumeric(one) || one.type === "VARCHAR").slice(0, TIE_BREAKERS_MAX);
   const tieBreakers = table.isView ? scalars.map((one) => one.sql) : ["_offset DESC", "length(_id) DESC", "_id DESC"];
   const levels = fields.filter(({ type, path }) => LEVEL.test(path) && ["VARCHAR", "VARIANT"].includes(type));

@@ -7,6 +7,7 @@ import { outcomeOf, previewOf } from "./report.js";
 import { queryable, send } from "./requests.js";
 
 const PARTLY = "Some rows may be stored. Load the same file again to add the rest, without duplicates.";
+const TIME_LABELS = new Map([["", "Time of loading"], ["auto", "Found in each row"]]);
 const NAME_RULE = "Use up to 63 letters, digits and _, with no digit first.";
 const fill = (parent, ...children) => parent.replaceChildren(...children.flat().filter(Boolean));
 
@@ -55,10 +56,10 @@ export function uploadForm(dialog, file) {
     const paths = preview?.columns.map((one) => one.name) ?? [];
     const likely = preview?.time_paths ?? [];
     const chosen = (old ? old.time_path : timePath) ?? "";
-    fill(time, [...new Set([...likely, "", ...paths, chosen])].map((value) => h("option", { value }, value || "Time of loading")));
+    fill(time, [...new Set([...likely, "", ...paths, chosen])].map((value) => h("option", { value }, TIME_LABELS.get(value) ?? value)));
     time.value = chosen;
     time.disabled = Boolean(old) || !preview;
-    const isDoubtful = preview && chosen && !likely.includes(chosen);
+    const isDoubtful = preview && chosen && !(chosen === "auto" ? likely.length : likely.includes(chosen));
     const usual = old ? "Set by the collection." : "Becomes the _time of each row.";
     timeHint.textContent = isDoubtful ? "The first rows seem to have no time there." : usual;
     timeHint.className = isDoubtful ? "upload-caution" : "";
@@ -95,7 +96,7 @@ export function uploadForm(dialog, file) {
   }
 
   async function load(signal) {
-    const wanted = { ...request(), timePath: !existing() && timePath };
+    const wanted = { ...request(), timePath: !existing() && (timePath || "_log_time") };
     const headers = { accept: "application/x-ndjson", "idempotency-key": copy };
     isSending = true;
     const result = await send("files", wanted, { signal, headers, onSent, onLine }).finally(forget);

@@ -1,0 +1,40 @@
+"""The special values of a collection's time path, and the usual names of time fields.
+
+Rows depend on these names and their order, so a change needs a new version of the rules.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+AUTO: Final = "auto"
+"""Each document's time is in the first of the usual fields that has a plausible time."""
+LOG_TIME: Final = "_log_time"
+"""Asks for the time of arrival, which is stored as an empty path. No field has this path."""
+AUTO_RULES_MIN: Final = 7
+"""The first rules version that has ``AUTO`` and a time zone."""
+_USUAL_NAMES: Final = (
+    AUTO,  # Before this word had a meaning, a user could give it as the name of a field.
+    "@timestamp", "timestamp", "time", "ts", "time_ns", "eventtime", "event_time", "@t", "datetime",
+    "asctime", "timemillis", "time_iso8601", "time_local", "__realtime_timestamp", "created_at",
+)  # fmt: skip
+_RANKS: Final = {name: rank for rank, name in enumerate(_USUAL_NAMES)}
+
+
+def stored_time_path(requested: str) -> str:
+    """The time path that the catalog stores for a requested one."""
+    return "" if requested == LOG_TIME else requested
+
+
+def is_auto(time_path: str, rules: int) -> bool:
+    """True if a collection with this time path and rules version searches each document."""
+    return time_path == AUTO and rules >= AUTO_RULES_MIN
+
+
+def is_usual(path: str) -> bool:
+    """True if a path is a usual name of a time field, in any letter case."""
+    return path.lower() in _RANKS
+
+
+def usual_paths(paths: Iterable[str]) -> list[str]:
+    """Those of ``paths`` that are usual names of time fields, the preferred one first."""
+    return sorted(set(filter(is_usual, paths)), key=lambda path: (_RANKS[path.lower()], path))

@@ -1,0 +1,34 @@
+"""Defines a collection that is created by the first request that writes to it."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from alder.catalog import paths
+from alder.v1.catalog_pb2 import CreateCollectionRequest
+from alder_server.ingest.event_times import TimeOptions
+
+ID_PATH: Final = paths.join(["_id"])
+TIME_PARAMETERS: Final = ("time_path", "time_zone")
+
+
+def requested_time(headers: Mapping[str, str], parameters: Mapping[str, str]) -> TimeOptions:
+    """The time options of a request. Headers serve the shippers that can't set URL parameters."""
+    return TimeOptions(
+        parameters.get("time_path", headers.get("alder-time-path")),
+        parameters.get("time_zone", headers.get("alder-time-zone")),
+    )
+
+
+def new_collection(
+    name: str, time: TimeOptions, found_path: str, has_ids: bool = False
+) -> CreateCollectionRequest:
+    """The definition of a missing collection. ``found_path`` is the time path that its data has.
+
+    Logs have no ids, and are far cheaper without a key.
+    """
+    request = CreateCollectionRequest(name=name)
+    request.time_path = found_path if time.path is None else time.path
+    request.settings.time_zone = time.zone or ""
+    if has_ids:
+        request.key_path, request.settings.merge = ID_PATH, True
+    return request

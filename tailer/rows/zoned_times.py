@@ -1,0 +1,74 @@
+"""Parses times from strings that may have AM or PM, a zone's abbreviation, or no zone at all.
+
+Words after the time of day are rewritten as a 24-hour time with a UTC offset, which
+:mod:`tailer.rows.text_times` then parses.
+"""
+
+from functools import cache
+from typing import Final
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tailer.decode.engine import Engine
+from tailer.decode.zone_names import AMBIGUOUS_ZONES, ZONE_OFFSETS
+from tailer.rows.text_times import times_in_texts
+
+_OTHER_MEANINGS: Final = (
+    ("AST", "+03:00", "Asia/Aden Asia/Baghdad Asia/Bahrain Asia/Kuwait Asia/Qatar Asia/Riyadh"),
+    ("BST", "+06:00", "Asia/Dacca Asia/Dhaka"),
+    ("CDT", "-04:00", "America/Havana Cuba"),
+    ("CST", "-05:00", "America/Havana Cuba"),
+    ("CST", "+08:00", "Asia/Chongqing Asia/Chungking Asia/Harbin Asia/Shanghai PRC"),
+    ("CST", "+08:00", "Asia/Macao Asia/Macau Asia/Taipei ROC"),
+    ("IST", "+01:00", "Eire Europe/Dublin"),
+    ("IST", "+02:00", "Asia/Jerusalem Asia/Tel_Aviv Israel"),
+    ("PST", "+08:00", "Asia/Manila"),
+)
+"""The zones in which an abbreviation has another offset than its most common one.
+
+The machine's zone database would also tell, but replicas must not depend on their machines.
+"""
+_HAS_WORD: Final = r":\d\d([.,]\d+)?( [+-]\d{4})? ?[A-Za-z]{2}"
+_PARTS: Final = (
+    r"^(?P<date>.*?[ T:])(?P<hour>\d\d?)(?P<minutes>:\d\d(?::\d\d(?:[.,]\d+)?)?)"
+    r"(?: ?(?P<half>[AaPp])[Mm])?(?P<offset> ?[+-]\d\d(?::?\d\d)?)?(?: ?(?P<name>[A-Za-z]+))?"
+    r"(?P<rest>(?: .*)?)$"
+)
+
+
+def times_in_zone(texts: pa.Array, engine: Engine, zone: str = "") -> pa.Array:
+    """Parses strings as microseconds since 1970 UTC; null for a string that is not a time.
+
+    A time without a zone of its own is in ``zone``, or in UTC if that is empty.
+    """
+    has_word = pc.fill_null(pc.match_substring_regex(texts, _HAS_WORD), False)
+    if has_word.true_count:
+        texts = pc.replace_with_mask(texts, has_word, _replace_words(texts.filter(has_word), zone))
+    with engine.in_zone(zone):
+        return times_in_texts(texts, engine, default_zone="" if zone else "Z")
+
+
+def _replace_words(texts: pa.Array, zone: str) -> pa.Array:
+    """Rewrites AM, PM and known abbreviations. A string with any other word stays as it is."""
+    date, hour, minutes, half, offset, name, rest = pc.extract_regex(texts, _PARTS).flatten()
+    hours = hour.cast(pa.int64())
+    # A 24-hour time with a redundant PM stays as it is.
+    is_on_dial = pc.and_(pc.not_equal(half, ""), pc.less_equal(hours, 12))
+    since_half = pc.if_else(pc.equal(hours, 12), 0, hours)
+    half_begin = pc.if_else(pc.equal(pc.ascii_upper(half), "P"), 12, 0)
+    hours = pc.if_else(is_on_dial, pc.add(since_half, half_begin), hours)
+    hour = pc.ascii_lpad(hours.cast(pa.string()), 2, "0")
+    names, offsets = _offsets_in(zone)
+    named_offset = offsets.take(pc.index_in(pc.ascii_upper(name), names))
+    offset = pc.if_else(pc.equal(offset, ""), named_offset, offset)
+    return pc.coalesce(pc.binary_join_element_wise(date, hour, minutes, offset, rest, ""), texts)
+
+
+@cache
+def _offsets_in(zone: str) -> tuple[pa.Array, pa.Array]:
+    """The abbreviations, and the text that replaces each of them in a collection with this zone."""
+    own = {name: offset for name, offset, zones in _OTHER_MEANINGS if zone in zones.split()}
+    offsets = ZONE_OFFSETS | AMBIGUOUS_ZONES | own
+    texts = (" +00:00" if offset == "Z" else f" {offset}" for offset in offsets.values())
+    return pa.array(["", *offsets]), pa.array(["", *texts])

@@ -1,0 +1,117 @@
+"""Event times that are found in each document, and times with a word after them or no zone."""
+
+import json
+from datetime import UTC, datetime
+
+import numpy as np
+import pyarrow as pa
+import pytest
+
+from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from tailer.rows.factory import builder_of
+from tailer.rows.patched_documents import merged_documents
+from tailer.settings import TailerSettings
+from tailer.sources.model import RawBatch
+
+ARRIVAL = "1970-01-01 00:00:00"
+BERLIN = "Europe/Berlin"
+STRINGS = {
+    "": {
+        "2026-03-01 08:00:00 CET": "2026-03-01 07:00:00",
+        "2026-07-01 08:00:00 CET": "2026-07-01 07:00:00",
+        "2026-07-01 08:00:00,5 CEST": "2026-07-01 06:00:00.500000",
+        "2026-03-01 08:00:00 +03": "2026-03-01 05:00:00",
+        "2026-03-01 08:00:00 +0100 CET": "2026-03-01 07:00:00",
+        "2026-03-01 08:00:00 PM": "2026-03-01 20:00:00",
+        "2026-03-01 8:00pm": "2026-03-01 20:00:00",
+        "2026-03-01 12:30:00 AM": "2026-03-01 00:30:00",
+        "2026-03-01 12:30:00 PM -05:00": "2026-03-01 17:30:00",
+        "2026-03-01 08:00:00 PM EST": "2026-03-02 01:00:00",
+        "2026-03-01T08:00:00.123 CST": "2026-03-01 14:00:00.123000",
+        "2026-07-01 08:00:00 BST": "2026-07-01 07:00:00",
+        "2026-03-01 08:00:00 UTC": "2026-03-01 08:00:00",
+        "2026-03-01 08:00:00 GMT+3": "2026-03-01 05:00:00",
+        "Sun Mar  1 08:00:00 CET 2026": "2026-03-01 07:00:00",
+        "Sun, 1 Mar 2026 08:00:00 JST": "2026-02-28 23:00:00",
+        "2026-03-01 08:00:00 soon": ARRIVAL,
+        "12:30 PM": ARRIVAL,
+    },
+    BERLIN: {
+        "2026-03-01 08:00:00 Asia/Tokyo": "2026-02-28 23:00:00",
+        "2026-03-01T08:00:00": "2026-03-01 07:00:00",
+        "2026-07-01 08:00:00,5": "2026-07-01 06:00:00.500000",
+        "2026-07-01 08:00:00 PM": "2026-07-01 18:00:00",
+        "Sun Mar  1 08:00:00 2026": "2026-03-01 07:00:00",
+        "2026-03-01": "2026-02-28 23:00:00",
+        "2026-03-29 01:59:59": "2026-03-29 00:59:59",
+        "2026-03-29 03:00:00": "2026-03-29 01:00:00",
+        "2026-10-25 02:30:00": "2026-10-25 01:30:00",
+        "2026-10-25 02:30:00 CEST": "2026-10-25 00:30:00",
+        "2026-03-01T08:00:00Z": "2026-03-01 08:00:00",
+        "01/Mar/2026:08:00:00 +0000": "2026-03-01 08:00:00",
+        "2026-03-01T08:00:00 CST": "2026-03-01 14:00:00",
+        "1772352000": "2026-03-01 08:00:00",
+    },
+    "Asia/Shanghai": {"2026-03-01T08:00:00.123 CST": "2026-03-01 00:00:00.123000"},
+    "Europe/Dublin": {"2026-07-01 08:00:00 IST": "2026-07-01 07:00:00"},
+}
+
+
+def collection(path: str, zone: str = "", rules: int = RULES_NEWEST) -> Collection:
+    settings = CollectionSettings(time_zone=zone)
+    return Collection("c", 1, time_path=path, settings=settings, rules=rules)
+
+
+def texts_of(documents: list[dict]) -> pa.Array:
+    return pa.array([json.dumps(one).encode() for one in documents], pa.binary())
+
+
+def times(of: Collection, records: list[dict] | pa.Table) -> list[str]:
+    offsets = np.arange(len(records), dtype=np.int64)
+    values = records if isinstance(records, pa.Table) else texts_of(records)
+    raw = RawBatch(0, len(records), values, offsets, offsets * 0)
+    (rows,) = builder_of(of, "log", 0, TailerSettings(), ()).build(raw)
+    return [str(one) for one in rows.table["_time"].to_pylist()]
+
+
+@pytest.mark.parametrize("zone", STRINGS)
+def test_strings_in_any_order(zone):
+    documents, expected = [{"t": one} for one in STRINGS[zone]], list(STRINGS[zone].values())
+    assert times(collection("t", zone), documents) == expected
+    assert times(collection("t", zone), documents[::-1]) == expected[::-1]
+
+
+def test_earlier_rules_keep_their_results():
+    documents = [{"t": "2026-07-01 08:00:00 CEST"}, {"t": "2026-03-01 08:00:00 PM"}]
+    assert times(collection("t", rules=6), documents) == [ARRIVAL] * 2
+    documents = [{"time": "2026-03-01"}, {"auto": 1}]
+    assert times(collection("auto", rules=6), documents) == [ARRIVAL, "1970-01-01 00:00:01"]
+
+
+def test_the_first_usual_field_with_a_plausible_time_wins():
+    cases = [
+        ({"ts": "2020-01-01", "@timestamp": "2021-01-01"}, "2021-01-01 00:00:00"),
+        ({"time": 0.25, "ts": 1772352000}, "2026-03-01 08:00:00"),
+        ({"timestamp": "0001-01-01T00:00:00Z", "eventTime": "1985-01-01"}, "1985-01-01 00:00:00"),
+        ({"Timestamp": 1772352000000, "auto": 1}, "2026-03-01 08:00:00"),
+        ({"auto": "2022-01-01", "@timestamp": "2021-01-01"}, "2022-01-01 00:00:00"),
+        ({"time": "150", "born": "2001-01-01"}, ARRIVAL),
+    ]
+    documents, expected = map(list, zip(*cases, strict=True))
+    assert times(collection("auto"), documents) == expected
+    leaf = merged_documents(TailerSettings().decode)(collection("auto"), ())
+    merged, _ = leaf.columns(texts_of(documents).cast(pa.string()), np.zeros(len(cases), np.int64))
+    assert [str(one) for one in merged["_time"].to_pylist()] == expected
+
+
+def test_a_rare_time_field_is_found_among_many_rare_fields():
+    documents = [{f"f{n}": n} for n in range(400)] + [{"ts": "2026-03-01"}]
+    assert times(collection("auto"), documents)[-2:] == [ARRIVAL, "2026-03-01 00:00:00"]
+
+
+@pytest.mark.parametrize("unit", ["us", "ns"])
+def test_only_typed_times_without_a_zone_get_that_of_the_collection(unit):
+    moment = datetime(2026, 7, 1, 8, tzinfo=UTC)
+    for zone, expected in ((None, "2026-07-01 06:00:00"), ("UTC", "2026-07-01 08:00:00")):
+        table = pa.table({"time": pa.array([moment, None], pa.timestamp(unit, zone))})
+        assert times(collection("auto", BERLIN), table) == [expected, ARRIVAL]
