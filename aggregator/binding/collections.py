@@ -61,6 +61,7 @@ class CollectionTable(Table):
         self._names = names
         self._reference = reference
         self._bindings = bindings
+        bindings.has_dotted_keys |= names.has_dotted_keys
 
     def columns(self) -> Sequence[Column]:
         self._bindings.omits_fields |= self._names.overflow
@@ -77,6 +78,10 @@ class CollectionTable(Table):
 
     def find(self, parts: Sequence[str]) -> Found | None:
         return self._found(parts, self._names.resolve(parts))
+
+    def field(self, key: str) -> Column | None:
+        found = key and key.lower() not in SYSTEM_TYPES and self.find([paths.escape(key)])
+        return found[0] if found else None
 
     def assume(self, parts: Sequence[str]) -> Found | None:
         return self._found(parts, self._names.assumed(parts) or self._names.resolve_overflow(parts))

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, Protocol
 
-from aggregator.binding import ambiguous_names, functions, postgres
+from aggregator.binding import ambiguous_names, dotted_keys, functions, postgres
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import BoundQuery, Outputs
 from aggregator.binding.scope import BoundColumn, Column, Found, Scope, ScopedCte, unknown_column
@@ -297,6 +297,8 @@ class Expressions:
 
     def _name(self, parts: Sequence[str], scope: Scope) -> Column:
         found = self._resolve_name(parts, scope)
+        if self.outputs.bindings.has_dotted_keys:
+            found = self._with_dotted_keys(parts, scope, found)
         if scope.keys and (found is None or _key(self._members(found).value, scope) is None):
             # Of an object that is a group key, only the key can be read.
             for end in range(len(parts) - 1, 0, -1):
@@ -310,6 +312,20 @@ class Expressions:
             tables = [table for level in scope.chain() for table in level.tables]
             raise unknown_column(tables, parts)
         return self._members(found)
+
+    def _with_dotted_keys(
+        self, parts: Sequence[str], scope: Scope, found: Found | None
+    ) -> Found | None:
+        """The first value that any spelling of a name has, starting with the written one."""
+        spellings = dotted_keys.spellings(parts, scope, found is not None)
+        if not spellings or (len(spellings) == 1 and spellings[0].is_exact):
+            return found
+        values = [self._members((one.column, one.keys[1:])).value for one in spellings]
+        written = found and self._members(found)
+        if written and len(parts) > 1 and not spellings[0].is_exact:
+            values.insert(0, written.value)  # It may be in a list, or in JSON without columns.
+        value = dotted_keys.first_of(self.context, values)
+        return Column(written.name if written else parts[-1], value, True), ()
 
     def _inside_list(self, parts: Sequence[str], scope: Scope) -> Found | None:
         """Resolves a member as DESCRIBE names it: ``"items[].sku"`` or ``"items[]".sku``."""

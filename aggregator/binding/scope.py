@@ -78,6 +78,11 @@ class Table:
         found = self.find(parts[0].split(".")) if len(parts) == 1 and "." in parts[0] else None
         return found if found and found[0].value.type.fields() else None
 
+    def field(self, key: str) -> Column | None:
+        """The column of a top-level key of the documents, in which a dot is no separator."""
+        fields = {one.name: one for one in self.listed if one.is_field}
+        return fields.get(matching(key, fields) or "")
+
     def assume(self, parts: Sequence[str]) -> Found | None:
         """Resolves a name that nothing else has, if the table may have such a column anyway."""
         return None

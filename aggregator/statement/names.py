@@ -117,6 +117,7 @@ class Names:
         self._aliases: dict[str, str] = {}
         self._root = _Key()
         self._paths = schema.in_order()
+        self.has_dotted_keys = any("\\." in path for path in self._paths)
         for path in self._paths:
             key = self._root
             for name in _tree_keys(path):

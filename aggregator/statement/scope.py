@@ -66,6 +66,7 @@ class Bindings:
         self.missing_statistics: list[Statistic] = []
         self.ambiguities = Ambiguities()
         self.has_word_tests = False
+        self.has_dotted_keys = False
         self.omits_fields = False
         """A `*` has left out the fields that are beyond the column limit of their collection."""
         self.references: list[Reference] = []

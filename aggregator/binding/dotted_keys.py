@@ -1,0 +1,80 @@
+"""Lets ``log.level`` find both ``{"log": {"level": ...}}`` and ``{"log.level": ...}``.
+
+Shippers write either, often into one collection. A name with a backslash, or after ``_doc``, still
+means only one of them.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from aggregator.binding.scope import Column, Scope, Table
+from aggregator.binding.search_values import splits
+from aggregator.values import coercions, nested, types
+from aggregator.values.context import Context
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Value
+from alder.catalog.paths import matching
+from alder_common.syntax import tree
+
+
+class Spelling(NamedTuple):
+    """A stored field whose ``keys``, joined by dots, give a name. The first key is ``column``."""
+
+    column: Column
+    keys: tuple[str, ...]
+    is_exact: bool
+    """The name is written with the same keys."""
+
+
+def spellings(parts: Sequence[str], scope: Scope, is_resolved: bool) -> list[Spelling]:
+    """The fields that a name can mean, the closest first; none if no dotted key is involved.
+
+    ``is_resolved`` says that the name has a meaning as it is written.
+    """
+    if any("\\" in part for part in parts):
+        return []
+    for level in scope.chain():
+        if parts[0].lower() in level.variables:
+            return []
+        named = level.named(parts[0]) if len(parts) > 1 else []
+        for tables, own in ((named, parts[1:]), (level.tables, parts)):
+            owners = [one for one in tables if one.find(own)] if is_resolved else []
+            found = list(filter(None, (_in_table(table, own) for table in owners or tables)))
+            if len(found) == 1 and (owners or not is_resolved or tables[0].assume(own)):
+                has_dot = any("." in key for one in found[0] for key in one.keys)
+                return found[0] if has_dot else []
+            if owners or found:
+                return []
+    return []
+
+
+def first_of(context: Context, values: Sequence[Value]) -> Value:
+    """The first value that is not NULL. Values of several types become mixed values."""
+    values = [one for one in values if one.kind is not Kind.NULL] or values[:1]
+    if len(values) == 1:
+        return values[0]
+    if len({one.type.sql for one in values}) > 1:
+        values = [Value(coercions.json(one), types.JSON) for one in values]
+    return nested.one_of(context, values, tree.first_of)
+
+
+def _in_table(table: Table, parts: Sequence[str]) -> list[Spelling]:
+    keys, written = ".".join(parts).split("."), [part.lower() for part in parts]
+    found = [
+        Spelling(column, path, [key.lower() for key in path] == written)
+        for name, rest in (splits(keys) if len(keys) > 1 else ())
+        if (column := table.field(name))
+        for inner in _inner_paths(column.value.type, rest)
+        for path in [(name, *inner)]
+    ]
+    return sorted(found, key=lambda one: not one.is_exact)
+
+
+def _inner_paths(known: Type, keys: Sequence[str]) -> Iterator[tuple[str, ...]]:
+    if not keys:
+        yield ()
+        return
+    fields = known.fields()
+    for name, rest in splits(keys):
+        if (key := matching(name, fields)) is not None:
+            yield from ((key, *inner) for inner in _inner_paths(fields[key], rest))
