@@ -23,6 +23,7 @@ from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.v1 import query_pb2
+from alder_common.catalog.index_rules import IndexRules
 from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
 from alder_common.syntax.nodes import Query
@@ -53,6 +54,10 @@ class AggregatorSettings:
     known_values_bytes: int = 128 << 20
     export_to: str | None = None
     webhook_hosts: str | None = None
+    index_rules: Mapping[str, object] | None = None
+
+    def __post_init__(self) -> None:
+        IndexRules(self.index_rules)
 
 
 @dataclass(slots=True)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, ParamSpec, Protocol, TypeVar
 
 from alder.auth.model import Identity, ScramVerifier
+from alder_common.catalog.index_rules import IndexRules
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.cluster import ClusterClient
 from alder_common.interfaces.tiers import CatalogClient, LogClient, QueryService
@@ -64,6 +65,7 @@ class Backend:
     tls: Callable[[], ssl.SSLContext] | None = None
     unguarded_query: QueryService | None = None
     allowed_hosts: str = ""
+    index_rules: IndexRules = field(default_factory=IndexRules)
     batches: SharedBatches = field(default_factory=SharedBatches)
 
 

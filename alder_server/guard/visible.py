@@ -10,6 +10,7 @@ from alder.auth.model import ALL, Identity, Right
 from alder.catalog.definitions import unpinned
 from alder.catalog.sources import Source
 from alder.v1 import catalog_pb2, cluster_pb2, common_pb2, query_pb2
+from alder_common.catalog.index_rules import daily_index_hints
 from alder_common.cluster.work_states import ALERT_PART, ERASURE_PART
 
 
@@ -41,7 +42,10 @@ def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
     All nodes remain visible. Problems that concern no particular collection are shown only to
     callers with the OPERATE privilege.
     """
+    hints = set(daily_index_hints(message.catalog.collections))
     snapshot(message.catalog, caller)
+    others = [one for one in message.warnings if one not in hints]
+    message.warnings[:] = [*others, *daily_index_hints(message.catalog.collections)]
     _of_collections(message.lags, caller)
     _keep(message.problems, lambda one: _sees_problem(one, caller))
     for leaf in message.leaves:

@@ -88,7 +88,9 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         CLUSTER: cluster,
         CHECKPOINTS: CheckpointRouter(directory.checkpoints),
     }
-    address = await serve_users(stack, config.listen, listeners, services, security, follower)
+    address = await serve_users(
+        stack, config.listen, listeners, services, security, follower, settings
+    )
     watch_process(process_limit_bytes([], settings, ingests=False), address)
     await announce(
         stack,

@@ -13,11 +13,13 @@ from dataclasses import dataclass
 from importlib import import_module
 from typing import Any, Final, cast
 
+from aggregator.execution.model import AggregatorSettings
 from alder.common_errors import invalid
 from alder.config import TlsSettings, is_address
 from alder.errors import AlderError
 from alder.rpc.ports import listening_socket
 from alder.v1 import query_pb2
+from alder_common.catalog.index_rules import IndexRules, daily_index_hints
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import QueryService
 from alder_common.sql.postgres_dialect import DATABASE
@@ -94,6 +96,7 @@ async def serve_users(
     services: Services,
     security: Security,
     follower: CatalogFollower,
+    settings: AggregatorSettings,
     shared_port: bool = False,
 ) -> str:
     """Serves ``services`` over gRPC and the enabled gateways, with access control if configured.
@@ -109,6 +112,7 @@ async def serve_users(
         cluster=guarded[CLUSTER],
         follower=follower,
         allowed_hosts=security.allowed_hosts,
+        index_rules=IndexRules(settings.index_rules),
         unguarded_query=cast(QueryService, services[QUERY]),
         login=security.guard,
         tls=tls.server_context if tls else None,
@@ -128,10 +132,10 @@ async def serve_users(
 
 @dataclass(frozen=True, slots=True)
 class WithWarnings:
-    """Wraps an aggregator so that its status responses include security warnings.
+    """Wraps an aggregator so that its status responses include warnings.
 
-    The warnings are about insecure settings of this node, and about other nodes that run without
-    authentication. In a cluster, the responses also include the state of the ``controllers``.
+    They are about insecure settings of this node, other nodes that run without authentication, and
+    daily collections. In a cluster, the responses also include the state of the ``controllers``.
     """
 
     aggregator: Any
@@ -146,12 +150,13 @@ class WithWarnings:
     async def status(
         self, request: query_pb2.StatusRequest, timeout_s: float | None = None
     ) -> query_pb2.StatusResponse:
-        """Returns :meth:`Aggregator.status` with the security warnings added."""
+        """Returns :meth:`Aggregator.status` with the warnings added."""
         asked = [self.controllers.ask(timeout_s)] if self.controllers else []
         response = query_pb2.StatusResponse()
         for part in await asyncio.gather(*asked, self.aggregator.status(request, timeout_s)):
             response.MergeFrom(part)
         response.warnings.extend(self.own)
+        response.warnings.extend(daily_index_hints(response.catalog.collections))
         nodes = self.follower.snapshot.nodes.values()
         if others := {one.node_id for one in nodes if one.live and one.unprotected} - {
             self.node_id

@@ -134,7 +134,14 @@ async def query_process(
     }
     watch_process(process_limit_bytes([settings.leaf], settings.aggregator, ingests=False))
     await serve_users(
-        stack, server.listen, server.listeners, services, security, follower, shared_port=True
+        stack,
+        server.listen,
+        server.listeners,
+        services,
+        security,
+        follower,
+        settings.aggregator,
+        shared_port=True,
     )
     return name
 

@@ -164,7 +164,13 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
         CHECKPOINTS: parts.checkpoints,
     }
     address = await serve_users(
-        stack, server.listen, server.listeners, services, security, parts.follower
+        stack,
+        server.listen,
+        server.listeners,
+        services,
+        security,
+        parts.follower,
+        server.settings.aggregator,
     )
     watch_process(server.limit_bytes, address, has_tailer=True)
     stack.push_async_callback(catalog.drain)

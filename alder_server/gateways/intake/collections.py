@@ -83,10 +83,12 @@ async def must_create(backend: Backend, caller: Identity, name: str, creates: bo
 
 
 async def create(
-    backend: Backend, name: str, time: TimeOptions, found_path: str, has_ids: bool
+    backend: Backend, name: str, time: TimeOptions, found_path: str, has_ids: bool, index_name: str
 ) -> None:
     """Creates a collection as :func:`new_collection` defines it, and logs its event time."""
-    wanted = new_collection(name, time, found_path, has_ids)
+    wanted = new_collection(
+        name, backend.index_rules.rule_of(name, index_name), time, found_path, has_ids
+    )
     created = await backend.catalog.create_collection(wanted, TIMEOUT_S)
     description = describe_time(Collection.from_proto(created.collection))
     logger.info("created %s on first use: %s", name, one_line(description))
@@ -101,6 +103,7 @@ async def opened(
     *,
     has_ids: bool = False,
     creates: bool = True,
+    index_name: str = "",
 ) -> Collection:
     """Returns the collection to append to, and creates it if it is missing.
 
@@ -110,7 +113,7 @@ async def opened(
     if await must_create(backend, caller, name, creates):
         path = find_time_path if isinstance(find_time_path, str) else await find_time_path()
         try:
-            await create(backend, name, time, path, has_ids)
+            await create(backend, name, time, path, has_ids, index_name)
         except AlderError:
             if not await exists(backend, name):  # Another request may have been faster.
                 raise

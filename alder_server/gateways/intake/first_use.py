@@ -5,6 +5,7 @@ from typing import Final
 
 from alder.catalog import paths
 from alder.v1.catalog_pb2 import CreateCollectionRequest
+from alder_common.catalog.index_rules import IndexRule
 from alder_server.ingest.event_times import TimeOptions
 
 ID_PATH: Final = paths.join(["_id"])
@@ -20,15 +21,17 @@ def requested_time(headers: Mapping[str, str], parameters: Mapping[str, str]) ->
 
 
 def new_collection(
-    name: str, time: TimeOptions, found_path: str, has_ids: bool = False
+    name: str, rule: IndexRule, time: TimeOptions, found_path: str, has_ids: bool = False
 ) -> CreateCollectionRequest:
     """The definition of a missing collection. ``found_path`` is the time path that its data has.
 
-    Logs have no ids, and are far cheaper without a key.
+    The operator's rule counts before the request's options, and those before the data. Logs have
+    no ids, and are far cheaper without a key.
     """
     request = CreateCollectionRequest(name=name)
-    request.time_path = found_path if time.path is None else time.path
-    request.settings.time_zone = time.zone or ""
+    request.time_path = rule.time or (found_path if time.path is None else time.path)
+    request.settings.time_zone = rule.time_zone or time.zone or ""
+    request.settings.retain_us = rule.retain_us
     if has_ids:
         request.key_path, request.settings.merge = ID_PATH, True
     return request

@@ -17,6 +17,7 @@ from opentelemetry.proto.logs.v1.logs_pb2 import SeverityNumber
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
 from alder.common_errors import invalid
+from alder_server.gateways.intake.broken_text import repaired_json
 from alder_server.gateways.otlp.encoding import check_limit
 
 CONTAINERS_MAX: Final = 1_000_000
@@ -37,6 +38,7 @@ class JsonEncoding:
     def resources(self, request: Descriptor, data: bytes) -> Sequence[bytes]:
         check_limit(data.count(b"{") + data.count(b"["), CONTAINERS_MAX, "objects and arrays")
         check_limit(data.count(b","), COMMAS_MAX, "commas")
+        data = repaired_json(data)
         members, name = _parser(dict[str, Raw])(data), request.fields[0].json_name
         if name not in members:
             members = _parser(dict[str, Raw])(_normalized(data))

@@ -1,14 +1,13 @@
 """Parses the body of a bulk request into actions."""
 
 import codecs
-import re
-from functools import lru_cache
 from typing import Final
 
 import msgspec
 import orjson
 
 from alder.common_errors import invalid, over_limit
+from alder_server.gateways.intake.broken_text import repaired_json
 from alder_server.gateways.intake.collections import RECORDS_MAX
 
 ID_BYTES_MAX: Final = 512
@@ -35,7 +34,7 @@ def split(body: bytes, index_name: str) -> tuple[list[Action], list[bytes]]:
 
     A malformed action fails the request, because the lines after it can't be told apart.
     """
-    parts = body.removeprefix(codecs.BOM_UTF8).split(b"\n", 2 * RECORDS_MAX)
+    parts = repaired_json(body.removeprefix(codecs.BOM_UTF8)).split(b"\n", 2 * RECORDS_MAX)
     if not parts[-1]:
         parts.pop()
     if len(parts) > 2 * RECORDS_MAX:
@@ -70,24 +69,21 @@ def action_of(kind: str, index_name: object, id_: object, problem: str = "") -> 
     return Action(kind, index_name, None, problem)
 
 
-@lru_cache(maxsize=256)
-def collection_name(index_name: str) -> str:
-    """Replaces the punctuation that is usual in index names, but invalid in a collection's."""
-    return re.sub(r"[-.+]|^(?=[0-9])", "_", index_name)
-
-
 def _parsed(line: bytes, index_name: str, number: int) -> Action:
     if len(line) > ACTION_BYTES_MAX:
         raise invalid(f"the line of action {number} exceeds {ACTION_BYTES_MAX >> 10} KiB")
     try:
-        [(kind, members)] = orjson.loads(line).items()
+        # winston counts its attempts in a second member.
+        [(kind, members)] = (one for one in orjson.loads(line).items() if one[0] in _KINDS)
     except (ValueError, AttributeError):
         kind = members = None
-    if kind not in _KINDS or not isinstance(members, dict):
+    if kind is None or not isinstance(members, dict):
         raise invalid(
             f'action {number} is malformed; it must be a line such as {{"index":{{}}}}, with one '
             f"of {', '.join(_KINDS)}"
         )
+    if kind == "index" and members.get("op_type") in ("index", "create"):  # As pino sends it.
+        kind = members.pop("op_type")
     problem = ""
     for name in members:
         if name not in _KNOWN and members[name] is not None:

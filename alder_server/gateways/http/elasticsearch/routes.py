@@ -3,6 +3,7 @@
 from functools import partial
 from typing import Final
 
+import orjson
 from starlette.convertors import StringConvertor, register_url_convertor
 from starlette.datastructures import Headers
 
@@ -11,9 +12,9 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.time_paths import AUTO
 from alder.common_errors import unsupported
 from alder.v1 import log_pb2
+from alder_common.catalog.index_rules import default_collection
 from alder_server.gateways.backend import TIMEOUT_S
 from alder_server.gateways.http.call import Answer, Call, Endpoint
-from alder_server.gateways.http.elasticsearch.actions import collection_name
 from alder_server.gateways.http.elasticsearch.responses import error_response, reply
 from alder_server.gateways.http.elasticsearch.writes import bulk, single
 from alder_server.gateways.intake import collections
@@ -30,11 +31,13 @@ _ABOUT: Final = {
 }
 _LICENSE: Final = {"license": {"uid": "alder", "type": "basic", "status": "active"}}
 _HEALTH: Final = {"cluster_name": "alder", "status": "green", "timed_out": False}
+_CREATED: Final = {"acknowledged": True, "shards_acknowledged": True}
 _PARAMETERS: Final = (
     *TIME_PARAMETERS, "refresh", "op_type",
     "timeout", "master_timeout", "filter_path", "pretty", "human", "format",
     "error_trace", "routing", "retry_on_conflict", "wait_for_active_shards", "wait_for_status",
     "require_alias", "require_data_stream", "include_source_on_error", "create",
+    "wait_for_nodes", "ignore_unavailable",
 )  # fmt: skip
 """Only the first line has an effect. One that would change the stored documents is refused."""
 
@@ -57,7 +60,7 @@ def is_handshake(headers: Headers, needs_token: bool) -> bool:
 
 
 def _name(call: Call) -> str:
-    return collection_name(call.request.path_params["index"])
+    return call.backend.index_rules.collection_of(call.request.path_params["index"])
 
 
 async def _exists(call: Call) -> None:
@@ -66,9 +69,23 @@ async def _exists(call: Call) -> None:
 
 async def _create(call: Call) -> None:
     await call.data()
-    await collections.create(call.backend, _name(call), call.time, AUTO, has_ids=True)
-    index_name = call.request.path_params["index"]
-    await reply(call, {"acknowledged": True, "shards_acknowledged": True, "index": index_name})
+    backend, name, index_name = call.backend, _name(call), call.request.path_params["index"]
+    if name == default_collection(index_name):
+        await collections.create(backend, name, call.time, AUTO, True, index_name)
+    else:  # Other indexes share the collection, so it may exist already.
+        await collections.opened(
+            backend, call.identity, name, call.time, AUTO, has_ids=True, index_name=index_name
+        )
+    await reply(call, _CREATED | {"index": index_name})
+
+
+async def _create_dated(call: Call) -> None:
+    """Logstash creates ``<logs-{now/d}-000001>`` only to give it an alias, and writes to that."""
+    try:
+        [alias] = orjson.loads(await call.data())["aliases"]
+    except (ValueError, KeyError, TypeError):
+        raise unsupported("an index name with date math needs exactly one alias") from None
+    await reply(call, _CREATED | {"index": alias})
 
 
 async def _refresh(call: Call) -> None:
@@ -109,8 +126,9 @@ ROUTES: Final = (
     *_routes("POST", "/INDEX/_update/ID", partial(single, "update")),
     *_routes("DELETE", "/INDEX/_doc/ID", partial(single, "delete")),
     *_routes("HEAD", "/INDEX", _exists),
+    *_routes("PUT", "/<ID>", _create_dated),
     *_routes("PUT", "/INDEX", _create),
-    *_routes("POST", "/INDEX/_refresh", _refresh),
+    *_routes("GET POST", "/INDEX/_refresh", _refresh),
     *_routes("GET", "/_license", partial(reply, value=_LICENSE)),
     *_routes("GET", "/_xpack", partial(reply, value=_LICENSE | {"features": {}})),
     *_routes("GET", "/_cluster/health", partial(reply, value=_HEALTH)),

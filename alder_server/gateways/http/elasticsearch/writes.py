@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections import defaultdict
-from functools import partial
+from functools import cache, partial
 from typing import Final
 
 import orjson
@@ -17,12 +17,12 @@ from alder_server.gateways.http.call import EXPANDED_BYTES_MAX, Call
 from alder_server.gateways.http.elasticsearch.actions import (
     Action,
     action_of,
-    collection_name,
     split,
 )
 from alder_server.gateways.http.elasticsearch.records import Records
 from alder_server.gateways.http.elasticsearch.responses import item_of, reply
 from alder_server.gateways.intake import collections
+from alder_server.gateways.intake.broken_text import repaired_json
 from alder_server.ingest.event_times import SAMPLE_ROWS, choose_time_path
 
 INDEXES_MAX: Final = 256
@@ -51,6 +51,7 @@ async def single(kind: str, call: Call) -> None:
         kind = "create"
     action = action_of(kind, path["index"], path.get("id"))
     source = await call.data(DOCUMENT_BYTES_MAX)
+    source = await sized_work(len(source), repaired_json, source)
     write = _Write(call, len(source), [action], [source.strip()])
     headers = await write.run()
     if write.errors:
@@ -98,12 +99,12 @@ class _Write:
         return orjson.dumps(items)
 
     def _by_collection(self) -> dict[str, list[int]]:
-        groups = defaultdict(list)
+        groups, name_of = defaultdict(list), cache(self._call.backend.index_rules.collection_of)
         for item, action in enumerate(self.actions):
             if action.problem:
                 self.errors[item] = invalid(action.problem)
             else:
-                groups[collection_name(action.index_name)].append(item)
+                groups[name_of(action.index_name)].append(item)
         if len(groups) > INDEXES_MAX:
             raise over_limit(f"the request names more than {INDEXES_MAX} indexes; split it")
         return groups
@@ -118,7 +119,14 @@ class _Write:
         creates = any(actions[item].kind != "delete" for item in items)
         try:
             collection = await collections.opened(
-                backend, caller, name, self._call.time, find, has_ids=has_ids, creates=creates
+                backend,
+                caller,
+                name,
+                self._call.time,
+                find,
+                has_ids=has_ids,
+                creates=creates,
+                index_name=actions[items[0]].index_name,
             )
             records, size_bytes = Records(collection), self._size_bytes
             self.errors |= await sized_work(size_bytes, records.add, items, actions, self._sources)

@@ -39,7 +39,7 @@ def documents(records: Records, written_us: int) -> tuple[pa.Array, Counter[str]
     log, counts = records.log, Counter[str]()
     calendar = Calendar(written_us, "" if log.name == "zeek" else log.detail)
     texts, rows, is_left = [], [], np.ones(len(records.heads), np.bool_)
-    for kind in map(Kind, np.flatnonzero(np.bincount(records.kinds))):
+    for kind in map(Kind, np.flatnonzero(np.bincount(records.kinds)).tolist()):
         own = np.flatnonzero(records.kinds == kind)
         for found, converted in _convert(records, kind, own, calendar):
             texts.append(converted)

@@ -25,6 +25,7 @@ from tailer.sources.files.logs.patterns import (
 )
 from tailer.sources.files.logs.plain_access import PLAIN_ACCESS_LINE
 
+_Test = tuple[Kind, tuple[str, ...]]
 Kinds = NDArray[np.int8]
 """The :class:`Kind` of each line."""
 
@@ -42,7 +43,7 @@ _PATTERNS: Final = {
     Kind.CRI: (CRI,),
     Kind.SYSLOG: (*SYSLOG, UNTAGGED_SYSLOG),
 }
-_CERTAIN: Final = (
+_CERTAIN: Final[tuple[_Test, ...]] = (
     (Kind.DOCKER, (DOCKER_LINE,)),
     (Kind.JSON, (JSON_LINE,)),
     (Kind.CRI, (CRI,)),
@@ -81,7 +82,7 @@ def patterns(log: LogFormat, kind: Kind) -> tuple[str, ...]:
     return (first_rules.PATTERNS if log.has_first_rules else _PATTERNS)[kind]
 
 
-def _tests(log: LogFormat) -> Iterator[tuple[Kind, tuple[str, ...]]]:
+def _tests(log: LogFormat) -> Iterator[_Test]:
     if log.options.pattern:
         yield Kind.PATTERN, patterns(log, Kind.PATTERN)
         return

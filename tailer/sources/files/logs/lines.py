@@ -15,6 +15,16 @@ _AS_WINDOWS: Final = {
 _SHAPE: Final = bytes.maketrans(b"0123456789", b"1" * 10)
 
 
+def valid_utf8(text: bytes) -> bytes:
+    """Converts the bytes that are invalid in UTF-8 from Windows-1252."""
+    try:
+        if not text.isascii():
+            text.decode()
+    except UnicodeDecodeError:
+        return codecs.decode(text, errors="surrogateescape").translate(_AS_WINDOWS).encode()
+    return text
+
+
 def as_text(lines: pa.Array) -> pa.Array:
     """Decodes binary lines as UTF-8, and any bytes that are invalid in it as Windows-1252.
 
@@ -25,10 +35,7 @@ def as_text(lines: pa.Array) -> pa.Array:
         texts = lines.cast(pa.string())
     except pa.ArrowInvalid:
         is_wide = pc.match_substring_regex(lines, r"[\x80-\xff]")
-        repaired = [
-            codecs.decode(line, errors="surrogateescape").translate(_AS_WINDOWS).encode()
-            for line in lines.filter(is_wide).to_pylist()
-        ]
+        repaired = list(map(valid_utf8, lines.filter(is_wide).to_pylist()))
         texts = pc.replace_with_mask(lines, is_wide, pa.array(repaired)).cast(pa.string())
     if b"\x1b" in bytes(texts.buffers()[2] or b""):
         texts = pc.replace_substring_regex(texts, r"\x1b\[[\d;]*m", "")
