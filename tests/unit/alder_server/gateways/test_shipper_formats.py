@@ -163,7 +163,7 @@ def test_no_attribute_is_lost_by_nesting(monkeypatch) -> None:
 def test_a_malformed_attribute_costs_only_its_record() -> None:
     good, bad = ({"key": "", "value": {"string_value": one}} for one in (",\0,", "???"))
     data = logs(*({"attributes": one} for one in ([good], [bad, good], [good])))
-    found = converted(LOGS, PROTOBUF, data.replace(b"???", b"\xff" * 3))
+    found = converted(LOGS, PROTOBUF, data.replace(b"\x03???", b"\x7f???"))
     assert (found.documents, found.rejected) == ([b'{"attributes":{"":",\\u0000,"}}'] * 2, 1)
     assert "malformed" in found.problem
 
@@ -173,7 +173,7 @@ def test_a_bad_record_costs_no_other() -> None:
     for _ in range(60):
         deep = {"array_value": {"values": [deep]}}
     bodies = deep, {"string_value": "?" * 3}, {"string_value": "x" * (4 << 20)}, {"int_value": 0}
-    data = logs(*({"body": one} for one in bodies), {}).replace(b"???", b"\xff" * 3)
+    data = logs(*({"body": one} for one in bodies), {}).replace(b"\x03???", b"\x7f???")
     found = converted(LOGS, PROTOBUF, data)
     assert (found.documents, found.rejected) == ([b'{"body":0}', b"{}"], 3)
     assert spans_of(SPANS.replace(b'"links":[', b'"links":[' + b"{}," * 10_000)) == []
@@ -240,7 +240,7 @@ def test_both_encodings_give_the_same_documents(signal) -> None:
     "bad",
     [
         *(b"1", b"null", b'{"spanId":"xy"}', b'{"spanId":1}', b'{"timeUnixNano":"-1"}'),
-        *(b'{"timeUnixNano":%d}' % (1 << 64), b'{"severityText":"\xff"}', b'{"attributes":[1]}'),
+        *(b'{"timeUnixNano":%d}' % (1 << 64), b'{"severityText":[]}', b'{"attributes":[1]}'),
         *(
             template % value
             for template in (b'{"body":%b}', b'{"attributes":[{"key":"k","value":%b}]}')
