@@ -1,6 +1,6 @@
 """A collection as a table: its fields become values that are read from stored columns."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, lru_cache, partial
 from typing import Final
@@ -79,9 +79,11 @@ class CollectionTable(Table):
     def find(self, parts: Sequence[str]) -> Found | None:
         return self._found(parts, self._names.resolve(parts))
 
-    def field(self, key: str) -> Column | None:
-        found = key and key.lower() not in SYSTEM_TYPES and self.find([paths.escape(key)])
-        return found[0] if found else None
+    def paths_named(self, words: Sequence[str]) -> Iterator[tuple[str, ...]]:
+        return self._names.paths_named(words)
+
+    def at(self, keys: Sequence[str]) -> Found:
+        return Column(keys[-1], self._value(self._names.at(keys)), True), ()
 
     def assume(self, parts: Sequence[str]) -> Found | None:
         return self._found(parts, self._names.assumed(parts) or self._names.resolve_overflow(parts))

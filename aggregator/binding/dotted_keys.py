@@ -1,26 +1,24 @@
 """Lets ``log.level`` find both ``{"log": {"level": ...}}`` and ``{"log.level": ...}``.
 
-Shippers write either, often into one collection. A name with a backslash, or after ``_doc``, still
+Shippers write either, often into one collection. A quoted key, or a name after ``_doc``, still
 means only one of them.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from aggregator.binding.scope import Column, Scope, Table
-from aggregator.binding.search_values import splits
+from aggregator.binding.scope import Scope, Table
 from aggregator.values import coercions, nested, types
 from aggregator.values.context import Context
-from aggregator.values.types import Kind, Type
+from aggregator.values.types import Kind
 from aggregator.values.value import Value
-from alder.catalog.paths import matching
 from alder_common.syntax import tree
 
 
 class Spelling(NamedTuple):
-    """A stored field whose ``keys``, joined by dots, give a name. The first key is ``column``."""
+    """A stored field whose ``keys``, joined by dots, give a name."""
 
-    column: Column
+    table: Table
     keys: tuple[str, ...]
     is_exact: bool
     """The name is written with the same keys."""
@@ -61,20 +59,7 @@ def first_of(context: Context, values: Sequence[Value]) -> Value:
 def _in_table(table: Table, parts: Sequence[str]) -> list[Spelling]:
     keys, written = ".".join(parts).split("."), [part.lower() for part in parts]
     found = [
-        Spelling(column, path, [key.lower() for key in path] == written)
-        for name, rest in (splits(keys) if len(keys) > 1 else ())
-        if (column := table.field(name))
-        for inner in _inner_paths(column.value.type, rest)
-        for path in [(name, *inner)]
+        Spelling(table, path, [key.lower() for key in path] == written)
+        for path in (table.paths_named(keys) if len(keys) > 1 else ())
     ]
     return sorted(found, key=lambda one: not one.is_exact)
-
-
-def _inner_paths(known: Type, keys: Sequence[str]) -> Iterator[tuple[str, ...]]:
-    if not keys:
-        yield ()
-        return
-    fields = known.fields()
-    for name, rest in splits(keys):
-        if (key := matching(name, fields)) is not None:
-            yield from ((key, *inner) for inner in _inner_paths(fields[key], rest))

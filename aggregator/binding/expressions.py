@@ -13,7 +13,7 @@ from aggregator.statement import instants, reader_values
 from aggregator.statement.access import leading_keys, steps
 from aggregator.statement.instants import Instant
 from aggregator.statement.placeholders import Placeholder
-from aggregator.statement.scope import CLOCK_COLUMNS
+from aggregator.statement.scope import CLOCK_COLUMNS, ONLY_DOTTED_KEY
 from aggregator.statement.security import CLOCK, is_scan, is_volatile
 from aggregator.statement.table_name import is_default_schema
 from aggregator.values import casts, coercions, comparisons, nested, time_zones, types, wide_numbers
@@ -318,9 +318,13 @@ class Expressions:
     ) -> Found | None:
         """The first value that any spelling of a name has, starting with the written one."""
         spellings = dotted_keys.spellings(parts, scope, found is not None)
-        if not spellings or (len(spellings) == 1 and spellings[0].is_exact):
+        if not spellings:
             return found
-        values = [self._members((one.column, one.keys[1:])).value for one in spellings]
+        if spellings[0].is_exact and (len(spellings) == 1 or "." in "".join(parts)):
+            if len(spellings) > 1:
+                self.context.warn(f"{ONLY_DOTTED_KEY}; write {'.'.join(parts)} to find them too")
+            return found
+        values = [self._members(one.table.at(one.keys)).value for one in spellings]
         written = found and self._members(found)
         if written and len(parts) > 1 and not spellings[0].is_exact:
             values.insert(0, written.value)  # It may be in a list, or in JSON without columns.

@@ -12,7 +12,7 @@ from itertools import compress
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.values.subtrees import Subtree
 from aggregator.values.value import Value
-from alder.catalog.paths import matching
+from alder.catalog.paths import key_sequences, matching
 from alder.errors import AlderError, Reason
 from alder_common.syntax.nodes import Cte, Expression
 
@@ -78,10 +78,14 @@ class Table:
         found = self.find(parts[0].split(".")) if len(parts) == 1 and "." in parts[0] else None
         return found if found and found[0].value.type.fields() else None
 
-    def field(self, key: str) -> Column | None:
-        """The column of a top-level key of the documents, in which a dot is no separator."""
-        fields = {one.name: one for one in self.listed if one.is_field}
-        return fields.get(matching(key, fields) or "")
+    def paths_named(self, words: Sequence[str]) -> Iterator[tuple[str, ...]]:
+        """The keys of each field of the documents whose path has these words between its dots."""
+        fields = {one.name: one.value.type for one in self.listed if one.is_field}
+        return key_sequences(words, fields, lambda known: known.fields())
+
+    def at(self, keys: Sequence[str]) -> Found:
+        """The field for one result of :meth:`paths_named`."""
+        return next(one for one in self.listed if one.name == keys[0]), keys[1:]
 
     def assume(self, parts: Sequence[str]) -> Found | None:
         """Resolves a name that nothing else has, if the table may have such a column anyway."""

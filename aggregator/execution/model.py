@@ -23,7 +23,6 @@ from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.v1 import query_pb2
-from alder_common.catalog.index_rules import IndexRules
 from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
 from alder_common.syntax.nodes import Query
@@ -34,9 +33,9 @@ class AggregatorSettings:
     """Limits of an aggregator, in bytes, seconds or counts.
 
     ``killers_refused_s``: how long a statement is refused after leaves crashed while running it.
-    ``gathered_total_bytes_max``: the limit for all running queries together; 0 for none. A server
-    replaces the defaults of memory limits and thread counts by values that follow from its memory
-    budget (``alder_server/nodes/budget.py``).
+    ``gathered_total_bytes_max``: the limit for all running queries together; 0 for none. The node's
+    gateways read ``index_rules``. A server replaces the defaults of memory limits and thread counts
+    by values that follow from its memory budget (``alder_server/nodes/budget.py``).
     """
 
     engine: EngineSettings = field(default_factory=EngineSettings)
@@ -55,9 +54,6 @@ class AggregatorSettings:
     export_to: str | None = None
     webhook_hosts: str | None = None
     index_rules: Mapping[str, object] | None = None
-
-    def __post_init__(self) -> None:
-        IndexRules(self.index_rules)
 
 
 @dataclass(slots=True)

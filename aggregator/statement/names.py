@@ -8,7 +8,7 @@ column because the collection has too many fields.
 """
 
 import difflib
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -187,7 +187,7 @@ class Names:
     def top_level(self) -> list[tuple[str, Field]]:
         """The top-level fields with their column names, in the order first seen."""
         return [
-            (self._aliases.get(name, _user_name(name)), self._field([name]))
+            (self._aliases.get(name, _user_name(name)), self.at([name]))
             for name in self._root.inside
             if name not in paths.RECORD_FIELDS
         ]
@@ -231,7 +231,7 @@ class Names:
         """
         found = [(path, _tree_keys(path)) for path in self._paths]
         return [
-            (path, self._field(keys))
+            (path, self.at(keys))
             for path, keys in found
             if (key := self._key(keys)).types or not key.inside
         ]
@@ -252,6 +252,11 @@ class Names:
         if len(parts) == 1:
             return self._dotted(parts[0])
         return None
+
+    def paths_named(self, words: Sequence[str]) -> Iterator[Keys]:
+        """The keys of each path that has these words between its dots, unless it is renamed."""
+        found = paths.key_sequences(words, self._root.inside, lambda key: key.inside)
+        return (keys for keys in found if keys[0] not in self._aliases)
 
     def resolve_overflow(self, parts: Sequence[str]) -> Field | None:
         """Resolves a name to a JSON field that is read from the whole document instead of a column.
@@ -322,7 +327,7 @@ class Names:
                 return Field(inner, "JSON") if holds_json else None
             keys.append(name)
             key = key.inside[name]
-        return self._field(keys)
+        return self.at(keys)
 
     def _dotted(self, name: str) -> Field | None:
         """Resolves a whole path written as one quoted name, which is how DESCRIBE prints it."""
@@ -348,7 +353,8 @@ class Names:
             key = key.inside[name]
         return key
 
-    def _field(self, keys: Sequence[str]) -> Field:
+    def at(self, keys: Sequence[str]) -> Field:
+        """The field with exactly these keys, which must exist."""
         key = self._key(keys)
         path = _path(keys)
         if not (key.inside or key.types or self.overflow):

@@ -23,6 +23,8 @@ from alder_common.sql.spellings import Spellings
 from alder_common.syntax.nodes import ColumnRef, Expression
 
 WARNINGS_MAX: Final = 10
+ONLY_DOTTED_KEY: Final = "a quoted name with a dot leaves out the nested fields of that name"
+"""The start of the only warning that does not stop a write, since such a name may be meant."""
 EMPTY_STRUCT: Final = f"STRUCT({ROW_COLUMN} BOOLEAN)"
 """The type of a list's elements while none of their members is read."""
 CLOCK_COLUMNS: Final = frozenset(

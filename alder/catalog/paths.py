@@ -7,9 +7,10 @@ field gets a leading backslash (``\\_id`` is the user's own ``_id``). ``split`` 
 inverses for every list of keys; a property test checks that.
 """
 
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Final, TypeVar
 
+_Node = TypeVar("_Node")
 SYSTEM_FIELDS: Final = ("_id", "_time", "_log_time", "_source", "_partition", "_offset", "_doc")
 RECORD_FIELDS: Final = ("_key", "_headers")
 """Paths for the key and the headers of a Kafka record, which are stored like fields."""
@@ -78,3 +79,19 @@ def matching(name: str, names: Iterable[str]) -> str | None:
 def json_pointer(keys: Sequence[str]) -> str:
     """The RFC 6901 pointer to these keys."""
     return "".join("/" + key.replace("~", "~0").replace("/", "~1") for key in keys)
+
+
+def key_sequences(
+    words: Sequence[str],
+    fields: Mapping[str, _Node],
+    members: Callable[[_Node], Mapping[str, _Node]],
+) -> Iterator[tuple[str, ...]]:
+    """The paths in a tree whose keys give these words when they are split at their dots."""
+    for end in range(1, len(words) + 1):
+        if (key := matching(".".join(words[:end]), fields)) is None:
+            continue
+        if end == len(words):
+            yield (key,)
+        else:
+            inner = key_sequences(words[end:], members(fields[key]), members)
+            yield from ((key, *rest) for rest in inner)

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from typing import Final, ParamSpec, Protocol, TypeVar
 
 from alder.auth.model import Identity, ScramVerifier
-from alder_common.catalog.index_rules import IndexRules
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.cluster import ClusterClient
 from alder_common.interfaces.tiers import CatalogClient, LogClient, QueryService
 from alder_server.gateways.shared_batches import SharedBatches
+from alder_server.index_rules import IndexRules
 
 P = ParamSpec("P")
 T = TypeVar("T")

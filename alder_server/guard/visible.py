@@ -10,8 +10,8 @@ from alder.auth.model import ALL, Identity, Right
 from alder.catalog.definitions import unpinned
 from alder.catalog.sources import Source
 from alder.v1 import catalog_pb2, cluster_pb2, common_pb2, query_pb2
-from alder_common.catalog.index_rules import daily_index_hints
 from alder_common.cluster.work_states import ALERT_PART, ERASURE_PART
+from alder_server.index_rules import daily_index_hints
 
 
 def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:

@@ -19,12 +19,12 @@ from alder.config import TlsSettings, is_address
 from alder.errors import AlderError
 from alder.rpc.ports import listening_socket
 from alder.v1 import query_pb2
-from alder_common.catalog.index_rules import IndexRules, daily_index_hints
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import QueryService
 from alder_common.sql.postgres_dialect import DATABASE
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.otlp import export as otlp
+from alder_server.index_rules import IndexRules, daily_index_hints
 from alder_server.nodes.controller_states import ControllerStates
 from alder_server.nodes.parts import CATALOG, CLUSTER, LOG, QUERY, serve
 from alder_server.nodes.security import UNPROTECTED, Security, Services

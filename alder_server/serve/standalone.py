@@ -25,6 +25,7 @@ from alder_common.interfaces.checkpoints import CONTROLLER
 from alder_common.interfaces.tiers import CatalogClient
 from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
 from alder_log.guard import LogGuard
+from alder_server.index_rules import IndexRules
 from alder_server.nodes.aggregator import SPILL
 from alder_server.nodes.budget import MemoryBudget, process_limit_bytes
 from alder_server.nodes.controller import control_checkpoints, control_plane, start_jobs
@@ -72,6 +73,9 @@ class StandaloneSettings:
     """The memory budget of all processes together; 0 for the default."""
     checkpoints: str = ""
     """The directory or bucket in which the leaves store regular checkpoints; empty for none."""
+
+    def __post_init__(self) -> None:
+        IndexRules(self.aggregator.index_rules)  # Report an error before any process is started.
 
 
 @dataclass(frozen=True, slots=True)

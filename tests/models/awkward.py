@@ -55,6 +55,8 @@ class Field:
     keys: tuple
 
     def of(self, document):
+        if self.keys == ("a", "b") and "a" not in document:
+            return document.get("a.b")
         for key in self.keys:
             if isinstance(key, int):
                 document = document[key] if document else None
@@ -93,7 +95,8 @@ def document(rng, late=False):
         }
         return {name: value for name, value in chosen.items() if late or rng.random() > 0.05}
 
-    nested = {"o": drawn(SCALARS), "items": [drawn(SCALARS)], "a": {"b": rng.choice(IDS[:3])}}
+    nested = {"o": drawn(SCALARS), "items": [drawn(SCALARS)]}
+    nested |= rng.choice([{}, *({"a": {"b": one}} for one in IDS[:3])])
     return drawn(SCALARS | DECIMALS | LISTS | NAMES) | nested
 
 

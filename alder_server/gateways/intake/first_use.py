@@ -5,7 +5,7 @@ from typing import Final
 
 from alder.catalog import paths
 from alder.v1.catalog_pb2 import CreateCollectionRequest
-from alder_common.catalog.index_rules import IndexRule
+from alder_server.index_rules import IndexRule
 from alder_server.ingest.event_times import TimeOptions
 
 ID_PATH: Final = paths.join(["_id"])

@@ -30,7 +30,7 @@ def connection(tmp_path_factory):
         ("log.level", LEVELS),
         ("t.LOG.level", LEVELS),
         ("log['level']", LEVELS),
-        ('"log.level"', ["info", "error", "warn", "error"]),
+        ('"log.level"', [None, "error", "warn", "error"]),
         ("a.error.type", ["x", "x", None, "y"]),
         ('"only".flat', [None, None, 3, None]),
         ("n.v + 1", [2, 3, 3.5, None]),
@@ -57,6 +57,19 @@ def test_filters_groups_and_subqueries_see_every_spelling(connection):
 def test_one_spelling_can_still_be_named(connection):
     found = connection.execute(r'SELECT _doc.log.level, "log\.level" FROM t ORDER BY id')
     assert found.fetchall() == [("info", None), (None, "error"), ("info", "warn"), (None, "error")]
+
+
+def test_a_quoted_key_warns_of_the_nested_field(connection):
+    for name, count in {
+        '"log.level"': 1,
+        r'"log\.level"': 0,
+        "log.level": 0,
+        '"only.flat"': 0,
+    }.items():
+        cursor = connection.execute(f"SELECT {name} FROM t")
+        cursor.fetchall()
+        assert len(cursor.trailer.warnings) == count
+    assert connection.execute("""DELETE FROM t WHERE "log.level" = 'info'""").fetchone()[0] == 0
 
 
 def test_a_deletion_finds_the_rows_that_a_query_finds(connection):

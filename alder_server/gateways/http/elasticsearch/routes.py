@@ -12,13 +12,13 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.time_paths import AUTO
 from alder.common_errors import unsupported
 from alder.v1 import log_pb2
-from alder_common.catalog.index_rules import default_collection
 from alder_server.gateways.backend import TIMEOUT_S
 from alder_server.gateways.http.call import Answer, Call, Endpoint
 from alder_server.gateways.http.elasticsearch.responses import error_response, reply
 from alder_server.gateways.http.elasticsearch.writes import bulk, single
 from alder_server.gateways.intake import collections
 from alder_server.gateways.intake.first_use import TIME_PARAMETERS
+from alder_server.index_rules import default_collection
 
 VERSION: Final = "8.19.0"
 """Clients choose their request format by the server's version."""
