@@ -11,6 +11,7 @@ from contextlib import ExitStack, closing
 from datetime import UTC, datetime
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from typing import Final
 
 import grpc
@@ -23,6 +24,7 @@ from alder_server.gateways.otlp.signals import LOGS
 from bench import figures
 from bench.harness.alder import CATCH_UP_S_MAX, Alder, await_rows
 from bench.harness.server import free_port
+from bench.harness.versions import OTHER
 from bench.report import Row, at_least
 from bench.world import World
 
@@ -60,7 +62,7 @@ def protocols(world: World) -> Row:
             "OTLP as JSON": (partial(_post, pool, "/v1/logs", "json"), jsons),
         }
         loads = {name: partial(_send, *way) for name, way in ways.items()}
-        rates = _rates(world, alder, row, loads)
+        rates = _rates(world, dict.fromkeys(loads, alder), row, loads)
     theirs = _opensearch_rates(world, {"_bulk": bulks, "_bulk with ids": with_ids})
     for name, rate in rates.items():
         verdicts = (
@@ -94,24 +96,36 @@ def access_log(world: World) -> Row:
             for batch in _batches(events):
                 log.writelines(map(_access_line, batch))
                 lines.writelines(orjson.dumps(one) + b"\n" for one in batch)
-        command = [sys.executable, "-m", "alder", "ingest", "--server", alder.target, "--create"]
-        run = partial(subprocess.run, check=True, capture_output=True)
-        loads = {name: partial(run, [*command, _NAME, path]) for name, path in files.items()}
-        ours, plain = _rates(world, alder, row, loads).values()
-    row.compare("access log", "events/s", ours, None, [at_least(">= 0.5 x JSON", ours, plain, 0.5)])
+        loads = {name: partial(_ingest, alder, path) for name, path in files.items()}
+        servers = dict.fromkeys(loads, alder)
+        if world.beside:
+            other = servers[OTHER] = Alder(folder / "beside", world.beside)
+            stack.callback(other.stop)
+            loads[OTHER] = partial(_ingest, other, files["access log"], world.beside)
+        ours, plain, *others = _rates(world, servers, row, loads).values()
+    targets = [at_least(">= 0.5 x JSON", ours, plain, 0.5)]
+    targets += [at_least(f">= 0.8 x {OTHER}", ours, one, 0.8) for one in others]
+    row.compare("access log", "events/s", ours, {OTHER: others[0]} if others else {}, targets)
     row.compare(_LINES, "events/s", plain)
-    row.notes.append("both rates include the start of the command")
+    row.notes.append("all rates include the start of the command")
     return row
 
 
+def _ingest(alder: Alder, path: Path, checkout: Path | None = None) -> None:
+    python = checkout / ".venv/bin/python" if checkout else sys.executable
+    command = [python, "-m", "alder", "ingest", "--server", alder.target, "--create", _NAME, path]
+    subprocess.run(command, cwd=checkout, check=True, capture_output=True)
+
+
 def _rates(
-    world: World, alder: Alder, row: Row, loads: Mapping[str, Callable[[], object]]
+    world: World, servers: Mapping[str, Alder], row: Row, loads: Mapping[str, Callable[[], object]]
 ) -> dict[str, float]:
     """Runs the loads in turns, and returns the best rate of each."""
     events = world.options.events
     runs: dict[str, list[tuple[float, float]]] = {name: [] for name in loads}
     for _ in range(world.options.load_rounds):
         for name, load in loads.items():
+            alder = servers[name]
             alder.await_idle()
             begun_s, spent_s = time.perf_counter(), alder.processor_s()
             load()

@@ -39,7 +39,8 @@ def with_origin(records: pa.Array | pa.Table, origin: Origin) -> pa.Array | pa.T
     if isinstance(records, pa.Table):
         others = [name for name in records.column_names if name != ORIGIN_FIELD]
         return records.select(others).append_column(ORIGIN_FIELD, pa.repeat(origin, len(records)))
-    texts = pc.ascii_rtrim_whitespace(records.cast(pa.binary()).view(pa.string())).view(pa.binary())
+    records = records.cast(pa.binary())
+    texts = pc.ascii_rtrim_whitespace(records.view(pa.string())).view(pa.binary())
     is_object = pc.and_(pc.match_substring_regex(texts, r'^\s*\{\s*"'), pc.ends_with(texts, "}"))
     end = b"," + orjson.dumps({ORIGIN_FIELD: origin})[1:]
     changed = pc.binary_replace_slice(texts, -1, 2**31, end)

@@ -58,7 +58,9 @@ def detect(
     if found is None or found not in {"pattern", *LOG_FORMATS}:
         return None
     log = LogFormat(found, options, has_first_rules=has_first_rules)
-    if has_first_rules or found == "zeek" or (options.format == "text" and not options.pattern):
+    if found == "zeek" and filled:  # A followed file may be recognised only after its first lines.
+        return replace(log, detail=zeek.headers_of("", lines)[-1].as_py())
+    if has_first_rules or (options.format == "text" and not options.pattern):
         return log
     return _with_date_order(log, lines, written_us)
 
