@@ -16,6 +16,7 @@ _USUAL_NAMES: Final = (
     AUTO,  # Before this word had a meaning, a user could give it as the name of a field.
     "@timestamp", "timestamp", "time", "ts", "time_ns", "eventtime", "event_time", "@t", "datetime",
     "asctime", "timemillis", "time_iso8601", "time_local", "__realtime_timestamp", "created_at",
+    "container_timestamp", "container_time",
 )  # fmt: skip
 _RANKS: Final = {name: rank for rank, name in enumerate(_USUAL_NAMES)}
 

@@ -27,6 +27,8 @@ _PATHS_TRIED: Final = 200
 _PATHS_NAMED: Final = 8
 _NO_TIME: Final = np.iinfo(np.int64).min
 _TIME_NAME: Final = re.compile(r"(?i:time|date|epoch|created|(\b|_)(ts|at|t)$)|[a-z]At$")
+_OTHER_TIME_NAME: Final = re.compile("expir|until|deadline|birth|build|release", re.IGNORECASE)
+"""Such a field has the time of something else than the event."""
 
 
 class TimeOptions(NamedTuple):
@@ -56,7 +58,8 @@ def choose_time_path(documents: Sequence[Document]) -> str:
     A usual name gives ``auto``, because later documents may come from a logger with another one.
     """
     columns = _decode_sample(documents, JsonDecoder(), repairs=True)
-    paths = dict.fromkeys(split_column_name(name)[1] for name in columns.column_names)
+    every = dict.fromkeys(split_column_name(name)[1] for name in columns.column_names)
+    paths = [path for path in every if not _OTHER_TIME_NAME.search(path)]
     named_first = sorted(paths, key=lambda path: not (is_usual(path) or _TIME_NAME.search(path)))
     best = next(iter(time_paths(columns, named_first[:_PATHS_TRIED])), AUTO)
     return AUTO if is_usual(best) else best

@@ -50,9 +50,12 @@ def event_times(
     times, is_missing = log_times_us.copy(), np.ones(len(log_times_us), np.bool_)
     for wanted in usual_paths(path for _, path, _ in fields) if searches else [time_path]:
         is_open = is_missing.copy()
-        for tag, path, name in fields:
-            if path != wanted or not is_open.any():
-                continue
+        own = [one for one in fields if one[1] == wanted]
+        if rules.finds_time and "." in wanted:  # As in SQL, a key with a dot is found too.
+            own[:0] = sorted(
+                one for one in fields if one[1].replace("\\.", ".") == wanted != one[1]
+            )
+        for tag, path, name in own if is_open.any() else ():
             column = columns.column(name).combine_chunks()
             found, is_time = _times_of(tag, column, rules, engine)
             if rules.time_zone and tag in _TYPED and docs is not None:
@@ -86,7 +89,8 @@ def _is_plausible(tag: str, column: pa.Array, times_us: TimesUs) -> NDArray[np.b
 
 def warn_if_missing(columns: pa.Table, time_path: str, collection: str) -> None:
     """Logs a warning if no row has the time path, which may be misspelled."""
-    if all(split_column_name(name)[1] != time_path for name in columns.column_names):
+    found = (split_column_name(name)[1] for name in columns.column_names)
+    if all(time_path not in {path, path.replace("\\.", ".")} for path in found):
         _warn_once(time_path, collection)
 
 

@@ -115,6 +115,12 @@ class Fields:
         keys = paths.split(field.path) if field else []
         return keys[0] if len(keys) == 1 else name
 
+    def other_spellings(self, path: str) -> list[str]:
+        """The other paths that a query reads under the name of a nested path."""
+        keys = paths.split(path)
+        found = self._names.paths_named(keys) if len(keys) > 1 else ()
+        return [paths.join(one) for one in found if len(one) < len(keys)]
+
     def path_of(self, parts: Sequence[str], alias: str) -> str:
         """The path that a dotted name after SET means: the same as in a query, or a new one."""
         if len(parts) > 1 and parts[0].lower() == alias.lower():

@@ -98,6 +98,12 @@ class Update:
         named = [".".join(paths.split(path)) for path in changed]
         documents.check_required(collection, values.rename_columns(named), are_whole=False)
         warnings += documents.lost_types(collection, values)
+        warnings += [
+            f'some documents have {path} as the key "{other}", which stays as it is; set that too'
+            for path in changed
+            for other in fields.other_spellings(path)
+            if other not in changed
+        ]
         rows = pa.table([*values.columns, *rows.columns[count:]], names=rows.column_names)
         make = partial(_Changes(collection, changed, plan.kept).parts, rows)
         records = appending.Records(make, warnings)

@@ -2,14 +2,17 @@
 
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import groupby
 from typing import Final
 
 import click
 
+from alder.catalog.field_types import quote
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import next_name
 from alder.catalog.positions import PositionVector, cut
+from alder.catalog.time_paths import stored_time_path
 from alder.cli.connecting import connect
 from alder.cli.options import (
     index_settings_value,
@@ -18,7 +21,7 @@ from alder.cli.options import (
     text_or_file,
     time_options,
 )
-from alder.client import ClusterStatus, Connection
+from alder.client import ClusterStatus, Connection, Error
 from alder.states.health import State
 from alder.states.source_state import problems
 from alder.v1 import catalog_pb2
@@ -115,7 +118,18 @@ def rebuild(
             from_earliest=from_earliest,
         )
         finish_rebuild(connection, name, built.collection_id)
+        if time_path and stored_time_path(time_path):
+            _check_event_times(connection, name, time_path)
     click.echo(f"rebuilt {name}")
+
+
+def _check_event_times(connection: Connection, name: str, time_path: str) -> None:
+    """Warns of a path that is probably misspelled, if the user may query the collection."""
+    sql = f"SELECT count(*) > 0 AND bool_and(_time = _log_time) FROM {quote(name)}"
+    with suppress(Error):
+        if connection.execute(sql).fetchall() == [(True,)]:
+            message = f"no event has a time at {time_path!r}, so _time is the time of arrival"
+            click.echo(f"warning: {message}", err=True)
 
 
 def finish_rebuild(connection: Connection, name: str, collection_id: int) -> None:

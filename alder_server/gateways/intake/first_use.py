@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from alder.catalog import paths
+from alder.catalog.time_paths import AUTO
 from alder.v1.catalog_pb2 import CreateCollectionRequest
 from alder_server.index_rules import IndexRule
 from alder_server.ingest.event_times import TimeOptions
@@ -29,6 +30,7 @@ def new_collection(
     no ids, and are far cheaper without a key.
     """
     request = CreateCollectionRequest(name=name)
+    found_path = AUTO if rule.retain else found_path  # A wrong guess would delete the events.
     request.time_path = rule.time or (found_path if time.path is None else time.path)
     request.settings.time_zone = rule.time_zone or time.zone or ""
     request.settings.retain_us = rule.retain_us

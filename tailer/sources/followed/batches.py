@@ -14,7 +14,7 @@ from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from alder.common_errors import unsupported
 from alder.conversion.log_records import ORIGINAL_SIZE_BYTES, VALUE
 from tailer.sources.connector import BATCH_BYTES
-from tailer.sources.files.logs.detection import HEAD_BYTES, detect
+from tailer.sources.files.logs.detection import HEAD_BYTES, detect, with_date_order
 from tailer.sources.files.logs.documents import documents
 from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.records import group
@@ -82,6 +82,8 @@ class Batches:
             records = group(log, lines, is_final=True)
         if not records.consumed:
             return None
+        if log.name in {"application", "pattern"}:  # Later dates may settle what was a guess.
+            records = replace(records, log=with_date_order(log, records.heads, written_us))
         is_json = self.options.format not in {None, *LOG_FORMATS}
         values = records.heads if is_json else documents(records, written_us)[0]
         if self.options.origin is not False:

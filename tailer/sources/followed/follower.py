@@ -13,6 +13,7 @@ from alder.common_errors import over_limit
 from alder.errors import AlderError
 from tailer.sources.files.links import Links
 from tailer.sources.files.listing import list_files
+from tailer.sources.files.logs.model import GUESS, LogFormat
 from tailer.sources.followed import positions
 from tailer.sources.followed.batches import Batches, Writer
 from tailer.sources.followed.open_file import OpenFile
@@ -67,6 +68,7 @@ class Follower:
             with self._reporting(file.name):
                 if file not in new or file.read(0, len(new[file])) == new[file]:
                     yield from self._read(file)
+        self.warning = self.warning or self._guess()
         if self._has_moves:
             yield None, self._state()
         self._release()
@@ -83,6 +85,15 @@ class Follower:
         """Closes all files."""
         while self._open:
             self._open.popitem()[1].close()
+
+    def _guess(self) -> str:
+        options = self._batches.options
+        warnings = (
+            (one.name, LogFormat.restored(one.format, options).warning)
+            for one in self._known.values()
+            if one.format.endswith(GUESS)
+        )
+        return next((f"in {name!r}, {warning}" for name, warning in warnings if warning), "")
 
     def _list(self) -> dict[_FileId, str]:
         listing = list_files(self._url, FILES_MAX, self._links.is_enforced)

@@ -12,13 +12,17 @@ EVENTS = [
 LEVELS = ["info", "error", "info", "error"]
 
 
+def append(connection, name, documents):
+    connection.execute(f"FROM {name}", min_positions=connection.append(name, documents)).fetchall()
+
+
 @pytest.fixture(scope="module")
 def connection(tmp_path_factory):
     root = tmp_path_factory.mktemp("dotted")
     with listening(root, http=False, postgres=False) as server, server.connect() as connection:
         for name in ("t", "changed"):
             connection.create_collection(name, key_path="id")
-            connection.append(name, EVENTS)
+            append(connection, name, EVENTS)
         connection.execute("CREATE VIEW v AS SELECT * FROM t")
         yield connection
 
@@ -70,6 +74,20 @@ def test_a_quoted_key_warns_of_the_nested_field(connection):
         cursor.fetchall()
         assert len(cursor.trailer.warnings) == count
     assert connection.execute("""DELETE FROM t WHERE "log.level" = 'info'""").fetchone()[0] == 0
+
+
+def test_an_update_warns_of_the_spelling_that_it_leaves(connection):
+    cursor = connection.execute("UPDATE changed SET log.level = 'info' WHERE id = 1")
+    cursor.fetchall()
+    assert [r'"log\.level"' in one for one in cursor.trailer.warnings] == [True]
+
+
+def test_a_time_path_finds_every_spelling(connection):
+    connection.create_collection("timed", time_path="a.at")
+    nested, dotted = {"a": {"at": "2001-01-01"}}, {"a.at": "2002-01-01"}
+    append(connection, "timed", [nested, dotted, nested | dotted])
+    years = connection.execute("SELECT year(_time) FROM timed ORDER BY 1").fetchall()
+    assert years == [(2001,), (2001,), (2002,)]
 
 
 def test_a_deletion_finds_the_rows_that_a_query_finds(connection):

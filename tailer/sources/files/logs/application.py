@@ -34,21 +34,21 @@ _BRACKETED: Final = (
     rf"[\[<(] *(?:(?P<logger>\w*):)?(?P<level>(?i:{_COMMON}|alert|note|system|trace[1-8])) *[\]>)]"
 )
 _LEVEL: Final = (
-    rf"(?:{_BRACKETED}:?|(?P<level>{_COMMON})(?:[:,|]|\s|$)|(?P<level>{_POSTGRES}):"
+    rf"(?:{_BRACKETED}:?|(?P<level>{_COMMON})(?:[:,;|]|\s|$)|(?P<level>{_POSTGRES}):"
     rf"|(?P<level>(?i:{_COMMON}))(?::|\t|  | ?\|))"
 )
 """A level, with the character that ends it. In mixed case, it could be the message's first word."""
-_SEPARATOR: Final = r"(?:\s*\|\s*|[,:]?\s+(?:[-:]\s+)?)"
-_TOKEN: Final = r"(?:\[[^\]\n]*\]|\([^)\n]*\)|[^\s|]*[^\s|a-zA-Z:,\[\]][^\s|]*)"
+_SEPARATOR: Final = r"(?:\s*[|;]\s*|[,:]?\s+(?:[-:]\s+)?)"
+_TOKEN: Final = r"(?:\[[^\]\n]*\]|\([^)\n]*\)|[^\s|;]*[^\s|;a-zA-Z:,\[\]][^\s|;]*)"
 """Part of a header. A plain word is more likely part of the message."""
 _PID: Final = r"(?:\[(?P<pid>\d+)\]|#?(?P<pid>\d+)\]?)"
 
 _LEAD: Final = (
-    rf"(?:(?:\[[^\]]*\]|{_COMMON}):? *|[DIWEFA], |\d+:[A-Z] |<\d+>|[\w.-]+ +\| +){{0,3}}?[\[(]?"
+    rf"(?:(?:\[[^\]]*\]|{_COMMON}):? *|[DIWEFA], |\d+:[A-Z] |<\d+>|[\w.-]+ +\| +|#+){{0,3}}?[\[(<]?"
 )
 _LOOSE_LEAD: Final = r"[^\s{]*[^\s:,{]\s+\[?|[^\s{]\S*(?: \S+){1,3}? \["
 """Any first word, or the first few if the time is in brackets, as in the logs of proxies."""
-_END: Final = r"(?P<end>[\s\])|]|[:,](?:\s|$)|:\D|$)"
+_END: Final = r"(?P<end>[\s\[\])>|;]|[:,](?:\D|$)|:\d+\.\d+\.|$)"
 
 
 def _timed(dated_lead: str) -> str:
@@ -68,7 +68,8 @@ LEVELED_LINE: Final = (
 """The most usual lines, which have their level where those of syslog have a host."""
 UNTIMED_LINE: Final = rf"^(?:(?P<level>{LEVEL_NAMES})(?::|\s)|{_BRACKETED}:?(?:\s|$))\s*"
 
-_AT: Final = r"[\[(]?\n[\])]?"
+_AT: Final = r"[\[(<]?\n[\])>]?"
+_BRACKETS: Final = r"\[[^\]\n]*\]"
 _BEFORE: Final = rf"^(?P<context>[^\n]*?)\s*{_AT}"
 _AFTER: Final = (
     rf"\s*(?:(?:-- (?P<logger>[^\s:]*):|(?P<logger>[\w./@-]+\.\w+:\d+)|{DOTTED_LOGGER}:)"
@@ -82,13 +83,14 @@ _LEVELED: Final = (
     r"^\n +(?P<pid>\d+) +(?P<thread>\d+) (?P<letter>[VDIWEF]) (?P<logger>.*?) *:(?: |$)",
     r"^\n (?P<letter>[VDIWEF])/(?P<logger>.*?) *\( *(?P<pid>\d+)\): ?",
     # The level comes before the time, or after it and a few other parts.
-    rf"^(?:(?P<context>[^\n]*?)\s+)??(?:{_LEVEL}|(?P<level>{_COMMON})\b)"
-    rf"\s*(?P<context>[^\n]*?)\s*{_AT}{_SEPARATOR}?",
+    rf"^(?:(?P<context>[^\n]*?)\s+)??(?:{_LEVEL}\s*(?P<context>[^\n]*?)\s*|(?P<level>{_COMMON}))"
+    rf"{_AT}{_SEPARATOR}?",
     rf"^(?:[DIWEFA], |(?P<context>[^\n]*?)\s*){_AT}(?:{_SEPARATOR}{_PID})?"
-    rf"(?:(?:{_SEPARATOR}|\b|\B)(?P<context>{_TOKEN}(?:{_SEPARATOR}{_TOKEN}){{0,3}}?))??"
-    rf"(?:{_SEPARATOR}|\B){_LEVEL}{_AFTER}",
+    rf"(?:{_SEPARATOR}(?P<context>{_TOKEN}(?:{_SEPARATOR}{_TOKEN}){{0,3}}?)|(?P<context>{_BRACKETS}))??"
+    rf"(?:(?:{_SEPARATOR}|,){_LEVEL}|{_BRACKETED}){_AFTER}",
     rf"{_BEFORE}{_SEPARATOR}(?P<logger>[\w.-]+)(?:{_SEPARATOR}|\.)"
     rf"(?:{_BRACKETED}|(?P<level>{_COMMON}):)\s*",
+    rf"^\n:(?P<context>\S*):\[(?P<pid>\d+)\]:(?P<level>{_COMMON}|{_POSTGRES}):\s*",
     UNTIMED_LINE,
 )
 _LAYOUTS: Final = (
@@ -96,12 +98,14 @@ _LAYOUTS: Final = (
     # These may also be the first words of a sentence, so the message keeps them.
     rf"{_BEFORE}{_SEPARATOR}(?P<words>(?P<level>(?i:debug|info|warn|warning|error|fatal))[ /]"
     rf"|[\w.-]+ +(?P<level>{LEVEL_NAMES}) )",
-    rf"{_BEFORE}(?: +[-|] +|[:,]?\s+|[:|]|$)",
+    rf"{_BEFORE}(?: +[-|] +|[:,]?\s+|[:,;|])?",
 )
 _LETTERS: Final = {
     "V": "VERBOSE", "D": "DEBUG", "I": "INFO", "W": "WARNING", "E": "ERROR", "F": "FATAL",
     ".": "debug", "-": "verbose", "*": "notice", "#": "warning",
 }  # fmt: skip
+_WORDLIKE_ZONE: Final = r"^ (?:[+-]1\d|CAT|EAT|WET|WEST|WIT)$"
+"""Before a word in lower case, these more likely begin the message, as in "-10 degrees"."""
 _FIELDS: Final = ("timestamp", "level", "pid", "app", "thread", "logger", "context", "message")
 
 
@@ -145,5 +149,10 @@ def _without_times(lines: pa.Array) -> tuple[pa.Array, Mask, dict[str, pa.Array]
     is_basic = matches(lines, rf"^(?:{LEVEL_NAMES}):[\w.$-]+:")  # Python's default has no time.
     searched = pc.if_else(is_basic, "", lines) if is_basic.any() else lines
     is_timed, parts, rest = split_header(searched, _TIME)
-    changed = pc.binary_join_element_wise(parts["lead"], "\n", parts["end"], rest, "")
+    rest = pc.binary_join_element_wise(parts["end"], rest, "")
+    if (is_word := matches(parts["zone"], _WORDLIKE_ZONE)).any():
+        is_word &= matches(rest, "^ [a-z]")
+        rest = pc.binary_join_element_wise(pc.if_else(is_word, parts["zone"], ""), rest, "")
+        parts["zone"] = pc.if_else(is_word, "", parts["zone"])
+    changed = pc.binary_join_element_wise(parts["lead"], rest, "\n")
     return pc.replace_with_mask(lines, is_timed, changed), is_timed, parts

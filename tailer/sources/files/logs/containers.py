@@ -8,12 +8,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tailer.decode.engine import Engine
-from tailer.decode.model import Mask
+from tailer.decode.model import Mask, RowIndices
 from tailer.sources.files.logs import json_values
-from tailer.sources.files.logs.lines import matches, split_header
+from tailer.sources.files.logs.lines import as_text, joined, matches, sizes_of, split_header
 from tailer.sources.files.logs.patterns import CRI_PREFIX, QUOTED
 from tailer.sources.files.logs.timestamps import FIXED_TIME, Calendar, iso_timestamps
 
+DOCKER_PART_BYTES: Final = 16_384
 _DOCKER_START: Final = '{"log":"'
 _DOCKER_END: Final = (
     r'(?P<stream>stdout|stderr)",(?:"attrs":(?P<attrs>\{.*\}),)?"time":"(?P<time>[\w:.+-]+)"\}$'
@@ -22,13 +23,15 @@ _AFTER_TEXT: Final = '","stream":"'
 DOCKER_LINE: Final = rf'^\{{"log":"{QUOTED}{_AFTER_TEXT}{_DOCKER_END}'
 _COMMA_LAST: Final = rf'^(?:[^"]|"{QUOTED}")*,\s*[\]}}]'
 """DuckDB accepts this error in JSON, but the decoder does not."""
+_TYPED: Final = frozenset({"attrs", "partial", "container_attrs", "container_partial"})
 _engines: Final = threading.local()
 
 
 def are_partial(lines: pa.Array) -> Mask:
     """Which lines of containers are continued by the next line of their stream."""
-    is_ended = matches(lines, rf'^\{{"log":"{QUOTED}\\n{_AFTER_TEXT}', "^[^ {]+ [^ ]+ F")
-    return ~is_ended
+    is_long = sizes_of(lines) >= DOCKER_PART_BYTES
+    has_no_end = ~matches(lines, rf'^\{{"log":"{QUOTED}\\n{_AFTER_TEXT}', "^[^{]")
+    return matches(lines, "^[^ {]+ [^ ]+ P") | (is_long & has_no_end)
 
 
 def are_errors(lines: pa.Array) -> Mask:
@@ -42,14 +45,26 @@ def added_texts(lines: pa.Array) -> pa.Array:
     return pc.replace_substring_regex(lines, wrapping, r"\3")
 
 
-def cri_documents(heads: pa.Array, tails: pa.Array, calendar: Calendar) -> pa.Array:
-    """Converts the records that Kubernetes writes."""
-    _, prefix, text = split_header(heads, f"{CRI_PREFIX} ?")
-    text = pc.binary_join_element_wise(text, tails, "")
+def whole_cri_lines(heads: pa.Array, parts: pa.Array, counts: RowIndices) -> pa.Array:
+    """Makes one line of each run of binary ``parts``, since a split may fall inside a character.
+
+    Each has the time of its first part, which is in ``heads``, and the mark of its last part.
+    """
+    texts = pc.replace_substring_regex(parts, r"^[^ ]+ [^ ]+ [^ ]+ ?|\r+$", "")
+    whole = as_text(joined(texts.view(pa.string()), counts, "").view(pa.binary()))
+    is_cut = matches(parts.take(np.cumsum(counts) - 1), "^[^ ]+ [^ ]+ P")
+    starts = pc.replace_substring_regex(heads, "^([^ ]+ [^ ]+).*", r"\1")
+    return pc.binary_join_element_wise(starts, pc.if_else(is_cut, "P", "F"), whole, " ")
+
+
+def cri_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
+    """Converts the lines that Kubernetes writes. One whose end has not come is ``partial``."""
+    _, prefix, text = split_header(lines, f"{CRI_PREFIX} ?")
     fields = {
         "timestamp": iso_timestamps(prefix["timestamp"], FIXED_TIME, calendar),
         "stream": prefix["stream"],
         "message": json_values.escaped(text),
+        "partial": pc.if_else(matches(lines, "^[^ ]+ [^ ]+ P"), "true", None),
     }
     is_object = matches(text, r'^\s*\{\s*".*\}\s*$')
     return _with_inner_fields(fields, is_object, text.filter(is_object))
@@ -77,7 +92,7 @@ def _with_inner_fields(fields: dict[str, pa.Array], is_object: Mask, inner: pa.A
     prefix, except for the line's text, which is left out.
     """
     if not len(inner):
-        return json_values.objects(fields, {"attrs"})
+        return json_values.objects(fields, _TYPED)
     keys = _engine().map("try(json_keys(v))", inner)
     is_valid = np.asarray(keys.is_valid()) & ~matches(inner, _COMMA_LAST)
     is_object[is_object] = is_valid
@@ -90,7 +105,7 @@ def _with_inner_fields(fields: dict[str, pa.Array], is_object: Mask, inner: pa.A
             fields[name] = pc.if_else(is_taken, None, values)
             if name not in {"message", "log"}:
                 fields[f"container_{name}"] = pc.if_else(is_taken, values, None)
-    outer = json_values.objects(fields, {"attrs", "container_attrs"})
+    outer = json_values.objects(fields, _TYPED)
     opened = pc.utf8_slice_codeunits(outer.filter(is_object), 0, -1)
     merged = pc.binary_join_element_wise(opened, pc.binary_replace_slice(inner, 0, 1, ""), ",")
     return pc.replace_with_mask(outer, is_object, merged)

@@ -14,7 +14,7 @@ from tailer.sources.files.logs.application import leveled_lines, written_dates
 from tailer.sources.files.logs.first_rules import LOG_NAME, first_log_name
 from tailer.sources.files.logs.kinds import classify
 from tailer.sources.files.logs.lines import as_text, matches
-from tailer.sources.files.logs.model import Kind, LogFormat
+from tailer.sources.files.logs.model import GUESS, Kind, LogFormat
 from tailer.sources.files.logs.patterns import LOGFMT_PAIR, SYSLOG
 from tailer.sources.files.logs.timestamps import DATED_TIME, OTHER_TIME, YEAR_FIRST, date_order
 
@@ -31,6 +31,7 @@ _EVEN_ROWS_MIN: Final = 0.8
 _TIME_CELL: Final = (
     rf'(?:^|[,;\t|]) *"?(?:{DATED_TIME}|{OTHER_TIME})"? *(?:[;\t|]|,\S|, [^a-zA-Z]|$)'
 )
+_VALUE_CELL: Final = re.compile(rb"(?:^|[,;|]) *[-+\d][\d.:/TZ +-]*(?:[,;|]|$)")
 _HEADER_WORDS_MAX: Final = 3
 _ORDERS: Final = {"y": YEAR_FIRST, "Y": YEAR_FIRST, "m": MONTH_FIRST, "d": DAY_FIRST}
 
@@ -62,7 +63,7 @@ def detect(
         return replace(log, detail=zeek.headers_of("", lines)[-1].as_py())
     if has_first_rules or (options.format == "text" and not options.pattern):
         return log
-    return _with_date_order(log, lines, written_us)
+    return with_date_order(log, lines, written_us)
 
 
 def _format_name(
@@ -117,30 +118,30 @@ def _are_even(rows: list[bytes]) -> bool:
 def _is_table(lines: pa.Array, rows: list[bytes], name: str) -> bool:
     """Whether even rows are a table, and not the lines of a log that happen to look alike."""
     kind = classify(LogFormat("logfmt", ReadOptions()), lines[:1])[0]
+    is_bare = re.search(rb"[,;]\S", rows[0])
     if kind == Kind.APPLICATION:
         has_cell = matches(as_text(pa.array(rows[:1], pa.binary())), _TIME_CELL)[0]
-        is_named = LOG_NAME.search(name) and not re.search(rb",\S|;", rows[0])
-        return has_cell and not is_named and 2 * leveled_lines(lines).sum() < len(lines)
+        if is_bare:
+            return has_cell and all(is_bare[0][0] in row for row in rows)
+        return (
+            has_cell and not LOG_NAME.search(name) and 2 * leveled_lines(lines).sum() < len(lines)
+        )
     if kind != Kind.OTHER:
         return False
-    # In sentences, a space follows each comma. A header has short cells, unlike the next row.
-    if re.search(rb"[,;]\S|[\t|]", rows[0]):
+    if is_bare or re.search(rb"\t|\|\S", rows[0]) or any(map(_VALUE_CELL.search, rows[1:3])):
         return True
-    words = [cell.split() for cell in re.split(rb"[,;]", rows[0])]
-    is_repeated = words[0] and words[0][:1] == rows[-1].split()[:1]
-    return not is_repeated and max(map(len, words)) <= _HEADER_WORDS_MAX
+    # Sentences also have a space after each delimiter. Only a header is short and has no digits.
+    words = [cell.split() for cell in re.split(rb"[,;|]", rows[0])]
+    is_data = re.search(rb"\d", rows[0]) or (words[0] and words[0][:1] == rows[-1].split()[:1])
+    return not is_data and max(map(len, words)) <= _HEADER_WORDS_MAX
 
 
-def _with_date_order(log: LogFormat, lines: pa.Array, written_us: int) -> LogFormat:
+def with_date_order(log: LogFormat, lines: pa.Array, written_us: int) -> LogFormat:
+    """Learns the order of a date's parts from lines. A guess replaces no earlier result."""
     if given := log.options.dates:
         return replace(log, detail=_ORDERS.get(given.partition("%")[2][:1], given))
-    lines = lines.filter(matches(lines, r"\d[-/.]\d\d?[-/.]\d"))
-    dates = written_dates(lines) if len(lines) else []
-    order, is_guess = date_order(dates, written_us)
-    warning = (
-        f"dates like {dates[0]} were read {order.replace('-', ' ')}; if that is wrong, set the "
-        f"option dates to {DAY_FIRST}, {MONTH_FIRST} or %y/%m/%d"
-        if is_guess
-        else ""
-    )
-    return replace(log, detail=order, warning=warning)
+    lines = lines.filter(matches(lines, r"(?:^|[^\d.-])\d\d?[-/.]\d\d?[-/.]\d{2,4}\D"))
+    order, is_guess = date_order(written_dates(lines) if len(lines) else [], written_us)
+    if not order or (is_guess and log.detail):
+        return log
+    return replace(log, detail=order + GUESS * is_guess)

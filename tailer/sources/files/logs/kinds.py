@@ -21,7 +21,9 @@ from tailer.sources.files.logs.patterns import (
     LOGFMT_FLAG,
     LOGFMT_PAIR,
     SYSLOG,
+    SYSLOG_WITH_YEAR,
     UNTAGGED_SYSLOG,
+    UNUSUAL_ACCESS,
 )
 from tailer.sources.files.logs.plain_access import PLAIN_ACCESS_LINE
 
@@ -39,9 +41,9 @@ _LOGFMT_EVENT: Final = (
 _CANDIDATE: Final = r"\d[:.]\d|\d{6}|=|^(?:[{\[<(]|[A-Z]{3})"
 """Any line with a format has this. For a few lines, compiling the other patterns is most work."""
 _PATTERNS: Final = {
-    Kind.ACCESS: ACCESS,
+    Kind.ACCESS: (ACCESS[0], UNUSUAL_ACCESS, ACCESS[1]),
     Kind.CRI: (CRI,),
-    Kind.SYSLOG: (*SYSLOG, UNTAGGED_SYSLOG),
+    Kind.SYSLOG: (SYSLOG_WITH_YEAR, *SYSLOG, UNTAGGED_SYSLOG),
 }
 _CERTAIN: Final[tuple[_Test, ...]] = (
     (Kind.DOCKER, (DOCKER_LINE,)),
@@ -49,7 +51,7 @@ _CERTAIN: Final[tuple[_Test, ...]] = (
     (Kind.CRI, (CRI,)),
     (Kind.APPLICATION, (LEVELED_LINE,)),
     (Kind.PLAIN_ACCESS, (PLAIN_ACCESS_LINE,)),
-    (Kind.ACCESS, ACCESS),
+    (Kind.ACCESS, _PATTERNS[Kind.ACCESS]),
     (Kind.SYSLOG, (CERTAIN_SYSLOG,)),
     (Kind.LOGFMT, (_LOGFMT_EVENT,)),
 )

@@ -7,10 +7,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tailer.decode.model import RowIndices
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.lines import joined, matches
 from tailer.sources.files.logs.patterns import LOGFMT_FLAG, LOGFMT_PAIR
 
+_HEADER_KEYS: Final = ("time", "timestamp", "ts", "level", "lvl", "msg")
 _HEX: Final = "[[:xdigit:]]"
 _JSON_STRING: Final = (
     rf'^"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u(?i:[0-9a-cef]{_HEX}|d[0-7]){_HEX}{{2}}'
@@ -18,10 +20,11 @@ _JSON_STRING: Final = (
 )
 
 
-def logfmt_documents(lines: pa.Array, text_fields: Collection[str]) -> pa.Array:
+def logfmt_documents(lines: pa.Array, text_fields: Collection[str], keeps_header: bool) -> pa.Array:
     """Converts lines of pairs. Of repeated keys, the last one wins, and a key alone is true.
 
-    Quoted values and the values of ``text_fields`` are always strings.
+    Quoted values and the values of ``text_fields`` are always strings. With ``keeps_header``, the
+    first time, level and message win, which the logger has written, and a repeated one gets ``_2``.
     """
     if not matches(lines, f"^(?:{LOGFMT_PAIR})+$").all():
         lines = _with_flag_values(lines)
@@ -29,13 +32,23 @@ def logfmt_documents(lines: pa.Array, text_fields: Collection[str]) -> pa.Array:
     parts = pc.list_slice(split, 1)
     rows = np.asarray(pc.list_parent_indices(parts))[::2]
     texts = parts.flatten()
-    keys = texts[::2].dictionary_encode()
-    pairs = rows * len(keys.dictionary) + np.asarray(keys.indices)
-    kept = np.sort(len(pairs) - 1 - np.unique(pairs[::-1], return_index=True)[1])
-    names, values = texts.take(2 * kept), texts.take(2 * kept + 1)
+    names = texts.take(np.arange(0, len(texts), 2))
+    kept = _last_of_each_name(rows, names)
+    if keeps_header and len(kept) < len(names):
+        is_repeated = np.array(pc.is_in(names, pa.array(_HEADER_KEYS)))
+        is_repeated[len(names) - 1 - _last_of_each_name(rows[::-1], names[::-1])] = False
+        names = pc.if_else(is_repeated, pc.binary_join_element_wise(names, "_2", ""), names)
+        kept = _last_of_each_name(rows, names)
+    names, values = names.take(kept), texts.take(2 * kept + 1)
     is_text = pc.is_in(names, pa.array(text_fields, pa.string()))
     members = pc.binary_join_element_wise(json_values.strings(names), _values(values, is_text), ":")
     return pc.binary_join_element_wise("{", joined(members, np.bincount(rows[kept]), ","), "}", "")
+
+
+def _last_of_each_name(rows: RowIndices, names: pa.Array) -> RowIndices:
+    keys = names.dictionary_encode()
+    pairs = rows * len(keys.dictionary) + np.asarray(keys.indices)
+    return np.sort(len(pairs) - 1 - np.unique(pairs[::-1], return_index=True)[1])
 
 
 def _with_flag_values(lines: pa.Array) -> pa.Array:

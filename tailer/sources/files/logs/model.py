@@ -32,6 +32,7 @@ class Kind(IntEnum):
         return self.name.lower().removeprefix("plain_").removesuffix("_header")
 
 
+GUESS: Final = "?"
 _TITLES: Final = {
     "access": "a web server's access log",
     "application": "an application log",
@@ -49,14 +50,13 @@ class LogFormat:
     """The format of most lines of a log: one of ``LOG_FORMATS``, or ``pattern``.
 
     ``detail`` is what earlier lines have shown about later ones: the header of a Zeek table, or
-    else the order of the parts of a date. ``warning`` says what detection had to guess.
+    else the order of the parts of a date, followed by :data:`GUESS` if another order is possible.
     ``has_first_rules`` is true for a file that was registered under version 4 of the reading rules.
     """
 
     name: str
     options: ReadOptions
     detail: str = ""
-    warning: str = ""
     has_first_rules: bool = False
 
     @classmethod
@@ -71,6 +71,11 @@ class LogFormat:
         return f"{self.name}:{self.detail}" if self.detail else self.name
 
     @property
+    def date_order(self) -> str:
+        """The order of the parts of a date, if it is known."""
+        return "" if self.name == "zeek" else self.detail.removesuffix(GUESS)
+
+    @property
     def keeps_json(self) -> bool:
         """Whether a line that is a JSON object is a document of its own, as in JSON Lines."""
         return self.options.format != "text" and not self.options.pattern
@@ -79,6 +84,16 @@ class LogFormat:
     def text_fields(self) -> list[str]:
         """The fields that are strings even where they look like numbers."""
         return ["message", *(name for name, kind in self.options.types.items() if kind == "text")]
+
+    @property
+    def warning(self) -> str:
+        """Says what detection had to guess; empty if nothing."""
+        if self.name == "zeek" or not self.detail.endswith(GUESS):
+            return ""
+        return (
+            f"dates like 01/02/03 are read {self.date_order.replace('-', ' ')}; if that is wrong, "
+            "set the option dates to day-first, month-first or %y/%m/%d"
+        )
 
     @property
     def note(self) -> str:

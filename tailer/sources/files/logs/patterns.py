@@ -12,16 +12,20 @@ _ISO: Final = rf"\d{{4}}-\d\d-\d\dT{CLOCK}(?:Z|[+-]\d\d:?\d\d)"
 QUOTED: Final = r'(?:[^"\\]|\\.)*'
 _MESSAGE: Final = "(?: (?P<message>.*))?$"
 
-_CLIENT: Final = (
-    r"(?P<client>[^ ]+) (?P<ident>[^ ]+) (?P<user>[^ ]+) "
-    rf"\[(?P<timestamp>\d\d/{MONTH}/\d{{4}}[: ]{CLOCK}(?: [+-]\d{{4}})?)\] "
-)
+_VISIT_TIME: Final = rf"\[(?P<timestamp>\d\d/{MONTH}/\d{{4}}[: ]{CLOCK}(?: [+-]\d{{4}})?)\] "
+_CLIENT: Final = f"(?P<client>[^ ]+) (?P<ident>[^ ]+) (?P<user>[^ ]+) {_VISIT_TIME}"
 _EXCHANGE: Final = (
     r'"(?:(?P<method>[A-Z]+) (?P<path>[^ ?]+)(?:\?(?P<query>[^ ]*))? (?P<protocol>HTTP/[\d.]+)'
     rf'|(?P<request>{QUOTED}))" (?P<status>\d+|-) (?P<bytes>\d+|-)'
     rf'(?: "(?P<referer>{QUOTED})" "(?P<user_agent>{QUOTED})")?(?: (?P<extra>.*))?$'
 )
 ACCESS: Final = (f"^{_CLIENT}{_EXCHANGE}", f"^(?P<host>[^ ]*[^ ,]) {_CLIENT}{_EXCHANGE}")
+
+UNUSUAL_ACCESS: Final = (
+    r"^(?P<client>[^ ,]+)(?:, ?(?P<proxies>[^ ,]+(?:, ?[^ ,]+)*))? (?P<ident>-) (?P<user>[^\[]+) "
+    f"{_VISIT_TIME}{_EXCHANGE}"
+)
+"""With the addresses of X-Forwarded-For, or with spaces in the user's name."""
 
 _PRIORITY: Final = r"<(?P<priority>\d\d?|1[0-8]\d|19[01])>"
 _YEARLESS: Final = rf"{MONTH} [ \d]?\d {CLOCK}"
@@ -35,10 +39,13 @@ SYSLOG: Final = (
     rf"^(?:{_PRIORITY})?(?P<timestamp>{_YEARLESS}) (?:{_TAG}|{_HOST}){_MESSAGE}",
 )
 
+SYSLOG_WITH_YEAR: Final = (
+    rf"^(?:{_PRIORITY})?(?P<timestamp>{_YEARLESS} 20\d\d) {_HOST}(?: {_TAG})?{_MESSAGE}"
+)
 UNTAGGED_SYSLOG: Final = rf"^(?:{_PRIORITY})?(?P<timestamp>{_ISO}) {_HOST}{_MESSAGE}"
 CERTAIN_SYSLOG: Final = (
     rf"^(?:{_PRIORITY}(?:1 (?:{_ISO}|-)(?: [^ ]+){{4}} [-\[]|(?:{_YEARLESS}|{_ISO}) )"
-    rf"|(?:{_YEARLESS} {_HOST} {_TAG}|{_ISO} {_HOST} [^ :\[]+\[\d+\]:)(?: |$))"
+    rf"|(?:{_YEARLESS}(?: 20\d\d)? {_HOST} {_TAG}|{_ISO} {_HOST} [^ :\[]+\[\d+\]:)(?: |$))"
 )
 """The lines of syslog that no application's line resembles."""
 

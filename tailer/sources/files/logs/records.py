@@ -82,6 +82,13 @@ def group(log: LogFormat, lines: pa.Array, is_final: bool) -> Records:
         headers = headers_of(log.detail, texts)
         log, headers = replace(log, detail=headers[-1].as_py()), headers.take(starts)
     heads = texts if len(starts) == len(texts) else texts.take(starts)
+    is_split = (kinds == Kind.CRI) & (np.bincount(firsts[others], minlength=len(lines)) > 0)
+    if is_split.any() and not log.has_first_rules:
+        parts = np.flatnonzero(is_split[firsts])
+        parts = parts[np.argsort(firsts[parts], kind="stable")]
+        counts = np.unique(firsts[parts], return_counts=True)[1]
+        whole = containers.whole_cri_lines(texts.filter(is_split), lines.take(parts), counts)
+        heads = pc.replace_with_mask(heads, is_split[starts], whole)
     return Records(starts, heads, kinds[starts], tails, headers, consumed, log)
 
 

@@ -25,13 +25,18 @@ _MONTH_DAY: Final = r"[01]\d[0-3]\d"
 _SPELLED_DATE: Final = (
     rf"\d{{4}}[-/.](?:\d\d?|{_NAME})[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.](?:\d{{4}}|\d\d)"
     rf"|\d\d?[-/ ]{_NAME}(?:[-/ ](?:\d{{4}}|\d\d))?|{_NAME} +\d\d?(?:,? {_YEAR})?"
+    rf"|{_YEAR} {_NAME} +\d\d?"
 )
 _COMPACT_DATE: Final = rf"(?:[12]\d)?\d\d{_MONTH_DAY}"
 _HOURS: Final = r"\d\d?:\d\d:\d\d(?:[.,:]\d+)?"
 _NAMES: Final = "|".join([*ZONE_OFFSETS, *AMBIGUOUS_ZONES])
+_REGION: Final = (
+    r"(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific)/[A-Z][A-Za-z_/-]+"
+)
 _ZONE: Final = (
-    r"(?P<zone>(?: ?(?i:[AP]M))?(?: ?(?:UTC|GMT)?[+-](?:\d\d:?\d\d|0\d|1[0-4])"
-    rf"(?: \(?(?:{_NAMES})\)?)?| ?(?:{_NAMES}))?)"
+    r"(?P<zone>(?: ?(?i:[AP]M|[AP]\.M\.))?(?:(?: ?(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?"
+    rf"| ?[+-](?:\d\d:?\d\d|0\d|1[0-4]))(?: \(?(?:{_NAMES})\)?)?| ?(?:{_NAMES})| {_REGION})?"
+    rf"(?:\[{_REGION}\])?)"
 )
 DATED_TIME: Final = (
     # As C's asctime writes it, with the year at the end.
@@ -50,8 +55,10 @@ FIXED_TIME: Final = (
     rf"(?P<clock>{CLOCK}) ?(?P<zone>Z|UTC|[+-]\d\d:?\d\d|)"
 )
 """The spellings of access logs, syslog and container logs."""
+SYSLOG_TIME: Final = rf"(?:{FIXED_TIME}|(?P<date>{MONTH} +\d\d?) (?P<clock>{CLOCK}) (?P<date>\d+))"
 _NUMERIC_DATE: Final = re.compile(r"(\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d)")
-_OFFSET: Final = re.compile(r"([+-]\d\d):?(\d\d)?")
+_OFFSET: Final = re.compile(r"([+-])(\d\d??):?(\d\d)?(?!\d)")
+_HALF_DAY: Final = re.compile(r"^ ?([AaPp])(?:M|m(?!erica)|\.[Mm]\.)")
 _AHEAD: Final = timedelta(days=7)
 """How far a record may be ahead of its file's time, because of time zones and wrong clocks."""
 _RECENT: Final = timedelta(days=21)
@@ -149,7 +156,8 @@ def _iso_clocks(clocks: pa.Array) -> pa.Array:
 
 def _half_day(suffix: str) -> int:
     """1 for AM, 2 for PM, else 0."""
-    return {"AM": 1, "PM": 2}.get(suffix.lstrip()[:2].upper(), 0)
+    found = _HALF_DAY.match(suffix)
+    return " AP".index(found[1].upper()) if found else 0
 
 
 def _in_24_hours(clocks: pa.Array, halves: np.ndarray) -> pa.Array:
@@ -162,10 +170,10 @@ def _in_24_hours(clocks: pa.Array, halves: np.ndarray) -> pa.Array:
 
 
 def _iso_zone(suffix: str) -> str:
-    """An ambiguous abbreviation stays, so that the collection's time zone can decide it."""
+    """A region or an ambiguous abbreviation stays, for the collection's rules to interpret."""
     if offset := _OFFSET.search(suffix):
-        return f"{offset[1]}:{offset[2] or '00'}"
-    name = suffix.strip()[2 if _half_day(suffix) else 0 :].strip()
+        return f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}"
+    name = _HALF_DAY.sub("", suffix).strip(" [").partition("[")[0].rstrip("]")
     return ZONE_OFFSETS.get(name, f" {name}".rstrip())
 
 

@@ -36,6 +36,8 @@ RULES = """
 time = "sent"
 time_zone = "Asia/Tokyo"
 retain = "52000 weeks"
+[aggregator.index_rules."guessed"]
+retain = "1 day"
 [aggregator.index_rules."made-*"]
 collection = "made"
 """
@@ -184,6 +186,8 @@ def test_rules_define_the_collections_that_are_created_on_first_use(admin, http)
     assert http("POST", "/v1/collections/kept_too/documents", document).status == 200
     for name in ("kept_2021_01_01", "kept_too"):
         await_values(admin, f"SELECT _time::VARCHAR FROM {name}", ["2021-01-01 00:00:00"])
+    bulk(http, "guessed", b'{"installed_at":"2020-01-01T08:00:00Z"}')
+    await_values(admin, "SELECT installed_at FROM guessed", ["2020-01-01T08:00:00Z"])
     assert [http("PUT", f"/made-{number}", {}).status for number in (1, 2)] == [200, 200]
     assert http("HEAD", "/made-3").status == http("GET", "/made-3/_refresh").status == 200
 

@@ -148,6 +148,8 @@ def test_a_rebuild_repairs_the_time(db, alder, times):
     ):
         assert alder("rebuild", "late", *options).exit_code == 0
         assert times("late") == [expected]
+    for path, is_absent in (("tmie", True), ("time", False)):
+        assert ("no event has" in alder("rebuild", "late", "--time", path).stderr) == is_absent
     db.rebuild("late", REBUILD_STEP_BEGIN, time_path="time")
     with pytest.raises(Error, match="is being rebuilt with"):
         db.rebuild("late", REBUILD_STEP_BEGIN, time_path="other")

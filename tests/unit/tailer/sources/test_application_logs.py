@@ -9,7 +9,7 @@ import pytest
 import volume
 from text_files import LIMITS, by_offset, reader, rows
 
-from tailer.sources.files.logs import records
+from tailer.sources.files.logs import containers, records
 
 DAY, AT = "2026-03-01", "2026-03-01T08:00:00"
 SAMPLES = {
@@ -39,6 +39,17 @@ SAMPLES = {
     "evening": (f"{DAY} 08:00:00 PM INFO @", f"{DAY}T20:00:00", "INFO"),
     "midnight": ("Mar 1, 2026 12:00:00 AM [info] @", f"{DAY}T00:00:00", "info"),
     "milliseconds": ("20260301-08:00:00:25 @", f"{AT}.025", None),
+    "Lambda": (f"{AT}Z\t79b4f56e-95b1\tERROR\t@", f"{AT}Z", "ERROR"),
+    "RDS": (f"{DAY} 08:00:00 JST:10.0.0.1(12):ann@shop:[7]:LOG:  @", f"{AT}+09:00", "LOG"),
+    "WebLogic": ("<Mar 1, 2026 8:00:00 AM UTC> <Error> <Server> @", f"{AT}Z", "Error"),
+    "PHP": ("[01-Mar-2026 08:00:00 America/New_York] PHP @", f"{AT} America/New_York", None),
+    "Java": (f"{AT}+01:00[Europe/Berlin] INFO @", f"{AT}+01:00", "INFO"),
+    "short offset": (f"{DAY} 8:00:00 a.m. UTC+8 INFO @", f"{AT}+08:00", "INFO"),
+    "no zone": (f"{DAY} 08:00:00 -10 degrees @", AT, None),
+    "no space": (f"{DAY} 08:00:00[ERROR] @", AT, "ERROR"),
+    "year first": ("2025 Mar  1 08:00:00 nexus @", "2025-03-01T08:00:00", None),
+    "year last": ("<134>Mar  1 08:00:00 2025 sw1 @", "2025-03-01T08:00:00", "info"),
+    "date": ("Sat Mar  1 08:00:00 ICT 2025 @", "2025-03-01T08:00:00+07:00", None),
     "Go": ("2026/03/01 08:00:00 we saw ERROR in @", AT, None),
     "Go, error": ("2026/03/01 08:00:00 error reading @", AT, "error"),
     "proxy": ('192.0.2.1 [01/Mar/2026:08:00:00 +0000] "GET /@"', f"{AT}+00:00", None),
@@ -110,13 +121,14 @@ def test_no_word_of_a_damaged_header_is_lost(seed):
         words = line(name, "end").split(" ")
         for _ in range(rng.randrange(3)):
             word = rng.choice(
-                ["kept", "[kept]", "kept:", "k.kept", "(kept)", "-", "7", "INFO", "é"]
+                ["kept", "[kept]", "kept:", "k.kept", "(kept)", "-", "7", "INFO", "é", "10.0.0.7"]
             )
             words.insert(rng.randrange(len(words)), word)
         lines.append(" ".join(words))
     text = "\n".join(lines)
     stored = json.dumps(rows(text, format="application"))
-    assert [stored.count(word) for word in ("kept", "end")] == [text.count("kept"), len(lines)]
+    for word in ("kept", "end", "10.0.0.7"):
+        assert stored.count(word) == text.count(word)
 
 
 def test_only_stack_traces_continue_a_rare_message():
@@ -169,6 +181,7 @@ def docker(stream, text, is_last):
 @pytest.mark.parametrize(("write", "field"), [(cri, "message"), (docker, "log")])
 @pytest.mark.parametrize("seed", range(volume.cases(4)))
 def test_split_lines_are_joined_within_their_stream(write, field, seed, monkeypatch):
+    monkeypatch.setattr(containers, "DOCKER_PART_BYTES", 1)
     rng = random.Random(seed)
     parts = [(rng.choice(["stdout", "stderr"]), f'"{n}\\ ', rng.random() < 0.5) for n in range(60)]
     text, expected, unfinished = "\n".join(write(*part) for part in parts), {}, {}
@@ -183,6 +196,31 @@ def test_split_lines_are_joined_within_their_stream(write, field, seed, monkeypa
     cut = by_offset(reader(text))
     assert len(cut) > len(found)
     assert by_offset(reader(text, limits=small)) == cut
+
+
+def test_a_split_may_fall_inside_a_character_and_a_missing_end_is_marked():
+    text = cri("stdout", "a€", False).encode()[:-1] + f"\n{cri('stdout', '', True)}".encode()
+    found = rows(text + b"\xacb\n" + f"{cri('stderr', 'c', False)}\n".encode() * 2)
+    assert [(row["message"], row.get("partial")) for row in found] == [("a€b", None), ("cc", True)]
+    assert len(rows(f"{docker('stdout', 'short', False)}\n" * 2)) == 2
+
+
+def test_lines_with_delimiters_are_a_log_if_other_lines_lack_them():
+    found = rows(f"{AT};INFO;job\n" * 9 + f"{AT},ERROR,job\nTraceback\n")
+    assert [row["level"] for row in found] == ["INFO"] * 9 + ["ERROR"]
+
+
+def test_repeated_keys_do_not_replace_the_header_of_logfmt():
+    assert rows(f"time={AT} level=ERROR a=1 level=3 time=12ms a=2") == [
+        {"time": AT, "level": "ERROR", "level_2": 3, "time_2": "12ms", "a": 2}
+    ]
+
+
+def test_requests_through_proxies_and_of_users_with_spaces():
+    [row] = rows(line("access", "a").replace("::1 - -", "::1, ::2, ::3 - Ann Lee"))
+    assert [row[name] for name in ("client", "proxies", "user", "status")] == [
+        "::1", "::2, ::3", "Ann Lee", 200,
+    ]  # fmt: skip
 
 
 def test_json_in_a_containers_line_becomes_fields():

@@ -229,10 +229,21 @@ def test_an_unfinished_line_counts_as_unread(log: Followed) -> None:
 
 
 def test_followed_lines_name_their_file_and_host(log: Followed):
-    log.write(b'{"message": "a", "_origin": {"file": "forged"}}\nb\n')
+    log.write(b'{"message": "a", "b": {"_origin": 1}, "_origin": 2}\nb\n')
     assert log.settled() == ["a", "b"]
     origin = {"file": str(log.folder / "app.log"), "host": socket.gethostname()}
     assert [json.loads(one["value"])["_origin"] for one in log.records] == [origin] * 2
+    assert log.records[0]["value"].startswith(
+        b'{"message": "a", "b": {"_origin": 1}, "_own_origin": 2'
+    )
+
+
+def test_a_guessed_order_of_dates_is_reported_until_a_date_settles_it(log: Followed):
+    for day, is_guess in (("01/01", True), ("13/01", False), ("01/02", False)):
+        log.write(f"{day}/2025 08:00:00 INFO a\n".encode())
+        log.settled()
+        assert ("option dates" in log.follower.warning) == is_guess
+    assert b"2025-02-01" in log.records[-1]["value"]
 
 
 @pytest.mark.parametrize(
