@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from alder.catalog.read_options import DAY_FIRST, LOG_FORMATS, MONTH_FIRST, ReadOptions
 from tailer.sources.files.logs import zeek
-from tailer.sources.files.logs.application import leveled_lines, written_dates
+from tailer.sources.files.logs.application import TIMED_LINE, leveled_lines, written_dates
 from tailer.sources.files.logs.first_rules import LOG_NAME, first_log_name
 from tailer.sources.files.logs.kinds import classify
 from tailer.sources.files.logs.lines import as_text, matches
@@ -119,6 +119,8 @@ def _is_table(lines: pa.Array, rows: list[bytes], name: str) -> bool:
     """Whether even rows are a table, and not the lines of a log that happen to look alike."""
     kind = classify(LogFormat("logfmt", ReadOptions()), lines[:1])[0]
     is_bare = re.search(rb"[,;]\S", rows[0])
+    if kind == Kind.APPLICATION and not matches(lines[:1], TIMED_LINE)[0]:
+        return bool(2 * leveled_lines(lines).sum() <= len(lines))  # A header may begin with ERROR.
     if kind == Kind.APPLICATION:
         has_cell = matches(as_text(pa.array(rows[:1], pa.binary())), _TIME_CELL)[0]
         if is_bare:

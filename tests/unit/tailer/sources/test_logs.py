@@ -88,6 +88,8 @@ def test_formats_are_detected_and_parsed(name, line, expected, rules):
         ("a", f"{ISO} saved a, b\n{ISO} saved c, d\n", "LogFile"),
         ("a", "user ann logged in, from Oslo\nbob logged out, from Rome\n", "LogFile"),
         ("a", "web-1  | GET /a 200\ndb-1   | ready\n", "LogFile"),
+        ("a", "ERROR CODE,HOST\n5,a\n", "CsvRows"),
+        ("a", "INFO: a,b\nINFO: c,d\n", "LogFile"),
         ("a", "Q1 2020, Q2 2020\n5, 7\n", "CsvRows"),
         ("a", "a,b\nc,d\ne\nf\n", "LogFile"),
         ("a.jsonl", "damaged\n", "JsonLines"),
