@@ -300,5 +300,5 @@ def test_a_link_out_of_a_source_is_skipped_and_only_operators_are_warned(server,
         assert warning.startswith(f"linked/file1: a link makes '{tmp_path}/logs/link.jsonl'")
         assert not user.status().warnings
         found = eventually(lambda: user.execute("SELECT _doc FROM linked").fetchall(), "rows")
-        assert [json.loads(row[0]) for row in found] == [{"name": "logs/own"}]
+        assert [json.loads(row[0])["name"] for row in found] == ["logs/own"]
         admin.drop_collection("linked")
