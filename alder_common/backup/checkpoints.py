@@ -10,10 +10,12 @@ import hashlib
 import secrets
 import shutil
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
+
+import orjson
 
 from alder.common_errors import corrupt, unavailable
 from alder.errors import AlderError, Reason
@@ -28,14 +30,17 @@ from alder.v1.backup_pb2 import (
 )
 from alder_common.backup.pieces import read_ahead
 from alder_common.interfaces.checkpoints import CheckpointClient
-from alder_common.lru import LruCache
 
 CHECKPOINTS: Final = "checkpoints"
 """The name of the folder for checkpoints in a node's directory."""
 CHUNK_BYTES: Final = 4 << 20
 """The maximum size of a chunk: small enough for one gRPC message and one S3 request."""
+HASHES_FILE: Final = "CHUNK_HASHES"
+"""The file in which a store's directory caches the chunk hashes of its data files.
+
+It outlives the process, but not the store, whose replacement would reuse the same file names.
+"""
 HELD_MAX: Final = 8
-HASHED_PARTS_MAX: Final = 4_096
 READ_S_MAX: Final = 300.0
 
 Take = Callable[[HoldCheckpointRequest, Path], Coroutine[Any, Any, Checkpoint]]
@@ -46,8 +51,8 @@ Scrub = Callable[[Path], Coroutine[Any, Any, str]]
 It returns the value for ``sound_in`` (see ``backup.proto``), or "" if it can't confirm that the
 data is intact.
 """
-_Hashes = dict[tuple[str, int, int, int], list[FileChunk]]
-"""The chunks of each file, keyed by name, inode, size and mtime (equal for all hard links)."""
+_Hashes = dict[str, list[tuple[str, int]]]
+"""The SHA-256 and size of each chunk, by the file's name, inode, size and mtime."""
 
 
 @dataclass(slots=True)
@@ -68,7 +73,6 @@ class Checkpoints:
         self._scrub = scrub
         self._run = secrets.token_hex(8)
         self._held: dict[str, _Held] = {}
-        self._hashes: LruCache[str, _Hashes] = LruCache(HASHED_PARTS_MAX)
         self._removals: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
@@ -156,19 +160,22 @@ class Checkpoints:
     def _with_files(self, held: _Held, part: CheckpointPart) -> CheckpointPart:
         listed = CheckpointPart()
         listed.CopyFrom(part)
-        known, hashes = self._hashes.get(part.directory) or {}, {}
+        cache = self._directory.parent / part.directory / HASHES_FILE
+        known, hashes = _read_hashes(cache), {}
         for path in sorted(filter(Path.is_file, (held.directory / part.directory).iterdir())):
             status = path.stat()
-            key = path.name, status.st_ino, status.st_size, status.st_mtime_ns
+            key = f"{path.name}/{status.st_ino}/{status.st_size}/{status.st_mtime_ns}"
             chunks = known.get(key) or _chunks_of(path)
             # Cache only hard links: the inode of a copied file can be reused after the checkpoint
             # is removed.
             if status.st_nlink > 1:
                 hashes[key] = chunks
-            for number, chunk in enumerate(chunks):
-                held.places[chunk.sha256] = path, number * CHUNK_BYTES
-            listed.files.add(name=path.name, chunks=chunks)
-        self._hashes.put(part.directory, hashes)
+            file = listed.files.add(name=path.name)
+            for number, (sha256, size_bytes) in enumerate(chunks):
+                held.places[sha256] = path, number * CHUNK_BYTES
+                file.chunks.add(sha256=sha256, size_bytes=size_bytes)
+        if hashes.keys() != known.keys():
+            _write_hashes(cache, hashes)
         return listed
 
     @contextmanager
@@ -232,9 +239,32 @@ def chunk_of(data: bytes) -> FileChunk:
     return FileChunk(sha256=hashlib.sha256(data).hexdigest(), size_bytes=len(data))
 
 
-def _chunks_of(path: Path) -> list[FileChunk]:
+def _chunks_of(path: Path) -> list[tuple[str, int]]:
     with path.open("rb") as file:
-        return [chunk_of(data) for data in iter(lambda: file.read(CHUNK_BYTES), b"")]
+        chunks = map(chunk_of, iter(lambda: file.read(CHUNK_BYTES), b""))
+        return [(chunk.sha256, chunk.size_bytes) for chunk in chunks]
+
+
+def _read_hashes(path: Path) -> _Hashes:
+    """Reads cached hashes. The result is empty if the file is missing or damaged."""
+    with suppress(OSError):
+        header, _, content = path.read_bytes().partition(b"\n")
+        if header == _header_of(content):
+            hashes: _Hashes = orjson.loads(content)
+            return hashes
+    return {}
+
+
+def _write_hashes(path: Path, hashes: _Hashes) -> None:
+    # A failed, torn or unsynced write only means that files are hashed again.
+    content, new = orjson.dumps(hashes), path.with_suffix(".new")
+    with suppress(OSError):
+        new.write_bytes(_header_of(content) + b"\n" + content)
+        new.rename(path)
+
+
+def _header_of(content: bytes) -> bytes:
+    return f"{CHUNK_BYTES} {hashlib.sha256(content).hexdigest()}".encode()
 
 
 def _chunk_at(path: Path, offset: int) -> bytes:

@@ -115,7 +115,9 @@ class Pruner:
         return self._known
 
     def _summary(self, folder: str, backup_id: str) -> _Summary | None:
-        if known := self._known.get(folder, {}).get(backup_id):
+        # A manifest that seemed damaged is read again, because an upload that finds it intact
+        # relies on its chunks.
+        if (known := self._known.get(folder, {}).get(backup_id)) and known.chunks:
             return known
         try:
             found = self._store.manifest(backup_id, folder)

@@ -5,6 +5,7 @@ chunks with each other and with the backups in the same store.
 """
 
 import asyncio
+import secrets
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -21,11 +22,14 @@ from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import BackupManifest, CheckpointPart, FileChunk, HoldCheckpointRequest
 from alder_common.backup.checkpoints import checked_chunk
 from alder_common.backup.claims import claimed
+from alder_common.backup.manifest import chunks_of
 from alder_common.backup.store import BackupStore
 from alder_common.backup.transfer import AT_ONCE, Tell, download, move_all
 from alder_common.interfaces.checkpoints import CheckpointClient
 
 SHARDS: Final = "shards"
+SAMPLED_CHUNKS: Final = 32
+"""How many unchanged chunks each upload looks up, to notice chunks that the store has lost."""
 T = TypeVar("T")
 
 
@@ -75,6 +79,10 @@ class ShardCheckpoints:
         # The leaf has its own retry loop, and many retries here would delay its shutdown.
         self.store = BackupStore(location, retries=1)
         self._threads = ThreadPoolExecutor(AT_ONCE, "checkpoint-store")
+        self._sampled_until: dict[ShardName, str] = {}
+        """The last chunk of each shard's previous sample. Samples rotate in hash order."""
+        self._incomplete: set[ShardName] = set()
+        """Shards that have lost a chunk. All their chunks are checked until an upload succeeds."""
 
     def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
@@ -174,9 +182,35 @@ class ShardCheckpoints:
             complete = partial(self.store.put_manifest, manifest, name.folder)
             try:
                 async with claimed(self.store.objects, moves, complete, _ignore, self._threads):
-                    await move_all(list(moves.values()), _ignore)
+                    # This must follow the claim. Before it, a pruner could still delete the
+                    # previous manifest and its chunks.
+                    stored = await self.run(partial(self._stored_chunks, name, set(moves)))
+                    await move_all([moves[one] for one in moves if one not in stored], _ignore)
             except OSError as error:
                 raise self._unusable(error) from error
+            self._incomplete.discard(name)
+
+    def _stored_chunks(self, name: ShardName, claimed_chunks: set[str]) -> set[str]:
+        """Returns the claimed chunks that are known to be stored, using a fixed number of requests.
+
+        These are the chunks in the shard's newest manifest: pruners have kept them for that
+        manifest so far, and keep them for the claim from now on. The result is empty if a sample
+        shows that something else has deleted chunks.
+        """
+        chunks: dict[str, FileChunk] = {}
+        for backup_id in reversed(self.store.ids(name.folder)):
+            with ignoring(Reason.CORRUPT), suppress(FileNotFoundError):
+                listed = chunks_of(self.store.manifest(backup_id, name.folder).parts)
+                chunks = {one.sha256: one for one in listed if one.sha256 in claimed_chunks}
+                break
+        # With a fixed start, a leaf that restarts often would always sample the same chunks.
+        start = self._sampled_until.get(name) or secrets.token_hex(32)
+        for sha256 in sorted(chunks, key=lambda one: (one <= start, one))[:SAMPLED_CHUNKS]:
+            if not self.store.has(chunks[sha256]):
+                self._incomplete.add(name)
+                break
+            self._sampled_until[name] = sha256
+        return set() if name in self._incomplete else set(chunks)
 
     def _unusable(self, error: OSError) -> AlderError:
         problem = f"{self.store.location} can't be used ({error.strerror})"

@@ -14,7 +14,7 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.v1 import common_pb2
 from alder.v1.backup_pb2 import BackupManifest, Checkpoint, CheckpointTopic, HoldCheckpointRequest
-from alder_common.backup.checkpoints import CheckpointRouter, Checkpoints
+from alder_common.backup.checkpoints import HASHES_FILE, CheckpointRouter, Checkpoints
 from alder_common.backup.create import Backup
 from alder_common.backup.plan import plan_of
 from alder_common.backup.shard_checkpoints import ShardCheckpoints, ShardName
@@ -31,9 +31,13 @@ def at(text: str) -> common_pb2.PositionVector:
 
 
 def files_in(root: Path) -> dict[str, bytes]:
-    return {
-        str(one.relative_to(root)): one.read_bytes() for one in root.rglob("*") if one.is_file()
-    }
+    files = (one for one in root.rglob("*") if one.is_file() and one.name != HASHES_FILE)
+    return {str(one.relative_to(root)): one.read_bytes() for one in files}
+
+
+def _link_store(source: Path, target: Path) -> None:
+    ignore = shutil.ignore_patterns(f"{HASHES_FILE}*")
+    shutil.copytree(source, target, copy_function=os.link, ignore=ignore)
 
 
 class FakeServer:
@@ -46,14 +50,17 @@ class FakeServer:
         self.since_redrive_s = math.inf
         self.skipped: tuple[SkippedRange, ...] = ()
         self.before_checkpoint: Callable[[str], object] = lambda node_id: None
-        self.nodes = {
-            CONTROLLER: Checkpoints(root, self._take),
-            "leaf-0": Checkpoints(root / "leaf-0", self._take),
-        }
+        self.restart()
         self.write("catalog.sqlite", b"the catalog")
         self.write("log/1.blob", b"records")
         self.write("log/2.log", b"")
         self.rebuild()
+
+    def restart(self) -> None:
+        self.nodes = {
+            CONTROLLER: Checkpoints(self.root, self._take),
+            "leaf-0": Checkpoints(self.root / "leaf-0", self._take),
+        }
 
     def write(self, name: str, data: bytes) -> None:
         (self.root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -97,14 +104,14 @@ class FakeServer:
         end = at(f"log/0:{self.records}")
         if not request.shards:
             shutil.copy(self.root / "catalog.sqlite", target)
-            shutil.copytree(self.root / "log", target / "log", copy_function=os.link)
+            _link_store(self.root / "log", target / "log")
             return Checkpoint(
                 catalog=(await self.snapshot()).to_proto(),
                 topics={"events": CheckpointTopic(end=end)},
                 parts=[{"directory": ""}, {"directory": "log"}],
             )
         shard = f"{request.shards[0].collection_id}-events/0"
-        shutil.copytree(self.root / "leaf-0" / shard, target / shard, copy_function=os.link)
+        _link_store(self.root / "leaf-0" / shard, target / shard)
         return Checkpoint(
             parts=[{"directory": shard, "topic": "events", "positions": end}],
             since_redrive_s=self.since_redrive_s,

@@ -3,11 +3,13 @@
 import math
 from contextlib import aclosing
 from pathlib import Path
+from unittest.mock import patch
 
 from leaf_model import StillCatalog, ask, bound, push, rows_bytes, with_leaf
 
 from alder.v1 import quarantine_pb2
 from alder.v1.backup_pb2 import FileChunk, HoldCheckpointRequest, ReadChunkRequest
+from alder_common.backup import checkpoints
 from alder_common.backup.transfer import download
 from leaf.service import Leaf
 
@@ -50,3 +52,23 @@ def test_a_checkpoint_reports_a_recent_redrive(tmp_path: Path) -> None:
         assert 0 < await since_redrive_s() < math.inf
 
     with_leaf(tmp_path, body)
+
+
+def test_a_restarted_leaf_hashes_no_data_file_again(tmp_path: Path) -> None:
+    hashed: list[set[str]] = []
+
+    async def take(leaf: Leaf, catalog: StillCatalog) -> None:
+        if not hashed:
+            await leaf.apply(push({0: rows_bytes({0: {"a": 1}})}, 0, 1))
+        with patch.object(checkpoints, "_chunks_of", wraps=checkpoints._chunks_of) as hashing:
+            async with aclosing(leaf.checkpoints.hold(REQUEST)) as responses:
+                await anext(responses)
+                names = {one.name for one in (await anext(responses)).part.files}
+        assert checkpoints.HASHES_FILE not in names
+        paths = (call.args[0] for call in hashing.call_args_list)
+        hashed.append({one.name for one in paths if one.suffix in (".sst", ".blob")})
+        assert hashed[0] & names
+
+    with_leaf(tmp_path, take)
+    with_leaf(tmp_path, take)
+    assert not hashed[0] & hashed[1]
