@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from alder_common.store.failures import FIRST_FILE, damaged, gone
+from alder_common.store.opening import open_manifest
 
 MARK_FILE: Final = "SYNCED"
 _VERSION: Final = 1
@@ -99,12 +100,11 @@ class StoreMark:
         return (found.st_ino, found.st_size) == (self._manifest_inode, self._size_bytes)
 
     def _follow_manifest(self) -> None:
-        manifest = self._store / (self._store / FIRST_FILE).read_text().strip()
-        with manifest.open("rb") as file:
+        with open_manifest(self._store) as file:
             found = os.fstat(file.fileno())
             # RocksDB may be between its write and its own sync.
             os.fsync(file.fileno())
-        self._manifest, self._manifest_inode = manifest, found.st_ino
+        self._manifest, self._manifest_inode = Path(file.name), found.st_ino
         self._size_bytes = found.st_size
 
     def _put(self, data: bytes) -> None:

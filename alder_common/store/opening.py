@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from alder_common.store.failures import FIRST_FILE, damaged, is_locked
 
@@ -41,6 +41,19 @@ def unchanged_on_failure(path: Path) -> Iterator[None]:
             with suppress(OSError):
                 _restore(path, files, named)
         raise
+
+
+def open_manifest(store: Path) -> BinaryIO:
+    """Opens the current manifest of a store that may be in use. Raises OSError."""
+    try:
+        return _manifest_path(store).open("rb")
+    except FileNotFoundError:
+        # RocksDB may have switched to a new manifest after we read the name.
+        return _manifest_path(store).open("rb")
+
+
+def _manifest_path(store: Path) -> Path:
+    return store / os.fsdecode((store / FIRST_FILE).read_bytes()).strip()
 
 
 def _restore(path: Path, files: frozenset[str], named: tuple[bytes, int] | None) -> None:

@@ -1,5 +1,6 @@
 """How RocksDB is set up: column families, shared memory, reads and writes."""
 
+import resource
 from dataclasses import dataclass
 from typing import Final, Protocol, cast
 
@@ -24,6 +25,9 @@ class FamilyOptions:
       Without this option, a blob file is removed only when all its values are deleted. That is
       enough if keys are deleted in the same ranges in which they were written.
     - ``filtered``: build Bloom filters, for a family with many lookups of keys that do not exist.
+    - ``table_bytes``: the size at which a compaction starts a new table file. A compaction may join
+      the tables of unrelated key ranges up to this size, and a partial copy of the store
+      (:mod:`alder_common.store.links`) then needs the blob files of all these ranges.
     """
 
     blobs: bool = False
@@ -33,6 +37,7 @@ class FamilyOptions:
     compressed: bool = True
     filtered: bool = False
     write_buffer_bytes: int = 16 << 20
+    table_bytes: int = 64 << 20
 
 
 class StoreMemory:
@@ -66,6 +71,20 @@ _FILTER_BITS: Final = 10
 _MEMTABLE_FILTER_SHARE: Final = 0.01
 _WAL_BYTES_MAX: Final = 64 << 20
 """If the write-ahead log is larger, RocksDB flushes the data that still needs its oldest files."""
+_MANIFEST_BYTES_MAX: Final = 32 << 20
+"""If the manifest is larger, RocksDB starts a new one that lists only the live files.
+
+That list must be smaller than this limit, or every flush would write it again. A table takes about
+100 bytes of it and a blob file about 20, so the list of 140,000 files has at most 14 MB.
+"""
+_OPEN_FILES_DIVISOR: Final = 32
+"""A store may use this fraction of the process's limit of open files.
+
+A process has up to 64 stores open, but most of them have only a few files.
+"""
+_OPEN_FILES_MIN: Final = 64
+_OPEN_FILES_MAX: Final = 16_384
+"""Each open table keeps its index in memory, outside of the block cache."""
 
 
 class _Unlogged(Protocol):
@@ -88,6 +107,14 @@ def read_options() -> ReadOptions:
     return options
 
 
+def open_files_max() -> int:
+    """How many files one store keeps open. It closes the least recently used ones."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if limit == resource.RLIM_INFINITY:
+        return _OPEN_FILES_MAX
+    return min(max(limit // _OPEN_FILES_DIVISOR, _OPEN_FILES_MIN), _OPEN_FILES_MAX)
+
+
 def options_of(family: FamilyOptions, memory: StoreMemory | None) -> Options:
     """Builds the RocksDB options for a column family, or for the database as a whole."""
     options = Options(raw_mode=True)
@@ -98,6 +125,15 @@ def options_of(family: FamilyOptions, memory: StoreMemory | None) -> Options:
     # Most reads from disk are of whole columns, whose blocks are stored one after the other.
     options.set_advise_random_on_open(False)
     options.set_max_total_wal_size(_WAL_BYTES_MAX)
+    options.set_max_manifest_file_size(_MANIFEST_BYTES_MAX)
+    options.set_target_file_size_base(family.table_bytes)
+    # With a limit, RocksDB opens most tables on first use. It still checks at once that each table
+    # exists and has the right size.
+    options.set_max_open_files(open_files_max())
+    options.set_skip_stats_update_on_db_open(True)
+    # The limit is split evenly among the shards of the cache of open files. With the default of 64
+    # shards, even a small store would have to close files.
+    options.set_table_cache_num_shard_bits(1)
     table = BlockBasedOptions()
     table.set_block_size(_BLOCK_BYTES)
     if family.filtered:
