@@ -27,8 +27,16 @@ class LeafSettings:
     """The maximum number of rows in a merged segment."""
     segment_bytes_max: int = 256 << 20
     """The maximum size on disk of a merged segment."""
+    young_segments: int = 8
+    """Full segments are merged once more, by time, except for this many of the newest."""
+    old_segment_factor: int = 4
+    """Those merges allow this many times ``segment_rows_max`` and ``segment_bytes_max``."""
     merge_rest_s: float = 10.0
     """After this time without new rows, segments of different sizes are merged too."""
+    archive_tombstones: int = 65_536
+    """From this many tombstones on, they become bitmaps of dead rows and leave the memory."""
+    archive_wait_s: float = 2.0
+    """Tombstones are archived only at this age, so that running queries need not read them."""
     tail_bytes_max: int = 256 << 20
     """Pushes wait for sealing when the live tails of all shards together reach this size."""
     tail_copies: int = 1

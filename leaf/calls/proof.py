@@ -23,7 +23,7 @@ from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.repair import Repair, check_complete
 from leaf.node.threads import interruptible
 from leaf.query.model import FragmentTools
-from leaf.query.shard_read import horizon_of
+from leaf.query.shard_read import visibility_of
 from leaf.rows.digests import to_hex
 from leaf.rows.row_ids import PLACE_BITS, PLACE_MAX, RowIds, cut_ends, streams_of
 from leaf.shard.shard import Shard
@@ -88,7 +88,7 @@ class VerifyCalls:
                 floor = Floor(PositionVector.from_proto(request.floor), oldest_us)
             else:
                 floor = Floor.of(view)
-                horizon_of(view, at)
+                visibility_of(view, at)
             ranges = ranges_of(request.ranges)
             if not ranges:
                 return _digests(view, RangeReport([]))

@@ -19,13 +19,25 @@ from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import Shards
 from leaf.node.repair import check_complete
 from leaf.node.threads import interruptible
+from leaf.query.index_filter import IndexScope, filter_by_indexes
+from leaf.query.pruning import pruned
 from leaf.rows import key_map
 from leaf.rows.erasure_state import RecordRows, records_of
 from leaf.rows.late_upserts import KeyHistory
 from leaf.rows.row_ids import RowIds, cut_ends
-from leaf.rows.tombstones import alive, chain_ends, horizon, is_member
+from leaf.rows.tombstones import Mask, before, chain_ends, is_member
+from leaf.scan.conditions import Condition
+from leaf.segment.reader import Segment
 from leaf.shard.shard import Shard
-from leaf.snapshot.selection import are_stored, parts_of, rows_removed
+from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.selection import (
+    SelectedRows,
+    are_stored,
+    parts_of,
+    row_ids_of,
+    rows_removed,
+    stored_column,
+)
 from leaf.snapshot.view import ShardView
 from leaf.verify.range_digests import Floor
 
@@ -63,7 +75,8 @@ def _search(
 ) -> None:
     at = PositionVector.from_proto(request.at)
     view, versions = _versions(shard, list(request.keys), check)
-    is_alive = alive(versions, horizon(cut_ends(view.streams, at), view.tombstones))
+    ends = cut_ends(view.streams, at)
+    is_alive = before(versions, ends) & ~view.tombstones.are_deleted(versions, ends)
     current = versions[is_alive & are_stored(view, versions)]
     response.records.MergeFrom(records_of(view.streams, versions).before(at).to_proto())
     response.current.MergeFrom(records_of(view.streams, current).to_proto())
@@ -90,12 +103,16 @@ def _search_keys(
     view, entries = shard.all_key_entries()
     search = request.key_search
     wanted = RecordRows(view.streams, RecordSet.from_proto(search.records))
-    at = horizon(cut_ends(view.streams, PositionVector.from_proto(request.at)), view.tombstones)
+    ends = cut_ends(view.streams, PositionVector.from_proto(request.at))
     stored = np.sort(
         np.concatenate([np.empty(0, np.int64), *(one.row_ids() for one in parts_of(view))])
     )
     every = view.tombstones.whole()
-    links = every.chosen(every.by_key)
+    dead, links = every.deleted[before(every.deleted_by, ends)], every.chosen(every.by_key)
+
+    def alive(row_ids: RowIds) -> Mask:
+        return before(row_ids, ends) & ~is_member(row_ids, dead)
+
     latest = chain_ends(links)
     after_wanted = np.sort(latest[wanted.mask(links.deleted)])
     after_rows = np.sort(latest[is_member(links.deleted, stored)])
@@ -105,12 +122,12 @@ def _search_keys(
             versions, owners = key_map.all_versions([entry for _, entry in chunk])
             lasts = versions[:, key_map.ROW_ID]
             has_row = is_member(lasts, stored) | is_member(lasts, after_rows)
-            response.has_keys_without_rows |= bool((alive(lasts, at) & ~has_row).any())
+            response.has_keys_without_rows |= bool((alive(lasts) & ~has_row).any())
             for number in np.unique(owners[wanted.mask(lasts) | is_member(lasts, after_wanted)]):
                 check()
                 key, entry = chunk[number]
                 own = np.asarray(KeyHistory.of(key_map.decode(entry), view.tombstones).row_ids)
-                current = own[alive(own, at) & is_member(own, stored)]
+                current = own[alive(own) & is_member(own, stored)]
                 stays = len(current) if search.only_deleted else wanted.mask(current).any()
                 if not stays:
                     response.keys.append(key.decode())
@@ -125,12 +142,22 @@ def _versions(shard: Shard, keys: list[str], check: Callable[[], None]) -> tuple
         check()
         found += KeyHistory.of(key_map.decode(entry), view.tombstones).row_ids
     # Expiry can break the chain of tombstones that leads to a stored row.
-    for part in parts_of(view) if found and view.log_time.step_us else ():
-        check()
-        found += part.row_ids()[
-            np.asarray(pc.is_in(part.column("_key", None), pa.array(keys)))
-        ].tolist()
+    if found and view.log_time.step_us:
+        found += _with_keys(view, keys, check)
     return view, np.setdiff1d(np.asarray(found, np.int64), view.erasures.hidden)
+
+
+def _with_keys(view: ShardView, keys: list[str], check: Callable[[], None]) -> Iterator[int]:
+    """Yields the ids of the stored rows that have one of these keys."""
+    wanted, scope = [Condition("_id", "in", tuple(keys))], IndexScope({}, True, view.streams)
+    possible, _ = pruned(view.segments, view.segments.rows > 0, wanted, scope)
+    parts: list[Segment | MemtableChunk] = [*view.segments.chosen(possible), *view.tail]
+    for part in parts:
+        check()
+        rows = filter_by_indexes(part, wanted, scope).rows if isinstance(part, Segment) else None
+        if (selected := SelectedRows(part, rows)).rows_count:
+            is_wanted = pc.is_in(stored_column(selected, "_key"), pa.array(keys))
+            yield from row_ids_of(selected)[np.asarray(is_wanted)].tolist()
 
 
 def _quarantined(

@@ -15,11 +15,10 @@ from alder_common.lru import CacheUsage
 from leaf.node.open_shards import ShardKey
 from leaf.node.served import ServedShard
 from leaf.query.model import FragmentResult
-from leaf.query.shard_read import horizon_of
+from leaf.query.shard_read import visibility_of
 from leaf.rows.digests import to_hex
 from leaf.rows.row_ids import cut_ends
 from leaf.shard.shard import Shard
-from leaf.snapshot.selection import parts_of, select_alive
 from leaf.snapshot.view import ShardView
 
 
@@ -96,7 +95,7 @@ def positions_response(
                 opening=shards[key].opening,
                 incomplete=missing[key],
                 rewrites=view.rows_redriven + view.erasures.applied_until,
-                only_appended=not (view.tombstones.blocks or view.log_time.retain_us),
+                only_appended=not (len(view.tombstones) or view.log_time.retain_us),
                 leader_epochs=[
                     leaf_pb2.LeaderEpoch(source=source, partition=number, leader_epoch=epoch)
                     for (source, number), epoch in view.leader_epochs.items()
@@ -128,12 +127,13 @@ def describe_shard(
         damage = error.message
     ends = cut_ends(view.streams, view.positions)
     floor = view.streams.offsets_of(view.log_time.floor()).tolist()
-    log_times_us = (int(part.bounds("_log_time").high or 0) for part in parts_of(view))
+    log_times_us = [int(chunk.bounds("_log_time").high or 0) for chunk in view.tail]
+    log_times_us += view.segments.bounds("_log_time").highs.tolist()
     return leaf_pb2.ShardDescription(
         collection=collection,
         shard=number,
         rows=rows,
-        rows_stored=sum(part.rows for part in parts_of(view)),
+        rows_stored=view.rows_stored,
         rows_late=view.counters.rows_late,
         tombstones=len(view.tombstones),
         history_from=PositionVector(dict(zip(view.streams, floor, strict=False))).to_proto(),
@@ -167,7 +167,4 @@ def describe_caches(caches: Mapping[str, CacheUsage]) -> list[leaf_pb2.CacheDesc
 
 def rows_alive(view: ShardView) -> int:
     """Counts the rows that are neither deleted nor expired at the newest cut. Raises CORRUPT."""
-    if not (len(view.tombstones) or view.log_time.retain_us or len(view.erasures.hidden)):
-        return sum(part.rows for part in parts_of(view))
-    at = horizon_of(view, None)
-    return sum(select_alive(part, at).rows_count for part in parts_of(view))
+    return visibility_of(view, None).rows_count()

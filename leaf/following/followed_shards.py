@@ -9,10 +9,11 @@ everything again.
 import logging
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from alder.errors import AlderError
-from leaf.following.linked_segments import LinkedSegments, OpenSegments
+from alder_common.store.links import StoreFiles
+from leaf.following.linked_segments import LinkedSegments, ShardLinks
 from leaf.following.updates import ShardUpdate, StoreFacts, Update
 from leaf.following.view_changes import changed
 from leaf.node.open_shards import ShardKey
@@ -29,7 +30,7 @@ class FollowedShard:
     view: ShardView
     partial_store: PartialStore | None
     store: StoreFacts
-    segments: OpenSegments
+    links: ShardLinks
     missing: str = ""
     is_stuck: bool = False
 
@@ -120,9 +121,7 @@ class FollowedShards:
         if before is None and not update.whole:
             return None
         try:
-            segments, partials = self._files(before, update)
-            view = None if before is None else before.view
-            view = changed(view, update.change, lambda name: segments[name][0])
+            return self._changed(before, update)
         except (AlderError, OSError) as error:
             if key not in self.lacking:
                 # Log the error as text: a log handler that keeps the exception would keep the hard
@@ -130,21 +129,19 @@ class FollowedShards:
                 path, why = update.store.path, str(error)
                 logger.warning("can't open %s here, so the writer process serves it: %s", path, why)
             return None
-        return FollowedShard(view, partials, update.store, segments)
 
-    def _files(
-        self, before: FollowedShard | None, update: ShardUpdate
-    ) -> tuple[OpenSegments, PartialStore | None]:
+    def _changed(self, before: FollowedShard | None, update: ShardUpdate) -> FollowedShard:
+        change, facts = update.change, update.store
         if before is not None and not _relinks(before, update):
-            return before.segments, before.partial_store
-        known = {} if before is None else before.segments
-        names = list(known if update.change.segments is None else update.change.segments)
-        if not names:
-            return {}, None
-        store = self._segments.store(update.store)
-        segments = self._segments.open(store, update.store, names, known)
-        return segments, PartialStore(store, update.store.keyed)
+            return replace(before, view=changed(before.view, change, {}))
+        view = None if before is None else before.view
+        links = ShardLinks(StoreFiles(facts.path)) if before is None else before.links
+        renews_all = before is not None and before.store.purges != facts.purges
+        links, added = self._segments.update(links, facts, *change.stored_changes(view), renews_all)
+        partials = None if links.newest is None else PartialStore(links.newest, facts.keyed)
+        return FollowedShard(changed(view, change, added), partials, facts, links)
 
 
 def _relinks(before: FollowedShard | None, update: ShardUpdate) -> bool:
-    return before is None or before.store != update.store or update.change.segments is not None
+    is_changed = update.change.segments is not None or update.change.runs is not None
+    return before is None or before.store != update.store or is_changed

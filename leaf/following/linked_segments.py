@@ -1,34 +1,64 @@
 """Opens a replica's segments in a query process, through hard links to its files.
 
-The links keep the files readable even if the writer process deletes the originals or exits. A new
-set of links is made whenever the segments change. The old set is removed when the last query that
-uses it has ended.
+The links keep the files readable even if the writer process deletes the originals or exits.
+
+A *link set* has the files from some segment on, and is opened as a read-only store. A change links
+only the new segments, together with the last sets if these are small. So a seal costs what is new,
+and a shard has a logarithmic number of sets. A large set is also renewed once enough of its
+segments are gone, to free their disk space. A set is removed when its last query has ended.
 """
 
 import shutil
 import tempfile
 import weakref
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError
-from alder_common.store.links import link_files
+from alder_common.store.links import StoreFiles
 from alder_common.store.options import StoreMemory
 from alder_common.store.rocksdb import Store
 from leaf.following.updates import StoreFacts
-from leaf.following.view_changes import SegmentName
+from leaf.following.view_changes import Stored, StoredName
 from leaf.format import keyspace
-from leaf.format.segment_meta import META_SUFFIX
 from leaf.node.replica_directory import LINKS, links_prefix
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
+from leaf.segment.tombstone_runs import StoredRun
 
 _FAMILIES: Final = {
     name: keyspace.FAMILIES[name] for name in (*keyspace.SEGMENT_FAMILIES, keyspace.PARTIALS)
 }
-OpenSegments = dict[SegmentName, tuple[Segment, SegmentBlocks]]
+SMALL_SET: Final = 8
+"""A last set with up to this many members is linked again with every change."""
+_GONE_SHARE: Final = 32
+"""A set is linked again when it keeps deleted segments with 1/N of its rows on disk."""
+
+
+@dataclass(frozen=True, slots=True)
+class _LinkSet:
+    """The segments and runs that read from one store, by number.
+
+    The store also has the files of all others in ``numbers``. ``rows_left`` counts down as any of
+    them is deleted.
+    """
+
+    members: Mapping[int, Stored]
+    numbers: range
+    rows_left: int
+
+
+@dataclass(frozen=True, slots=True)
+class ShardLinks:
+    """The link sets of a replica. ``newest`` is the last store, which has the stored partials."""
+
+    files: StoreFiles
+    sets: tuple[_LinkSet, ...] = ()
+    newest: Store | None = None
 
 
 class LinkedSegments:
@@ -40,16 +70,45 @@ class LinkedSegments:
         self._cache = cache
         self._memory = memory
 
-    def store(self, facts: StoreFacts) -> Store:
-        """Makes hard links to a replica's current files, and opens them as a read-only store.
+    def update(
+        self,
+        links: ShardLinks,
+        facts: StoreFacts,
+        added: Collection[StoredName],
+        gone: Sequence[Stored],
+        renews_all: bool,
+    ) -> tuple[ShardLinks, dict[StoredName, Stored]]:
+        """Links the replica's newest files. Returns the new links, and what it has opened.
 
-        The links are removed when the store is garbage collected.
+        Segments that are open already keep their cached pages.
         """
+        sets, moved = [], list[Stored]()
+        for one in (_without(one, gone) for one in links.sets):
+            if renews_all or one.rows_left < 0:
+                moved += one.members.values()
+            else:
+                sets.append(one)
+        while sets and len(sets[-1].members) <= max(SMALL_SET, len(moved) + len(added)):
+            moved += sets.pop().members.values()
+        numbers = [*(one.number for one in moved), *(name.number for name in added)]
+        if not (numbers or sets):
+            return ShardLinks(links.files), {}
+        end = max([*numbers, *(one.numbers.stop - 1 for one in links.sets)]) + 1
+        store = self._store(links.files, facts, begin := min(numbers, default=end))
+        opened = self._opened(store, facts, added, moved)
+        members = {one.number: one for one in (*moved, *opened.values())}
+        rows = sum(one.rows for one in members.values())
+        sets.append(_LinkSet(members, range(begin, end), rows // _GONE_SHARE))
+        return ShardLinks(links.files, tuple(sets), store), opened
+
+    def _store(self, files: StoreFiles, facts: StoreFacts, begin: int) -> Store:
+        """Links and opens the files from the segment ``begin`` on, until the store is unused."""
         folder = facts.path.parents[1] / LINKS / self._process
         folder.mkdir(parents=True, exist_ok=True)
         path = Path(tempfile.mkdtemp(prefix=links_prefix(facts.path), dir=folder))
+        starts = dict.fromkeys(keyspace.SEGMENT_FAMILIES, keyspace.number_key(begin))
         try:
-            link_files(facts.path, path)
+            files.link(path, {**starts, keyspace.PARTIALS: b""})
             store = Store(path, _FAMILIES, memory=self._memory, read_only=True)
         except (AlderError, OSError):
             shutil.rmtree(path, ignore_errors=True)
@@ -57,30 +116,32 @@ class LinkedSegments:
         weakref.finalize(store, shutil.rmtree, path, ignore_errors=True)
         return store
 
-    def open(
-        self, store: Store, facts: StoreFacts, names: list[SegmentName], known: OpenSegments
-    ) -> OpenSegments:
-        """Opens the given segments in ``store``.
-
-        The argument ``known`` contains the segments that are already open. These segments are
-        reused: they read from ``store`` from now on, and keep their cached pages.
-        """
+    def _opened(
+        self, store: Store, facts: StoreFacts, added: Collection[StoredName], moved: list[Stored]
+    ) -> dict[StoredName, Stored]:
         shard = f"{facts.path.parent.name}/{facts.path.name}"
-        found: OpenSegments = {}
-        for name in names:
-            # After a crash or a repair, the files may now belong to another replica.
-            blocks = SegmentBlocks(store, shard, name.number, self._cache)
-            if name in known:
-                found[name] = known[name]
-                same = _description(blocks) == _description(known[name][1])
-            else:
-                found[name] = Segment(blocks), blocks
-                same = SegmentName.of(found[name][0]) == name
-            if not same:
-                raise unavailable(f"the replica {shard} was replaced; try again")
-            found[name][1].move_to(store)
-        return found
+        opened = {
+            name: (StoredRun if name.is_run else Segment)(
+                SegmentBlocks(store, shard, name.number, self._cache)
+            )
+            for name in sorted(added)
+        }
+        # After a crash or a repair, the files may now belong to another replica.
+        if any(one.checksum != name.checksum for name, one in opened.items()) or any(
+            SegmentBlocks(store, shard, one.number, self._cache).head()[1] != one.checksum
+            for one in moved
+        ):
+            raise unavailable(f"the replica {shard} was replaced; try again")
+        for one in moved:
+            one.blocks.move_to(store)
+        return opened
 
 
-def _description(blocks: SegmentBlocks) -> bytes:
-    return blocks.block(keyspace.COLUMNS, META_SUFFIX)
+def _without(links: _LinkSet, gone: Sequence[Stored]) -> _LinkSet:
+    inside = {one.number: one.rows for one in gone if one.number in links.numbers}
+    if not inside:
+        return links
+    members = links.members
+    if not inside.keys().isdisjoint(members):
+        members = {number: one for number, one in members.items() if number not in inside}
+    return replace(links, members=members, rows_left=links.rows_left - sum(inside.values()))

@@ -19,14 +19,16 @@ from leaf.snapshot.view import ShardView
 class StoreFacts(NamedTuple):
     """What a query process needs to open a replica's files.
 
-    The field ``files`` is a counter of changes to the files. When the counter changes, the query
-    process must make new hard links to the files.
+    ``files`` counts changes to the files. When it changes, the query process must link the newest
+    files again. When ``purges`` changes, it must renew all its links, because old files have erased
+    values.
     """
 
     path: Path
     keyed: bool
     opening: int
     files: int
+    purges: int
 
 
 class Published(NamedTuple):
@@ -41,7 +43,9 @@ class Published(NamedTuple):
     @classmethod
     def of(cls, shard: Shard) -> "Published":
         """Captures the current state of a shard."""
-        facts = StoreFacts(shard.path, shard.keyed, shard.opening, shard.files_version)
+        facts = StoreFacts(
+            shard.path, shard.keyed, shard.opening, shard.files_version, shard.purging.rounds
+        )
         return cls(shard.view, facts)
 
     def same_as(self, other: "Published | None") -> bool:

@@ -7,18 +7,22 @@ Unchanged segments and live tail chunks remain the same objects in the copy, so 
 were cached for them stay valid.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from itertools import pairwise
 from math import inf
+from operator import is_
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
+from pyroaring import FrozenBitMap
 
 from alder_common.records.sparse_columns import concat_rows
 from leaf.rows.tombstones import TombstoneBlock, Tombstones
 from leaf.segment.reader import Segment
+from leaf.segment.segment_list import Segments
+from leaf.segment.tombstone_runs import StoredRun
 from leaf.snapshot.mapped_rows import mapped_tables
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
@@ -29,39 +33,68 @@ _SMALL: Final = {one.name for one in fields(ShardView)} - {
 """The fields of a view that are sent in full when they change."""
 
 
-@dataclass(frozen=True, slots=True)
-class SegmentName:
-    """Identifies a segment by its number, its row count and its last row ids.
+Stored = Segment | StoredRun
+"""What has a segment number, and blocks that a query process reads through hard links."""
+
+
+class StoredName(NamedTuple):
+    """Identifies a segment or a run of tombstones.
 
     The number alone is not enough, because a number may be reused after a crash.
     """
 
     number: int
-    rows: int
-    last_row_ids: bytes
+    checksum: int
+    is_run: bool
 
     @classmethod
-    def of(cls, segment: Segment) -> "SegmentName":
-        """The identity of an opened segment."""
-        return cls(segment.number, segment.rows, segment.last_row_ids.tobytes())
+    def of(cls, stored: Stored) -> "StoredName":
+        """The identity of an opened segment or run."""
+        return cls(stored.number, stored.checksum, isinstance(stored, StoredRun))
+
+
+class ListChange(NamedTuple):
+    """A new list of segments or runs: the first ``kept`` of the earlier list, and then ``rest``."""
+
+    kept: int
+    rest: tuple[StoredName, ...]
+
+    @classmethod
+    def between(cls, before: Sequence[Any], after: Sequence[Any]) -> "ListChange | None":
+        """The difference between two lists; None if they are equal."""
+        if before is after or before == after:
+            return None
+        same = list(map(is_, before, after))
+        kept = same.index(False) if False in same else len(same)
+        return cls(kept, tuple(map(StoredName.of, after[kept:])))
 
 
 @dataclass(frozen=True, slots=True)
 class ViewChange:
     """The difference between two snapshots (views) of a replica.
 
-    ``segments`` lists all segments, or is None if the list is unchanged. ``tail`` has one entry per
-    live tail chunk: the number of the chunk's first block, and the chunk's new rows, their file
-    or None.
+    ``segments`` and ``runs`` are None if they are unchanged. ``tail`` has one entry per live tail
+    chunk: the number of the chunk's first block, and the chunk's new rows, their file or None.
 
-    ``tombstones`` has one entry per tombstone block: the block itself if it is new, and otherwise
-    its index in the earlier snapshot.
+    ``tombstones`` has one entry per block of recent tombstones: the block itself if it is new, and
+    otherwise its index in the earlier snapshot. ``dead`` has the bitmaps that have changed.
     """
 
     small: Mapping[str, Any]
-    segments: tuple[SegmentName, ...] | None
+    segments: ListChange | None
     tail: Mapping[int, pa.Table | Path | None]
     tombstones: tuple[TombstoneBlock | int, ...]
+    runs: ListChange | None
+    dead: Mapping[int, FrozenBitMap | None]
+
+    def stored_changes(self, before: ShardView | None) -> tuple[set[StoredName], list[Stored]]:
+        """The segments and runs that are new, and those of the earlier snapshot that are gone."""
+        names, earlier = set[StoredName](), dict[StoredName, Stored]()
+        for change, own in zip((self.segments, self.runs), _stored(before), strict=True):
+            if change is not None:
+                names.update(change.rest)
+                earlier.update((StoredName.of(one), one) for one in own[change.kept :])
+        return names - earlier.keys(), [one for name, one in earlier.items() if name not in names]
 
 
 def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
@@ -74,7 +107,6 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
         for name in _SMALL
         if (value := getattr(after, name)) is not getattr(before, name, None)
     }
-    same = before is not None and before.segments == after.segments
     earlier = _joined_into([chunk.first_block for chunk in after.tail], before)
     tail: dict[int, pa.Table | Path | None] = {}
     for chunk, parts in zip(after.tail, earlier, strict=True):
@@ -83,35 +115,55 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
             tail[chunk.first_block] = None
         else:
             tail[chunk.first_block] = chunk.file.path if chunk.file else chunk.table.slice(known)
-    blocks = () if before is None else before.tombstones.blocks
+    old, new = Tombstones() if before is None else before.tombstones, after.tombstones
+    segments, runs = map(ListChange.between, _stored(before), _stored(after))
     return ViewChange(
         small,
-        None if same else tuple(map(SegmentName.of, after.segments)),
+        segments,
         tail,
-        tuple(blocks.index(one) if one in blocks else one for one in after.tombstones.blocks),
+        tuple(old.recent.index(one) if one in old.recent else one for one in new.recent),
+        runs,
+        {} if new.archive is old.archive else new.archive.changes_from(old.archive),
     )
 
 
 def changed(
-    before: ShardView | None, change: ViewChange, segment_of: Callable[[SegmentName], Segment]
+    before: ShardView | None, change: ViewChange, added: Mapping[StoredName, Stored]
 ) -> ShardView:
     """Returns the shard snapshot that results from applying a change to an earlier snapshot.
 
-    Raises the errors of ``segment_of``, and OSError if a file of rows can't be mapped.
+    ``added`` has the new segments and runs. Raises OSError if a file of rows can't be mapped.
     """
     if before is None:
-        before = ShardView(segments=(), tail=(), tombstones=Tombstones(), **change.small)
-    blocks, names = before.tombstones.blocks, change.segments
+        before = ShardView(segments=Segments(), tail=(), tombstones=Tombstones(), **change.small)
+    recent, archive = before.tombstones.recent, before.tombstones.archive.with_dead(change.dead)
+    segments = before.segments
+    if change.segments is not None:
+        segments = Segments(_applied(change.segments, segments, added), segments)
+    if change.runs is not None:
+        archive = replace(archive, runs=_applied(change.runs, archive.runs, added))
     earlier = _joined_into(list(change.tail), before)
     return replace(
         before,
-        segments=before.segments if names is None else tuple(map(segment_of, names)),
+        segments=segments,
         tail=tuple(map(_chunk, change.tail, earlier, change.tail.values())),
         tombstones=Tombstones(
-            tuple(blocks[one] if isinstance(one, int) else one for one in change.tombstones)
+            tuple(recent[one] if isinstance(one, int) else one for one in change.tombstones),
+            archive,
         ),
         **change.small,
     )
+
+
+def _stored(view: ShardView | None) -> tuple[Sequence[Any], Sequence[Any]]:
+    return ((), ()) if view is None else (view.segments, view.tombstones.archive.runs)
+
+
+def _applied(
+    change: ListChange, before: Sequence[Any], added: Mapping[StoredName, Stored]
+) -> tuple[Any, ...]:
+    known = {StoredName.of(one): one for one in before[change.kept :]} | dict(added)
+    return (*before[: change.kept], *map(known.__getitem__, change.rest))
 
 
 def _joined_into(

@@ -19,15 +19,12 @@ from alder.common_errors import corrupt, unsupported
 from alder.errors import AlderError
 
 FRAME_FORMAT: Final = 8
-"""The newest frame version, for the metadata of a segment with sparse columns.
+"""The newest frame version, for the metadata of a segment that has a directory of its blocks.
 
-Each block has the oldest version that it can, so that older releases refuse only what they would
-misread.
+Earlier releases refuse such a segment by its metadata, so its other blocks keep their versions.
 """
 LAYOUTS_VERSION: Final = 7
 """The version for document templates that include a row layout."""
-LISTS_VERSION: Final = 6
-"""The version for the metadata of a segment that stores members of lists."""
 TYPED_VERSION: Final = 5
 """The version for document templates that have a time or SHORT_DECIMAL placeholder."""
 BASE_VERSION: Final = 4

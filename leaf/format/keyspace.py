@@ -8,16 +8,18 @@ two.
 import struct
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Final
 
 import numpy as np
 import orjson
+from pyroaring import FrozenBitMap
 
 from alder.catalog.positions import PositionVector
 from alder.common_errors import corrupt
 from alder.v1 import common_pb2
 from alder_common.store.options import FamilyOptions
+from leaf.format.frame import framed_plain, unframed
 from leaf.rows.retention import StepStart
 from leaf.rows.tombstones import TombstoneBlock
 from leaf.rows.truncations import Truncation
@@ -31,11 +33,15 @@ LIVING: Final = "living"
 PARTIALS: Final = "partials"
 QUARANTINE: Final = "quarantine"
 
+# Small table files keep old segments out of the files that query processes link for new ones.
+_OF_SEGMENTS: Final = FamilyOptions(
+    blobs=True, compressed=False, blobs_rewritten=False, table_bytes=4 << 20
+)
 FAMILIES: Final[Mapping[str, FamilyOptions]] = {
     META: FamilyOptions(write_buffer_bytes=4 << 20),
     TAIL: FamilyOptions(blobs=True, compressed=False, blobs_rewritten=False),
-    COLUMNS: FamilyOptions(blobs=True, compressed=False, blobs_rewritten=False),
-    POSTINGS: FamilyOptions(blobs=True, compressed=False, blobs_rewritten=False),
+    COLUMNS: _OF_SEGMENTS,
+    POSTINGS: _OF_SEGMENTS,
     KEYS: FamilyOptions(filtered=True),
     LIVING: FamilyOptions(filtered=True),
     PARTIALS: FamilyOptions(write_buffer_bytes=4 << 20),
@@ -45,7 +51,9 @@ FAMILIES: Final[Mapping[str, FamilyOptions]] = {
 SEGMENT_FAMILIES: Final = (COLUMNS, POSTINGS)
 """The column families with the blocks of segments; keys begin with the segment's number."""
 
-LEAF_FORMAT: Final = b"5"
+LEAF_FORMAT: Final = b"6"
+"""The newest format version. A replica gets it when it first archives tombstones."""
+BASE_FORMAT: Final = b"5"
 FORMAT_KEY: Final = b"format"
 COUNTERS_KEY: Final = b"counters"
 SCHEMA_KEY: Final = b"schema"
@@ -65,6 +73,8 @@ The key is kept until it is known how far the replica had read before the loss.
 """
 STREAM_PREFIX: Final = b"stream:"
 TOMBSTONE_PREFIX: Final = b"tomb:"
+DEAD_PREFIX: Final = b"dead:"
+"""For each segment, the bitmap of the rows that archived tombstones delete."""
 DELETION_PREFIX: Final = b"deletion:"
 """Deletion records whose rows the shard has not reached yet, as they are in the log."""
 SETTLED_PREFIX: Final = b"settled:"
@@ -137,12 +147,20 @@ class Manifest:
 
     ``sealed_to_block`` is the number of the first live tail block whose rows are not in a segment
     yet. ``tombstone_from`` is the number of the first block of tombstones that still exists.
+    ``runs`` are the runs of archived tombstones, and ``dead_rows`` is the total of their bitmaps.
     """
 
     sealed_to_block: int = 0
     segment_next: int = 0
     segments: tuple[SegmentEntry, ...] = field(default=())
     tombstone_from: int = 0
+    runs: tuple[int, ...] = ()
+    dead_rows: int = 0
+
+    @property
+    def numbers(self) -> set[int]:
+        """The numbers of the segments and runs."""
+        return {*self.runs, *(entry.segment for entry in self.segments)}
 
 
 def number_key(number: int) -> bytes:
@@ -175,6 +193,11 @@ def deletion_location(key: bytes) -> tuple[int, int]:
 def tombstone_key(number: int) -> bytes:
     """The key of a block of tombstones."""
     return TOMBSTONE_PREFIX + _U64.pack(number)
+
+
+def dead_key(segment: int) -> bytes:
+    """The key of a segment's bitmap of dead rows."""
+    return DEAD_PREFIX + _U64.pack(segment)
 
 
 def quarantine_prefix(stream: int) -> bytes:
@@ -216,11 +239,11 @@ def encode_stream(record: StreamRecord) -> bytes:
 def decode_stream(data: bytes) -> StreamRecord:
     """Decodes a shard's stored progress in one source partition. Raises AlderError(CORRUPT)."""
     with _reading("the stored position of a partition"):
-        fields = orjson.loads(data)
-        step_starts = tuple(StepStart(**start) for start in fields["marks"])
-        del fields["marks"]
-        truncations = tuple(Truncation(**one) for one in fields.pop("truncations", ()))
-        return StreamRecord(**fields, step_starts=step_starts, truncations=truncations)
+        stored = orjson.loads(data)
+        step_starts = tuple(StepStart(**start) for start in stored["marks"])
+        del stored["marks"]
+        truncations = tuple(Truncation(**one) for one in stored.pop("truncations", ()))
+        return StreamRecord(**stored, step_starts=step_starts, truncations=truncations)
 
 
 def encode_counters(counters: Counters) -> bytes:
@@ -247,15 +270,17 @@ def decode_counters(data: bytes) -> Counters:
 
 def encode_manifest(manifest: Manifest) -> bytes:
     """Serializes a shard's segment manifest."""
-    return orjson.dumps(asdict(manifest))
+    names = [one.name for one in fields(manifest)]
+    stored = names if manifest.runs else names[: names.index("runs")]  # As in BASE_FORMAT.
+    return orjson.dumps({name: getattr(manifest, name) for name in stored})
 
 
 def decode_manifest(data: bytes) -> Manifest:
     """Decodes a shard's stored list of segments. Raises AlderError(CORRUPT)."""
     with _reading("the shard's segment manifest"):
-        fields = orjson.loads(data)
-        fields["segments"] = tuple(SegmentEntry(**entry) for entry in fields["segments"])
-        return Manifest(**fields)
+        stored = orjson.loads(data)
+        stored["segments"] = tuple(SegmentEntry(**entry) for entry in stored["segments"])
+        return Manifest(**{**stored, "runs": tuple(stored.get("runs", ()))})
 
 
 def encode_positions(positions: PositionVector) -> bytes:
@@ -285,6 +310,17 @@ def decode_tombstones(data: bytes) -> TombstoneBlock:
     if len(data) % 32:
         raise corrupt("a stored block of tombstones is corrupt: it is truncated")
     return TombstoneBlock(*np.frombuffer(data, dtype=">i8").astype(np.int64).reshape(4, -1))
+
+
+def encode_dead(rows: FrozenBitMap) -> bytes:
+    """Serializes a segment's bitmap of dead rows."""
+    return framed_plain(rows.serialize())
+
+
+def decode_dead(data: bytes) -> FrozenBitMap:
+    """The inverse of :func:`encode_dead`. Raises AlderError(CORRUPT)."""
+    with _reading(what := "a bitmap of deleted rows"):
+        return FrozenBitMap.deserialize(unframed(data, what))
 
 
 def encode_quarantined(reason: str, value: bytes, size_bytes: int) -> bytes:

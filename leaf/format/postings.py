@@ -1,8 +1,8 @@
 """Postings: for each value (term) of a column, the stored list of rows with that value.
 
 For values that repeat, postings are exact. The row numbers of all terms are sorted by (term, row)
-and stored delta-encoded in pages. A separate block has the row count of each term, so counting
-reads no page.
+and stored delta-encoded in pages. Separate blocks have the row count of each term, so counting
+reads no page of rows.
 
 A term that occurs in many rows is called dense. Its rows are also stored as a bitmap with one bit
 per row, which is fast to intersect with the result of a selective condition.
@@ -26,6 +26,7 @@ from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
 from alder_common.arrays.buffers import valid_rows
+from leaf.format.dictionary import TERMS_PER_PAGE
 from leaf.format.frame import framed, framed_plain, unframed
 from leaf.format.integers import from_planes, planes_of
 from leaf.format.pages import decoding
@@ -70,13 +71,17 @@ class TermPostings:
         begin, end = int(self.offsets[term]), int(self.offsets[term + 1])
         return self.rows[begin:end].astype(np.int64)
 
-    def encode(self) -> tuple[bytes, list[bytes]]:
-        """Serializes the postings into a block of row counts per value, and pages of row numbers.
+    def encode(self) -> tuple[list[bytes], list[bytes]]:
+        """Serializes the postings into blocks of row counts, and pages of row numbers.
 
-        :func:`term_offsets` reads the block of counts, and :func:`term_rows` reads a page.
+        The counts are divided like the dictionary: if there are several pages of terms, the first
+        block has the total of each. :func:`term_offsets` reads a block of counts, and
+        :func:`term_rows` reads a page.
         """
-        width, counts = planes_of(np.diff(self.offsets))
-        top = framed(_COUNTS_HEADER.pack(len(self.offsets) - 1, width) + counts)
+        parts = [counts := np.diff(self.offsets)]
+        if len(counts) > TERMS_PER_PAGE:
+            begins = np.arange(0, len(counts), TERMS_PER_PAGE)
+            parts = [np.add.reduceat(counts, begins), *np.split(counts, begins[1:])]
         steps = np.empty_like(self.rows)
         np.subtract(self.rows[1:], self.rows[:-1], out=steps[1:])
         firsts = self.offsets[:-1][np.diff(self.offsets) > 0]
@@ -86,7 +91,12 @@ class TermPostings:
         for begin in range(0, len(steps), ROWS_PER_PAGE):
             width, rows = planes_of(steps[begin : begin + ROWS_PER_PAGE])
             pages.append(framed(bytes([width]) + rows))
-        return top, pages
+        return list(map(_counts_block, parts)), pages
+
+
+def _counts_block(counts: NDArray[np.uint32]) -> bytes:
+    width, planes = planes_of(counts)
+    return framed(_COUNTS_HEADER.pack(len(counts), width) + planes)
 
 
 def is_dense(count: int, rows_count: int) -> bool:
@@ -149,7 +159,8 @@ def term_offsets(data: bytes, what: str) -> NDArray[np.uint32]:
 def term_rows(data: bytes, offsets: NDArray[np.uint32], page: int, what: str) -> NDArray[np.uint32]:
     """Decodes the row numbers in one page of postings.
 
-    ``offsets`` is the result of :func:`term_offsets`. Raises AlderError(CORRUPT).
+    ``offsets`` are those of consecutive terms, which include the terms of the page. Raises
+    AlderError(CORRUPT).
     """
     payload = memoryview(unframed(data, what))
     begin = page * ROWS_PER_PAGE

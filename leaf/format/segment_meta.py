@@ -1,22 +1,22 @@
-"""Segment metadata: the columns, how each is stored and indexed, and their zone maps.
+"""Segment metadata: the columns, how each is stored and indexed, and the bounds of their values.
 
 This module also defines the keys of a segment's blocks: the segment number and a suffix.
 """
 
 import struct
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final
 
-import orjson
-
 from alder.common_errors import unsupported
-from leaf.format.frame import BASE_VERSION, FRAME_FORMAT, LISTS_VERSION, framed, unframed
-from leaf.format.zonemap import Zone
+from leaf.format import keyspace
+from leaf.format.pages import PAGE_ROWS
+from leaf.format.zonemap import Bound, Zone, encode_zones, joined_zone
 
 _SUFFIX: Final = struct.Struct(">IBI")
 META_SUFFIX: Final = b"\xff" * 4
+DIRECTORY_SUFFIX: Final = b"\xff" * 3 + b"\xfe"
 PAGE: Final = 0
 TERMS: Final = 1
 TERM_POSTINGS: Final = 2
@@ -30,7 +30,10 @@ TERM_BITS: Final = 9
 NGRAM_PAGE: Final = 10
 WORD_ENDS: Final = 11
 WORD_PAGE: Final = 12
-_PARTS: Final = range(WORD_PAGE + 1)
+ZONES: Final = 13
+_PARTS: Final = range(ZONES + 1)
+_OF_COLUMNS: Final = frozenset({PAGE, TERMS, ZONES})
+"""The block kinds that hold a column's values. All other kinds belong to indexes."""
 
 TEMPLATES: Final = "_template"
 """The name of the column that holds each row's template (see ``document_templates``)."""
@@ -73,10 +76,15 @@ class ColumnMeta:
 
     The column is stored in pages of ``page_rows`` rows. A zone, the unit of the zone map, consists
     of one or more whole pages and has ``zone_rows`` rows. The last page and the last zone may be
-    shorter. The pages of an all-null zone are not stored. ``coded`` is True if the column is
-    dictionary-encoded. ``spellings`` are those of a string column
-    (:mod:`alder_common.sql.spellings`), ascending, or None if they were not noted. Older releases
-    ignore them.
+    shorter. The zone map is a block of its own, unless there is only one zone.
+
+    - ``coded``: the column is dictionary-encoded.
+    - ``bounds``: the row count, null count, minimum and maximum of the whole column.
+    - ``gaps``: a bit for each zone that is all null. The pages of such a zone are not stored.
+    - ``common``: a range of values that lies within the bounds of every zone, if there is one. For
+      a value in it, the zone map would exclude nothing and need not be read.
+    - ``spellings``: those of its strings (:mod:`alder_common.sql.spellings`), ascending, or None
+      if they were not noted.
     """
 
     number: int
@@ -84,27 +92,33 @@ class ColumnMeta:
     zone_rows: int
     coded: bool
     indexes: tuple[IndexMeta, ...]
-    zones: tuple[Zone, ...]
+    bounds: Zone
+    gaps: int = 0
+    common: tuple[Bound, Bound] | None = None
     spellings: tuple[str, ...] | None = None
 
     @property
     def rows(self) -> int:
         """The number of rows of the segment or, for a member column, of elements."""
-        return (len(self.zones) - 1) * self.zone_rows + self.zones[-1].rows
+        return self.bounds.rows
 
     @property
     def values(self) -> int:
         """The number of non-null values in the column."""
-        return sum(zone.rows - zone.nulls for zone in self.zones)
+        return self.bounds.rows - self.bounds.nulls
 
     @property
     def pages(self) -> int:
         """The number of pages in the column, including all-null pages that are not stored."""
-        return -(-self.rows // self.page_rows)
+        return -(-self.bounds.rows // self.page_rows)
 
-    def zone_of_page(self, page: int) -> Zone:
-        """The zone map entry that covers the given page."""
-        return self.zones[page * self.page_rows // self.zone_rows]
+    def is_stored(self, page: int) -> bool:
+        """False for a page of an all-null zone."""
+        return not self.gaps >> (page * self.page_rows // self.zone_rows) & 1
+
+    def rows_of_zone(self, zone: int) -> range:
+        """The rows of the given zone."""
+        return range(zone * self.zone_rows, min((zone + 1) * self.zone_rows, self.rows))
 
     def rows_of_page(self, page: int) -> int:
         """The number of rows in the given page."""
@@ -136,8 +150,9 @@ class SegmentMeta:
     """The metadata of a segment.
 
     The segment's rows are sorted by the fields listed in ``cluster_by``, then by row id.
-    ``last_row_ids`` has the segment's largest row id from each source partition. ``columns``
-    includes the member columns of the fields in ``lists``, and those of :func:`sparse_names`.
+    ``first_row_ids`` and ``last_row_ids`` have its smallest and largest row id from each source
+    partition. ``columns`` includes the member columns of the fields in ``lists``, and those of
+    :func:`sparse_names`.
     ``sparse`` has the number of entries by type and path, in the order in which they are stored.
     """
 
@@ -147,6 +162,15 @@ class SegmentMeta:
     cluster_by: tuple[str, ...] = ()
     lists: Mapping[str, ListsMeta] = field(default_factory=dict)
     sparse: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    first_row_ids: tuple[int, ...] = ()
+
+    @property
+    def is_legacy(self) -> bool:
+        """True for a segment of a release up to 0.2.
+
+        It has no first row ids and no directory, and its stored metadata includes the zone maps.
+        """
+        return not self.first_row_ids
 
     def member_columns(self, path: str) -> list[str]:
         """The stored member columns of a field."""
@@ -158,6 +182,38 @@ class SegmentMeta:
         others = {name for one in self.lists.values() for name in one.values}
         others.update(*map(sparse_names, self.sparse))
         return [name for name in self.columns if name not in others]
+
+
+def column_meta(
+    number: int,
+    page_rows: int,
+    zones: Sequence[Zone],
+    indexes: tuple[IndexMeta, ...] = (),
+    coded: bool = False,
+    spellings: tuple[str, ...] | None = None,
+    zone_rows: int = PAGE_ROWS,
+) -> ColumnMeta:
+    """Builds a column's metadata, with a summary of its zone map."""
+    bounds, common = joined_zone(zones), None
+    if bounds.low is not None:
+        filled: list[Any] = [zone for zone in zones if not zone.empty]
+        low, high = max(zone.low for zone in filled), min(zone.high for zone in filled)
+        common = (low, high) if low < high else None
+    gaps = sum(1 << at for at, zone in enumerate(zones) if zone.empty)
+    return ColumnMeta(number, page_rows, zone_rows, coded, indexes, bounds, gaps, common, spellings)
+
+
+def zone_blocks(number: int, zones: Sequence[Zone]) -> tuple[Block, ...]:
+    """The block with a column's zone map. A single zone needs none: it equals the bounds."""
+    if len(zones) < 2:
+        return ()
+    return (Block(keyspace.COLUMNS, suffix(number, ZONES), encode_zones(zones)),)
+
+
+def dictionary_blocks(number: int, blocks: Sequence[bytes]) -> tuple[Block, ...]:
+    """Gives keys to the blocks of a column's dictionary."""
+    numbered = enumerate(blocks)
+    return tuple(Block(keyspace.COLUMNS, suffix(number, TERMS, at), data) for at, data in numbered)
 
 
 def sparse_names(tag: str) -> tuple[str, str]:
@@ -189,86 +245,7 @@ def parts_of(suffix: bytes) -> tuple[int, int, int]:
     )
 
 
-def encode_meta(meta: SegmentMeta) -> bytes:
-    """Serializes a segment's metadata as a block."""
-    return framed(
-        orjson.dumps(
-            {
-                "rows": meta.rows,
-                "last_births": meta.last_row_ids,
-                "columns": meta.columns,
-                "cluster_by": meta.cluster_by,
-                **({"lists": meta.lists} if meta.lists else {}),
-                **({"sparse": meta.sparse} if meta.sparse else {}),
-            }
-        ),
-        FRAME_FORMAT if meta.sparse else LISTS_VERSION if meta.lists else BASE_VERSION,
-    )
-
-
-def decode_meta(data: bytes, what: str) -> SegmentMeta:
-    """Decodes a segment's stored metadata.
-
-    Raises AlderError(CORRUPT) if the checksum is wrong. Raises AlderError(UNSUPPORTED) if the block
-    is intact but has content that this version of Alder does not know, such as a new kind of index.
-    """
-    try:
-        fields = orjson.loads(unframed(data, what))
-        columns = {name: _column(entry) for name, entry in fields["columns"].items()}
-        return SegmentMeta(
-            _count(fields["rows"]),
-            tuple(map(_count, fields["last_births"])),
-            columns,
-            tuple(fields["cluster_by"]),
-            {path: _lists(entry) for path, entry in fields.get("lists", {}).items()},
-            {tag: _counts(entry) for tag, entry in fields.get("sparse", {}).items()},
-        )
-    except (orjson.JSONDecodeError, AttributeError, TypeError, KeyError, ValueError) as error:
-        raise unsupported(
-            f"{what} is intact, but this version of Alder can't interpret it ({error}); run the "
-            "version that wrote it"
-        ) from error
-
-
-def _column(entry: Mapping[str, Any]) -> ColumnMeta:
-    return ColumnMeta(
-        number=_count(entry["number"]),
-        page_rows=_count(entry["page_rows"], 1),
-        zone_rows=_count(entry["zone_rows"], 1),
-        coded=bool(entry["coded"]),
-        indexes=tuple(_index(index) for index in entry["indexes"]),
-        zones=tuple(_zone(zone) for zone in entry["zones"]),
-        spellings=None if entry.get("spellings") is None else tuple(map(str, entry["spellings"])),
-    )
-
-
-def _lists(entry: Mapping[str, Any]) -> ListsMeta:
-    return ListsMeta(
-        tuple(map(str, entry["structure"])),
-        _counts(entry["values"]),
-        _counts(entry["rows"]),
-        {path: tuple(map(_count, starts)) for path, starts in entry["starts"].items()},
-    )
-
-
-def _index(entry: Mapping[str, Any]) -> IndexMeta:
-    details = {name: _count(value) for name, value in entry["details"].items()}
-    return IndexMeta(Index(entry["kind"]), details)
-
-
-def _zone(entry: Mapping[str, Any]) -> Zone:
-    zone = Zone(**entry)
-    _count(zone.rows)
-    _count(zone.nulls)
-    return zone
-
-
-def _counts(entry: Mapping[str, Any]) -> dict[str, int]:
-    return {name: _count(count) for name, count in entry.items()}
-
-
-def _count(value: object, least: int = 0) -> int:
-    """Raises ValueError if a value is not an integer, or is below the minimum ``least``."""
-    if type(value) is not int or value < least:
-        raise ValueError(f"expected an integer of at least {least}, got {value!r}")
-    return value
+def family_of(suffix: bytes) -> str:
+    """The column family of a block. Raises the same errors as :func:`parts_of`."""
+    is_column = suffix in (META_SUFFIX, DIRECTORY_SUFFIX) or parts_of(suffix)[1] in _OF_COLUMNS
+    return keyspace.COLUMNS if is_column else keyspace.POSTINGS

@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from leaf.format.dictionary import Encoded
+from leaf.format.dictionary import Encoded, StoredDictionary
 from leaf.format.postings import HashedRows
 from leaf.format.segment_meta import Block, ColumnMeta, Index, IndexMeta
 from leaf.indexes.entries import Checked, Entries, entries_of
@@ -106,8 +106,8 @@ class ColumnBlocks(Protocol):
         """The number of rows in the segment."""
         ...
 
-    def terms(self) -> pa.Array:
-        """The distinct values in the column's dictionary, ascending."""
+    def dictionary(self) -> StoredDictionary:
+        """The column's distinct values, ascending."""
         ...
 
     def stored(self, part: int, page: int = 0) -> bytes | None:
@@ -171,7 +171,7 @@ class IndexKind(Protocol):
         ...
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
-        """Returns the key suffixes of all blocks that a column's index requires."""
+        """The key suffixes of the blocks that the index needs, in a segment with no directory."""
         ...
 
     def open(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> ColumnIndex:

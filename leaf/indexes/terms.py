@@ -10,9 +10,9 @@ for a range of values are contiguous in the postings.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -23,6 +23,7 @@ from alder.common_errors import corrupt
 from alder_common.arrays.buffers import valid_rows
 from alder_common.sql import text_search
 from leaf.format import dictionary, keyspace, postings
+from leaf.format.dictionary import TERMS_PER_PAGE, StoredDictionary
 from leaf.format.postings import ROWS_PER_PAGE
 from leaf.format.segment_meta import (
     TERM_BITS,
@@ -32,12 +33,13 @@ from leaf.format.segment_meta import (
     Block,
     Index,
     IndexMeta,
+    dictionary_blocks,
     suffix,
 )
 from leaf.format.sorting import run_starts, sorted_pairs
 from leaf.indexes.base import ALWAYS, Built, Candidates, Column, ColumnBlocks, ColumnIndex, Scalar
 from leaf.indexes.entries import CONTRADICTING, Checked, Entries, compared, entries_of, list_entries
-from leaf.indexes.paged import rows_in_ranges
+from leaf.indexes.paged import by_page, rows_in_ranges
 from leaf.indexes.row_sets import Bounds, RowSet, no_rows, of_bits, of_numbers
 from leaf.indexes.search_values import SearchValues
 from leaf.indexes.words import holds
@@ -54,6 +56,8 @@ _TESTED_BYTES_MAX: Final = 1 << 20
 _OPERATORS: Final = frozenset({"=", "in", "<>", "<", "<=", ">", ">=", "prefix"})
 _PAGES: Final = "pages"
 _DENSE: Final = "dense"
+_TERMS: Final = "terms"
+"""The number of terms. It is noted only if their counts are stored in pages."""
 _TAGS: Final = frozenset({"string", "int", "bool", "list<string>", "list<int>", "list<bool>"})
 _Inverted = tuple[pa.Array, postings.TermPostings]
 """The ascending distinct values of a column, and their rows."""
@@ -82,9 +86,8 @@ class Terms:
         inverted = invert(column.values, 0 if ALWAYS in options else _REPEATS_MIN)
         if inverted is None:
             return None
-        terms, found = dictionary.encode_terms(inverted[0]), inverted[1]
-        block = Block(keyspace.COLUMNS, suffix(column.number, TERMS), terms)
-        return _built(column.number, found, len(column.values), (block,))
+        terms = dictionary_blocks(column.number, dictionary.encode_dictionary(inverted[0]))
+        return _built(column.number, inverted[1], len(column.values), terms)
 
     def needed(self, number: int, details: Mapping[str, int]) -> set[bytes]:
         """Lists the key suffixes of the blocks that must exist for a column's inverted index."""
@@ -97,7 +100,7 @@ class Terms:
 
         The index reads its blocks lazily, when a lookup needs them.
         """
-        return _TermIndex(blocks, details[_PAGES])
+        return _TermIndex(blocks, details)
 
 
 class _TermIndex:
@@ -106,9 +109,10 @@ class _TermIndex:
     kind: Final = Index.TERMS.value
     path: Final = PATH
 
-    def __init__(self, blocks: ColumnBlocks, pages: int) -> None:
+    def __init__(self, blocks: ColumnBlocks, details: Mapping[str, int]) -> None:
         self._blocks = blocks
-        self._pages = pages
+        self._pages = details[_PAGES]
+        self._offsets = TermOffsets(blocks)
         self._dense_terms: list[int] | None = None
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
@@ -119,11 +123,11 @@ class _TermIndex:
             return None
         if operator == "prefix" and not isinstance(values[0], str):
             return None
-        firsts, lasts = _term_ranges(self._blocks.terms(), operator, SearchValues.of(values))
+        firsts, lasts = _term_ranges(self._blocks.dictionary(), operator, SearchValues.of(values))
         return self._of_terms(firsts, lasts)
 
     def _with_words(self, phrases: Sequence[Scalar]) -> Candidates | None:
-        terms = self._blocks.terms()
+        terms = self._blocks.dictionary().whole()
         if not pa.types.is_string(terms.type) or terms.nbytes > _TESTED_BYTES_MAX:
             return None
         numbers = np.flatnonzero(np.any([holds(terms, str(one)) for one in phrases], axis=0))
@@ -132,20 +136,18 @@ class _TermIndex:
     def _of_terms(self, firsts: Bounds, lasts: Bounds) -> Candidates:
         if not len(firsts):
             return Candidates(PATH, 0, True, 0, no_rows)
-        offsets = term_offsets(self._blocks)
-        begins, ends = offsets[firsts].astype(np.int64), offsets[lasts].astype(np.int64)
+        begins, ends = self._offsets.of_ranges(firsts, lasts)
         count = int((ends - begins).sum())
         one = len(firsts) == 1 and lasts.item() - firsts.item() == 1
         if one and postings.is_dense(count, self._blocks.rows):
-            place = bisect_left(self._dense(offsets), firsts.item())
             # The bitmap is one block, which is always cheaper to read than the column.
-            return Candidates(PATH, count, True, 0, lambda: of_bits(self._bits(place)))
+            return Candidates(PATH, count, True, 0, lambda: of_bits(self._bits(firsts.item())))
         return Candidates(PATH, count, True, count, lambda: self._rows(begins, ends, one))
 
     def check(self, column: pa.Array) -> Checked:
         """Verifies every index entry against the column's values. Raises AlderError(CORRUPT)."""
-        terms = self._blocks.terms()
-        offsets = term_offsets(self._blocks)
+        terms = self._blocks.dictionary().whole()
+        offsets = self._offsets.whole()
         counts = offsets[1:].astype(np.int64) - offsets[:-1]
         if len(counts) != len(terms):
             return CONTRADICTING
@@ -153,26 +155,24 @@ class _TermIndex:
         rows = rows_in_ranges(np.zeros_like(total), total, ROWS_PER_PAGE, self._page)
         numbers = np.repeat(np.arange(len(counts)), counts)
         checked = compared(Entries(terms.take(pa.array(numbers)), rows), entries_of(column))
-        for place, term in enumerate(self._dense(offsets)):
+        for term in self._dense():
             own = rows[offsets[term] : offsets[term + 1]]
-            if not checked.fault and not np.array_equal(of_bits(self._bits(place)).rows(), own):
+            if not checked.fault and not np.array_equal(of_bits(self._bits(term)).rows(), own):
                 return CONTRADICTING
         return checked
 
-    def _dense(self, offsets: NDArray[np.uint32]) -> list[int]:
-        """The dictionary positions of the frequent values that also have a stored row bitmap.
-
-        The positions ascend, which is also the order in which the bitmaps are stored.
-        """
+    def _dense(self) -> list[int]:
+        """The ascending dictionary positions of the frequent values, which also have a bitmap."""
         if self._dense_terms is None:
-            dense = postings.are_dense(offsets, self._blocks.rows)
+            dense = postings.are_dense(self._offsets.whole(), self._blocks.rows)
             self._dense_terms = np.flatnonzero(dense).tolist()
         return self._dense_terms
 
-    def _bits(self, place: int) -> postings.Bits:
+    def _bits(self, term: int) -> postings.Bits:
+        """A bitmap is stored under its term's number, or else under its rank among the bitmaps."""
         return self._blocks.decoded(
             TERM_BITS,
-            place,
+            term if self._offsets.pages else bisect_left(self._dense(), term),
             lambda data, what: postings.decode_bits(data, self._blocks.rows, what),
             lambda bits: bits.nbytes,
         )
@@ -190,17 +190,70 @@ class _TermIndex:
         return self._blocks.decoded(
             TERM_PAGE,
             page,
-            lambda data, what: postings.term_rows(data, term_offsets(self._blocks), page, what),
+            lambda data, what: postings.term_rows(data, self._offsets.around(page), page, what),
             lambda rows: rows.nbytes,
         )
 
 
-def term_offsets(blocks: ColumnBlocks) -> NDArray[np.uint32]:
-    """Returns, for each distinct value, the offset at which its rows start in the postings.
+class TermOffsets:
+    """For each term, the offset at which its rows start in the postings. Raises CORRUPT.
 
-    The last entry is the total number of rows. Raises AlderError(CORRUPT).
+    The offset after the last term is the total number of rows.
     """
-    return blocks.decoded(TERM_POSTINGS, 0, postings.term_offsets, lambda offsets: offsets.nbytes)
+
+    def __init__(self, blocks: ColumnBlocks) -> None:
+        self._blocks = blocks
+        details = next(one.details for one in blocks.meta.indexes if one.kind is Index.TERMS)
+        self._count = details.get(_TERMS, 0)
+        self.pages: Final = -(-self._count // TERMS_PER_PAGE)
+        """The pages of row counts; 0 if they are all in one block."""
+
+    def count(self) -> int:
+        """The number of terms."""
+        return self._count or len(self._block(0)) - 1
+
+    def whole(self) -> NDArray[np.uint32]:
+        """The offsets of all terms."""
+        return self._joined(range(self.pages)) if self.pages else self._block(0)
+
+    def of_ranges(self, firsts: Bounds, lasts: Bounds) -> tuple[Bounds, Bounds]:
+        """Converts ascending ranges of terms to ranges of the postings."""
+        if not self.pages:
+            offsets = self._block(0)
+            return offsets[firsts].astype(np.int64), offsets[lasts].astype(np.int64)
+        return self._at(firsts, 0), self._at(lasts - 1, 1)
+
+    def around(self, page: int) -> NDArray[np.uint32]:
+        """The offsets of consecutive terms that include those in one page of the postings."""
+        top = self._block(0)
+        if not self.pages:
+            return top
+        entries = np.asarray([page * ROWS_PER_PAGE, (page + 1) * ROWS_PER_PAGE - 1], np.uint32)
+        first, last = np.minimum(top.searchsorted(entries, "right"), self.pages).tolist()
+        return self._joined(range(first - 1, last))
+
+    def _at(self, terms: Bounds, step: int) -> Bounds:
+        pages, within = np.divmod(terms, TERMS_PER_PAGE)
+        found = self._block(0)[pages].astype(np.int64)
+        for page, own in by_page(pages):
+            found[own] += self._block(page + 1)[within[own] + step]
+        return found
+
+    def _joined(self, pages: range) -> NDArray[np.uint32]:
+        top = self._block(0)
+        parts = (self._block(page + 1)[1:] + top[page] for page in pages)
+        return np.concatenate([top[pages.start : pages.start + 1], *parts])
+
+    def _block(self, number: int) -> NDArray[np.uint32]:
+        found = self._blocks.decoded(TERM_POSTINGS, number, postings.term_offsets, _size_bytes)
+        terms = min(TERMS_PER_PAGE, self._count - (number - 1) * TERMS_PER_PAGE)
+        if self.pages and len(found) - 1 != (terms if number else self.pages):
+            raise corrupt(f"{self._blocks.what()} is corrupt: it does not match its dictionary")
+        return found
+
+
+def _size_bytes(offsets: NDArray[np.uint32]) -> int:
+    return offsets.nbytes
 
 
 def _of_integers(values: pa.Array, repeats_min: int) -> _Inverted | None:
@@ -232,12 +285,13 @@ def _built(
 
     ``blocks`` are additional blocks to store with the index, such as its dictionary.
     """
-    top, pages = found.encode()
+    counts, pages = found.encode()
+    is_paged = len(counts) > 1
     dense = np.flatnonzero(postings.are_dense(found.offsets, rows_count)).tolist()
     bits = [
         Block(
             keyspace.POSTINGS,
-            suffix(number, TERM_BITS, place),
+            suffix(number, TERM_BITS, term if is_paged else place),
             postings.encode_bits(postings.bits_of(found.rows_of(term), rows_count)),
         )
         for place, term in enumerate(dense)
@@ -246,12 +300,19 @@ def _built(
         Block(keyspace.POSTINGS, suffix(number, TERM_PAGE, page), data)
         for page, data in enumerate(pages)
     ]
-    counts = Block(keyspace.POSTINGS, suffix(number, TERM_POSTINGS), top)
+    stored += [
+        Block(keyspace.POSTINGS, suffix(number, TERM_POSTINGS, page), data)
+        for page, data in enumerate(counts)
+    ]
     details = {_PAGES: len(pages), _DENSE: len(dense)}
-    return Built(IndexMeta(Index.TERMS, details), (*blocks, counts, *stored, *bits))
+    if is_paged:
+        details[_TERMS] = len(found.offsets) - 1
+    return Built(IndexMeta(Index.TERMS, details), (*blocks, *stored, *bits))
 
 
-def _term_ranges(terms: pa.Array, operator: str, wanted: SearchValues) -> tuple[Bounds, Bounds]:
+def _term_ranges(
+    terms: StoredDictionary, operator: str, wanted: SearchValues
+) -> tuple[Bounds, Bounds]:
     """Finds the positions in the sorted dictionary ``terms`` whose values meet a condition.
 
     Returns the starts and the ends of ascending ranges, none of which is empty.
@@ -259,14 +320,13 @@ def _term_ranges(terms: pa.Array, operator: str, wanted: SearchValues) -> tuple[
     if operator in {"=", "in"}:
         numbers = _numbers(terms, wanted)
         return numbers, numbers + 1
-    value, count = wanted[0], len(terms)
-    term_at, sought = _reader(terms), value.encode() if isinstance(value, str) else value
-    below = bisect_left(range(count), sought, key=term_at)
+    value, count = wanted[0], terms.count
+    sought = value.encode() if isinstance(value, str) else value
+    below, is_equal = terms.search(sought)
+    up_to = below + is_equal
     if operator == "prefix" and isinstance(sought, bytes):
         # No UTF-8 string has this byte, so it sorts after every continuation of the prefix.
-        up_to = bisect_left(range(count), sought + b"\xff", below, key=term_at)
-    else:
-        up_to = below + int(below < count and term_at(below) == sought)
+        up_to, _ = terms.search(sought + b"\xff")
     ranges = {
         "<": [(0, below)],
         "<=": [(0, up_to)],
@@ -279,33 +339,18 @@ def _term_ranges(terms: pa.Array, operator: str, wanted: SearchValues) -> tuple[
     return firsts[firsts < lasts], lasts[firsts < lasts]
 
 
-def _numbers(terms: pa.Array, wanted: SearchValues) -> Bounds:
+def _numbers(terms: StoredDictionary, wanted: SearchValues) -> Bounds:
     """The ascending positions of those wanted values that the sorted dictionary ``terms`` has."""
-    count = len(terms)
-    if not count:
+    if not terms.count:
         return np.empty(0, dtype=np.int64)
-    if not isinstance(wanted[0], str):
-        integers = np.asarray(terms)
+    is_text, is_whole = isinstance(wanted[0], str), terms.prefers_whole(len(wanted))
+    if is_whole and not is_text:
+        integers = np.asarray(terms.whole())
         numbers = integers.searchsorted(wanted.integers)
         found: Bounds = numbers[integers.take(numbers, mode="clip") == wanted.integers]
         return found
-    if len(wanted) > _SEARCHES_MIN + count // _TERMS_PER_SEARCH:
-        return np.asarray(pc.indices_nonzero(pc.is_in(terms, wanted.strings))).astype(np.int64)
-    term_at, known = _reader(terms), []
-    for sought in map(str.encode, wanted.ordered):
-        number = bisect_left(range(count), sought, key=term_at)
-        if number < count and term_at(number) == sought:
-            known.append(number)
-    return np.asarray(known, dtype=np.int64)
-
-
-def _reader(terms: pa.Array) -> Callable[[int], Any]:
-    """Returns a function that reads one term: an integer, or the UTF-8 bytes of a string.
-
-    The dictionary sorts strings by these bytes. Arrow's own indexing is several times slower.
-    """
-    if not pa.types.is_string(terms.type):
-        return np.asarray(terms).item
-    _, offsets_data, data = terms.buffers()
-    offsets, texts = memoryview(offsets_data).cast("i")[terms.offset :], memoryview(data or b"")
-    return lambda number: texts[offsets[number] : offsets[number + 1]].tobytes()
+    if is_whole and len(wanted) > _SEARCHES_MIN + terms.count // _TERMS_PER_SEARCH:
+        has = pc.is_in(terms.whole(), wanted.strings)
+        return np.asarray(pc.indices_nonzero(has)).astype(np.int64)
+    sought = map(str.encode, wanted.ordered) if is_text else wanted.integers.tolist()
+    return np.asarray([at for at, is_equal in map(terms.search, sought) if is_equal], np.int64)

@@ -4,15 +4,14 @@ Every column has a zone map. For ``=``, ``in``, ranges, ``prefix``, ``null`` and
 lookup returns the pages that may have a matching row. The result is exact if the zone map shows
 that all rows of these pages match.
 
-Zone maps are part of the column's metadata (`leaf/format/zonemap.py`), so a lookup reads nothing
-from disk. They help if rows that are stored together have similar values, as is usual for times.
+A zone map is one small block (`leaf/format/zonemap.py`), which is read only if the bounds of the
+whole column don't decide. It helps if rows that are stored together have similar values, as is
+usual for times.
 Source: Moerkotte, "Small Materialized Aggregates" (VLDB 1998).
 """
 
-from collections.abc import Sequence
-from dataclasses import dataclass
-from functools import cached_property
-from itertools import compress
+from collections.abc import Callable, Sequence
+from functools import cached_property, partial
 from typing import Any, Final
 
 import numpy as np
@@ -20,10 +19,10 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from leaf.format.segment_meta import ColumnMeta
-from leaf.format.zonemap import STRING_CHARACTERS, may_hold, zone_of
+from leaf.format.zonemap import STRING_CHARACTERS, Zones, joined_zone, may_hold, zone_of
 from leaf.indexes.base import Candidates, Scalar
 from leaf.indexes.entries import Checked
-from leaf.indexes.row_sets import RowSet, no_rows, of_ranges
+from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_ranges
 from leaf.indexes.search_values import SearchValues
 
 PATH: Final = "zone map"
@@ -32,27 +31,10 @@ _NULL: Final = "null"
 _NOT_NULL: Final = "not null"
 _EQUALITIES: Final = frozenset({"=", "in"})
 _RANGES: Final = {"<": np.less, "<=": np.less_equal, ">": np.greater, ">=": np.greater_equal}
-_OPERATORS: Final = frozenset({*_EQUALITIES, *_RANGES, "prefix", _NULL, _NOT_NULL})
-_BOUND_TYPES: Final = {int: np.int64, float: np.float64, str: object}
+OPERATORS: Final = frozenset({*_EQUALITIES, *_RANGES, "prefix", _NULL, _NOT_NULL})
 _LAST_CHARACTERS: Final = "\U0010ffff" * STRING_CHARACTERS
 _NOTHING: Final = Candidates(PATH, 0, True, 0, no_rows)
 Pages = NDArray[np.bool_]
-
-
-@dataclass(frozen=True, slots=True)
-class _Bounds:
-    """The minimum and maximum of those ``pages`` that have them, of which there is at least one.
-
-    ``complete`` means that all other pages have only nulls. ``outer`` is the range that contains
-    the ranges of all these pages. ``inner`` is the range that they all contain; it may be empty.
-    """
-
-    pages: Pages
-    lows: NDArray[Any]
-    highs: NDArray[Any]
-    complete: bool
-    outer: tuple[Any, Any]
-    inner: tuple[Any, Any]
 
 
 class ZoneMap:
@@ -61,49 +43,42 @@ class ZoneMap:
     kind: Final = KIND
     path: Final = PATH
 
-    def __init__(self, meta: ColumnMeta, rows: int) -> None:
+    def __init__(self, meta: ColumnMeta, zones: Callable[[], Zones]) -> None:
+        """``zones`` reads the entries, and may raise AlderError(CORRUPT)."""
         self._meta = meta
-        self._rows = rows
+        self._zones = zones
 
     def find(self, operator: str, values: Sequence[Scalar]) -> Candidates | None:
         """Looks up the rows that may meet a condition; None if the condition is not supported."""
-        if operator not in _OPERATORS:
+        if operator not in OPERATORS:
             return None
-        wanted = SearchValues.of(values)
-        if operator in _EQUALITIES and (bounds := self._bounds_for(wanted)) and bounds.complete:
-            # Most segments are decided here: by the first test if the column follows the order of
-            # the rows, by the second if it is random.
+        wanted, bounds = SearchValues.of(values), self._meta.bounds
+        low: Any = bounds.low
+        if not bounds.nulls and operator in (_NULL, _NOT_NULL):
+            return _NOTHING if operator == _NULL else self._all_matching
+        if low is not None and wanted and isinstance(low, str) == isinstance(wanted[0], str):
+            # Most segments are decided here: by the bounds if the column follows the order of the
+            # rows, and by the range that all zones have in common if it is random.
             least, greatest = wanted.truncated.item(0), wanted.truncated.item(-1)
-            if greatest < bounds.outer[0] or least > bounds.outer[1]:
-                return _NOTHING
-            low, high = bounds.inner
-            if low < high and low <= least <= high:
-                return self._all_with_values
-        elif operator in _RANGES and (bounds := self._bounds_for(wanted)) and bounds.complete:
-            value, (low, high) = wanted.truncated.item(0), bounds.outer
-            if not low <= value <= high:
-                return self._all_matching if (value < low) == (operator[0] == ">") else _NOTHING
-        return self._chosen(*self.matches(operator, wanted))
-
-    def matches(self, operator: str, values: Sequence[Scalar]) -> tuple[Pages, Pages]:
-        """Returns the masks of the zones in which any row may match, and in which all rows do.
-
-        The operator must be one for which :meth:`find` has a result.
-        """
-        if operator == _NULL:
-            return self._nulls > 0, self._nulls == self._sizes
-        possible = self._nulls < self._sizes
-        if operator == _NOT_NULL:
-            return possible, self._nulls == 0
-        sure, wanted = np.zeros_like(possible), SearchValues.of(values)
-        if bounds := self._bounds_for(wanted):
-            possible[bounds.pages], sure[bounds.pages] = _compared(bounds, operator, wanted)
-        return possible, sure & (self._nulls == 0)
+            common = self._meta.common
+            if operator in _EQUALITIES:
+                if greatest < low or least > bounds.high:
+                    return _NOTHING
+                if common and common[0] <= least <= common[1]:
+                    return self._all_with_values
+            elif operator in _RANGES and not low <= least <= bounds.high:
+                if (least < low) != (operator[0] == ">"):
+                    return _NOTHING
+                if not bounds.nulls:
+                    return self._all_matching
+        possible, sure = matches(self._zones(), operator, wanted)
+        return self._chosen(possible, bool(sure[possible].all()))
 
     def check(self, column: pa.Array) -> Checked:
         """Verifies every zone map entry against the column's values. Raises AlderError(CORRUPT)."""
-        for page, zone in enumerate(self._meta.zones):
-            real = zone_of(column.slice(page * self._meta.zone_rows, self._meta.zone_rows))
+        meta, zones = self._meta, list(self._zones())
+        for page, zone in enumerate(zones):
+            real = zone_of(column.slice(page * meta.zone_rows, meta.zone_rows))
             known = [bound for bound in (real.low, real.high) if bound is not None]
             if (zone.rows, zone.nulls) != (real.rows, real.nulls):
                 return Checked(page, f"the zone of page {page} has the wrong row or null count")
@@ -111,68 +86,53 @@ class ZoneMap:
                 known and all(may_hold(zone, "=", bound) for bound in known)
             ):
                 return Checked(page, f"the zone of page {page} is too narrow")
-        return Checked(2 * len(self._meta.zones))
-
-    @cached_property
-    def _nulls(self) -> NDArray[np.int64]:
-        return np.asarray([zone.nulls for zone in self._meta.zones], dtype=np.int64)
-
-    @cached_property
-    def _sizes(self) -> NDArray[np.int64]:
-        return np.asarray([zone.rows for zone in self._meta.zones], dtype=np.int64)
-
-    @cached_property
-    def _bounds(self) -> _Bounds | None:
-        zones = self._meta.zones
-        known = [zone.low is not None and zone.high is not None for zone in zones]
-        lows: list[Any] = [zone.low for zone in compress(zones, known)]
-        highs: list[Any] = [zone.high for zone in compress(zones, known)]
-        kinds = {*map(type, lows), *map(type, highs)}
-        kind = _BOUND_TYPES.get(kinds.pop()) if len(kinds) == 1 else None
-        if kind is None:
-            return None
-        return _Bounds(
-            np.asarray(known),
-            np.asarray(lows, dtype=kind),
-            np.asarray(highs, dtype=kind),
-            all(known) or all(has or zone.empty for has, zone in zip(known, zones, strict=True)),
-            (min(lows), max(highs)),
-            (max(lows), min(highs)),
-        )
-
-    def _bounds_for(self, wanted: SearchValues) -> _Bounds | None:
-        """The bounds, if the column has any that can be compared with these values."""
-        bounds = self._bounds
-        if bounds is None or isinstance(bounds.outer[0], str) != isinstance(wanted[0], str):
-            return None
-        return bounds
+        if joined_zone(zones) != meta.bounds:
+            return Checked(len(zones), "the bounds of the column do not match its zone map")
+        return Checked(2 * len(zones))
 
     @cached_property
     def _all_with_values(self) -> Candidates:
-        pages = self._nulls < self._sizes
-        return self._chosen(pages, np.zeros_like(pages))
+        meta = self._meta
+        zones = -(-meta.rows // meta.zone_rows)
+        gaps = np.frombuffer(meta.gaps.to_bytes(-(-zones // 8), "little"), np.uint8)
+        return self._chosen(np.unpackbits(gaps, count=zones, bitorder="little") == 0, False)
 
     @cached_property
     def _all_matching(self) -> Candidates:
-        return self._chosen(self._nulls < self._sizes, self._nulls == 0)
+        """The result if all rows have a value, and it matches."""
+        return Candidates(PATH, self._meta.rows, True, 0, partial(all_rows, self._meta.rows))
 
-    def _chosen(self, pages: Pages, sure: Pages) -> Candidates:
-        """Builds a lookup result from all rows of the pages that the mask ``pages`` selects.
-
-        The mask ``sure`` marks the pages in which every row is known to match. The result is exact
-        if ``sure`` covers all selected pages.
-        """
+    def _chosen(self, zones: Pages, exact: bool) -> Candidates:
+        """Builds a lookup result from all rows of the zones that a mask selects."""
         # A result that referred to ``self`` would form a reference cycle when it is cached.
-        zone_rows, total = self._meta.zone_rows, self._rows
+        zone_rows, total = self._meta.zone_rows, self._meta.rows
 
         def rows() -> RowSet:
-            begins = np.flatnonzero(pages) * zone_rows
+            begins = np.flatnonzero(zones) * zone_rows
             return of_ranges(begins, np.minimum(begins + zone_rows, total))
 
-        return Candidates(PATH, int(self._sizes[pages].sum()), bool(sure[pages].all()), 0, rows)
+        count = int(np.count_nonzero(zones)) * zone_rows - (-total % zone_rows if zones[-1] else 0)
+        return Candidates(PATH, count, exact, 0, rows)
 
 
-def _compared(bounds: _Bounds, operator: str, wanted: SearchValues) -> tuple[Pages, Pages | bool]:
+def matches(zones: Zones, operator: str, values: Sequence[Scalar]) -> tuple[Pages, Pages]:
+    """Returns the masks of the zones in which any row may match, and in which all rows do.
+
+    For an operator that is not in OPERATORS, any row with a value may match.
+    """
+    if operator == _NULL:
+        return zones.nulls > 0, zones.nulls == zones.sizes
+    possible = zones.nulls < zones.sizes
+    if operator == _NOT_NULL:
+        return possible, zones.nulls == 0
+    wanted = SearchValues.of(values)
+    if operator not in OPERATORS or (zones.lows.dtype == object) != isinstance(wanted[0], str):
+        return possible, np.zeros_like(possible)
+    inside, sure = _compared(zones, operator, wanted)
+    return possible & (inside | ~zones.known), zones.known & sure & (zones.nulls == 0)
+
+
+def _compared(bounds: Zones, operator: str, wanted: SearchValues) -> tuple[Pages, Pages | bool]:
     """For each page with bounds: whether any of its values may match, and whether all of them do.
 
     A string that is shorter than the truncation length compares with a truncated bound in the same

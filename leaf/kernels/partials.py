@@ -74,7 +74,7 @@ class PartialBuilder:
         """One partial for each part, so that they can be cached apart. Raises like build."""
         for wave in _runs([task.shard_part.data.rows for task in tasks], _WAVE_ROWS):
             if not self.plan.conditions:
-                whole = [one for one in tasks[wave] if one.selected.rows is None and not one.pruned]
+                whole = [one for one in tasks[wave] if one.selected.is_whole and not one.pruned]
                 self._prepare_counts(whole, list(map(self._matching, whole)))
             yield from (self.merged(self.build([task])) for task in tasks[wave])
 
@@ -126,7 +126,7 @@ class PartialBuilder:
         """Names the inputs for a segment's partial that are not cached. Raises Unsupported."""
         part, plan, columns = task.shard_part, self.plan, self._columns
         self._leave_searches_to_their_index(part)
-        is_whole = not plan.conditions and task.selected.rows is None
+        is_whole = not plan.conditions and task.selected.is_whole
         if task.pruned or (is_whole and self._of_metadata(part)):
             return []
         if is_whole and self._only_counts(part) and not self._lacks_counts(part):

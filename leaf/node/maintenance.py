@@ -278,6 +278,7 @@ class Maintenance:
 
     def _merge_on_thread(self, key: ShardKey, shard: Shard) -> None:
         shard.compaction.purge()
+        shard.compaction.archive_if_due()
         plan = shard.compaction.begin()
         if plan is None:
             return

@@ -151,7 +151,8 @@ def _needed(
 ) -> list[tuple[bytes, SelectedRows, bool]]:
     """The partials to build, each with whether it is missing, by descending rows to gain."""
     found = []
-    for segment, task in zip(shard.view.segments, shard.tasks, strict=False):
+    for place in shard.places.tolist():
+        segment, task = shard.view.segments[place], shard.task_at(place)
         for name in names:
             known = stored.find(name, segment)
             rows = segment.rows if known is None else sum(map(len, known.changes(task.selected)))

@@ -22,6 +22,7 @@ from leaf.rollups.syntax import parse_grouping
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.rows.tombstones import Tombstones
+from leaf.segment.segment_list import Segments
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
 
@@ -60,7 +61,7 @@ def warm_up(tools: FragmentTools) -> list[FragmentResult]:
     view = ShardView(
         streams=Streams([("rehearsal", 0)]),
         positions=PositionVector({("rehearsal", 0): table.num_rows}),
-        segments=(),
+        segments=Segments(),
         tail=(MemtableChunk(0, table),),
         tombstones=Tombstones(),
         schema=Schema().with_columns(["string:key", "int:number"]),

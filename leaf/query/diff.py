@@ -15,12 +15,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from leaf.rows.row_ids import RowIds, Streams, streams_of
-from leaf.rows.tombstones import Horizon, alive, before, is_member
+from leaf.rows.row_ids import RowIds, streams_of
+from leaf.rows.tombstones import Mask, TombstoneBlock, before, is_member
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.selection import Rows, SelectedRows, row_ids_of
-from leaf.snapshot.view import ShardView
+from leaf.snapshot.selection import Rows, SelectedRows
+from leaf.snapshot.visibility import Visibility
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,26 +31,26 @@ class Changes:
     ``except_at`` that deleted it; ``deleted_by`` has those.
     """
 
-    at: Horizon
-    except_at: Horizon
-    streams: Streams
+    at: Visibility
+    except_at: Visibility
     deleted: RowIds
     deleted_by: RowIds
+    distinct: RowIds
+    """``deleted`` without repeats. It may include rows that were deleted at ``at`` already."""
 
     @classmethod
-    def of(cls, view: ShardView, at: Horizon, except_at: Horizon) -> "Changes":
-        """The changes of a shard."""
-        deleted, deleted_by = [np.empty(0, dtype=np.int64)], [np.empty(0, dtype=np.int64)]
-        for block in view.tombstones.blocks:
-            struck = before(block.deleted_by, except_at.ends) & ~before(block.deleted_by, at.ends)
-            deleted.append(block.deleted[struck])
-            deleted_by.append(block.deleted_by[struck])
-        dead, by = np.concatenate(deleted), np.concatenate(deleted_by)
-        if len(at.dead):
-            lived = ~is_member(dead, at.dead)
-            dead, by = dead[lived], by[lived]
-        order = np.lexsort((by, dead))
-        return cls(at, except_at, view.streams, dead[order], by[order])
+    def of(cls, at: Visibility, except_at: Visibility) -> "Changes":
+        """The changes of a shard between two cuts. Raises AlderError(CORRUPT)."""
+        found = TombstoneBlock.merged(at.view.tombstones.between(at.ends, except_at.ends))
+        order = np.lexsort((found.deleted_by, found.deleted))
+        distinct = found.deleted_rows.row_ids
+        return cls(at, except_at, found.deleted[order], found.deleted_by[order], distinct)
+
+    def segments(self) -> Mask:
+        """A mask of the segments that may have a changed row. Reads no block."""
+        segments, oldest_us = self.at.view.segments, self.except_at.oldest_us
+        found = segments.any_after(self.except_at.ends) | segments.may_have(self.distinct)
+        return found if oldest_us is None else found | (segments.bounds("_time").lows < oldest_us)
 
     def selected(self, part: MemtableChunk | Segment) -> SelectedRows:
         """The rows of a part of a shard that changed. Raises AlderError(CORRUPT)."""
@@ -59,17 +59,13 @@ class Changes:
         if not before(last, self.except_at.ends).all():
             found.append(np.flatnonzero(~before(part.row_ids(), self.except_at.ends)))
         if len(self.deleted):
-            found.append(_born(part, np.unique(self.deleted)))
+            found.append(_born(part, self.distinct))
         oldest_us = self.except_at.oldest_us
         if oldest_us is not None and part.time_low_us < oldest_us:
             found.append(np.flatnonzero(part.times() < oldest_us))
         if not any(map(len, found)):
             return SelectedRows(part, np.empty(0, dtype=np.int64))
-        rows = reduce(np.union1d, found)
-        mask = alive(row_ids_of(SelectedRows(part, rows)), self.at)
-        if self.at.oldest_us is not None:
-            mask &= part.times()[rows] >= self.at.oldest_us
-        return SelectedRows(part, rows[mask])
+        return self.at.of(part).narrowed(reduce(np.union1d, found))
 
     def causes(self, row_ids: RowIds) -> pa.Array:
         """For each of these rows the records that changed it, as ``source/partition/offset``.
@@ -90,9 +86,10 @@ class Changes:
         return pa.ListArray.from_arrays(offsets, self._ids(by))
 
     def _ids(self, row_ids: RowIds) -> pa.Array:
-        partitions = pa.array([f"{source}/{number}/" for source, number in self.streams])
+        streams = self.at.view.streams
+        partitions = pa.array([f"{source}/{number}/" for source, number in streams])
         within = partitions.cast(pa.string()).take(pa.array(streams_of(row_ids)))
-        offsets = pa.array(self.streams.offsets_of(row_ids)).cast(pa.string())
+        offsets = pa.array(streams.offsets_of(row_ids)).cast(pa.string())
         return pc.binary_join_element_wise(within, offsets, "")
 
 

@@ -8,7 +8,7 @@ If rows have values of a type that the plan does not know, because they came sin
 fails and is planned again. Such values are never left out of a result (I5).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
 
@@ -118,7 +118,7 @@ def engine_result(shards: Sequence[ShardAtCut], context: EngineScan) -> Fragment
 
 def _partials_and_rest(
     shards: Sequence[ShardAtCut], context: EngineScan
-) -> tuple[list[pa.Table], list[tuple[ShardAtCut, ScanTask]]]:
+) -> tuple[list[pa.Table], Iterable[tuple[ShardAtCut, ScanTask]]]:
     """The partials of sealed segments, from the cache or newly computed, and all other tasks.
 
     If the first partial turns out to have too many groups to be cached, it is dropped. Aggregating
@@ -126,13 +126,15 @@ def _partials_and_rest(
     computed either if indexes leave few rows.
     """
     cache = context.tools.partials
+    if not context.name:
+        return [], ((shard, task) for shard in shards for task in shard.each_task())
     tasks = [(shard, task) for shard in shards for task in shard.tasks]
     partials: list[pa.Table] = []
     rest = []
     for shard, task in tasks:
         context.cancellation.check()
         segment = task.shard_part.data
-        if not context.name or not isinstance(segment, Segment) or cache.is_refused(context.name):
+        if not isinstance(segment, Segment) or cache.is_refused(context.name):
             rest.append((shard, task))
             continue
         key = (context.name, *rows_key(segment, task.selected))
@@ -154,7 +156,7 @@ def _partials_and_rest(
 
 
 def _candidates(
-    tasks: Sequence[tuple[ShardAtCut, ScanTask]], context: EngineScan
+    tasks: Iterable[tuple[ShardAtCut, ScanTask]], context: EngineScan
 ) -> list[ScanPart]:
     """The rows of the tasks that indexes leave.
 

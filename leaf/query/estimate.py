@@ -7,6 +7,7 @@ on different paths are taken to be independent, and the live tail to be like the
 from collections import defaultdict
 from collections.abc import Sequence
 
+import numpy as np
 import pyarrow as pa
 
 from alder.catalog.field_types import column_name
@@ -14,9 +15,11 @@ from alder.v1 import leaf_pb2
 from leaf.format.dictionary import TERMS_MAX
 from leaf.query.index_filter import IndexScope, filter_by_indexes
 from leaf.query.model import FragmentResult
+from leaf.query.pruning import pruned
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.conditions import Condition
 from leaf.segment.reader import Segment
+from leaf.segment.segment_list import Segments
 
 
 def estimated(shards: Sequence[ShardAtCut], fragment: leaf_pb2.Fragment) -> FragmentResult:
@@ -34,26 +37,29 @@ def estimated(shards: Sequence[ShardAtCut], fragment: leaf_pb2.Fragment) -> Frag
             decided = decided and share is not None
         rows += own
     result = {"n": [round(rows)], "decided": [decided]}
-    segments = [segment for shard in shards for segment in shard.view.segments]
+    every = [shard.view.segments for shard in shards]
     for binding in fragment.columns:
         if binding.name in fragment.estimate.columns:
             names = [column_name(tag, binding.path) for tag in binding.types]
-            result[binding.name] = [
-                max((distinct_values(segments, one) for one in names), default=0)
-            ]
+            counts = (distinct_values(_fullest(every, one), one) for one in names)
+            result[binding.name] = [max(counts, default=0)]
     return FragmentResult(pa.table(result))
 
 
-def _share(
-    segments: Sequence[Segment], conditions: Sequence[Condition], scope: IndexScope
-) -> float | None:
+def _fullest(shards: Sequence[Segments], name: str) -> list[Segment]:
+    """The segment of each shard that has the most values in a column."""
+    return [own[int((own.rows - own.bounds(name).nulls).argmax())] for own in shards if own]
+
+
+def _share(segments: Segments, conditions: Sequence[Condition], scope: IndexScope) -> float | None:
     """The share of rows that may meet the conditions on one path; None if no index can tell."""
-    rows = sum(segment.rows for segment in segments)
+    rows, every = int(segments.rows.sum()), np.ones(len(segments), np.bool_)
     counts: dict[str, int] = {}
     is_known = False
     for condition in conditions:
         # One condition at a time, because an intersection would read the rows of each.
-        found = [filter_by_indexes(segment, [condition], scope) for segment in segments]
+        possible = segments.chosen(pruned(segments, every, [condition], scope)[0])
+        found = [filter_by_indexes(segment, [condition], scope) for segment in possible]
         count, kind = sum(one.count for one in found), condition.operator[0]
         is_known = is_known or count < rows or any(one.exact for one in found)
         counts[kind] = min(count, counts.get(kind, rows))
@@ -63,7 +69,8 @@ def _share(
         # Each value meets one bound of a range, and those inside it meet both.
         path = conditions[0].path
         names = [column_name(tag, path) for tag in scope.fields.get(path, ())]
-        nulls = rows - sum(_values(one, name) for one in segments for name in names) if names else 0
+        values = sum(rows - int(segments.bounds(name).nulls.sum()) for name in names)
+        nulls = rows - values if names else 0
         counts["<"] = min(counts["<"], max(counts["<"] + counts[">"] - rows + nulls, 0))
     return min(counts.values()) / rows
 

@@ -196,7 +196,7 @@ def _candidate_rows(
 
 def stored_equality(condition: Condition, scope: IndexScope) -> Comparison | None:
     """The check for an equality on a path with only strings, integers or booleans."""
-    columns = _columns(condition.path, scope)
+    columns = columns_of(condition.path, scope)
     if condition.operator not in {"=", "in"} or condition.path == "_time" or len(columns) != 1:
         return None
     ((name, tag),) = columns.items()
@@ -204,16 +204,24 @@ def stored_equality(condition: Condition, scope: IndexScope) -> Comparison | Non
     return Comparison(name, "in" if len(values) > 1 else "=", values) if values else None
 
 
+def values_for(condition: Condition, tag: str, mixed: bool) -> SearchValues | None:
+    """A condition's values as a column of this type stores them. They are converted only once."""
+    given = SearchValues.of(condition.values)
+    if condition.path == "_time":
+        return given.converted("_time", partial(microseconds, given))
+    return given.converted((tag, mixed), partial(stored_values, condition, tag, mixed))
+
+
 def _match_condition(
     segment: Segment, condition: Condition, scope: IndexScope
 ) -> _ConditionMatch | None:
-    path, given = condition.path, SearchValues.of(condition.values)
+    path = condition.path
     if condition.tags:
         return _match_member(segment, condition, scope)
     if path == "_time":
         if condition.operator in NULL_TESTS:
             return None
-        micros = given.converted("_time", partial(microseconds, given))
+        micros = values_for(condition, "timestamp", False)
         if micros is None:
             return None
         return _match_any_column(
@@ -227,14 +235,14 @@ def _match_condition(
             return None
         rows = segment.rows_with_ids(row_ids)
         return _ConditionMatch((f"{BIRTHS}({path})",), rows.count, True, 0, lambda: rows)
-    columns = _columns(path, scope)
+    columns = columns_of(path, scope)
     if not columns:
         return None
     if condition.operator in NULL_TESTS:
         return _match_null(segment, condition, columns, scope)
     found, mixed = [], len(columns) > 1
     for name, tag in columns.items():
-        values = given.converted((tag, mixed), partial(stored_values, condition, tag, mixed))
+        values = values_for(condition, tag, mixed)
         if values is None:
             return None
         if values and segment.has(name):
@@ -255,7 +263,7 @@ def _match_member(
     for tag in condition.tags:
         if not lists.may_have(name := column_name(tag, path)):
             continue
-        values = given.converted((tag, mixed), partial(stored_values, condition, tag, mixed))
+        values = values_for(condition, tag, mixed)
         indexes = lists.indexes(name)
         if values is None or not indexes:
             return None
@@ -303,7 +311,8 @@ def _match_null(
     return _match_any_column(condition.path, found, scope)
 
 
-def _columns(path: str, scope: IndexScope) -> dict[str, str]:
+def columns_of(path: str, scope: IndexScope) -> dict[str, str]:
+    """The stored columns of a path in a shard, each with its type."""
     if path == "_id":
         return {"_key": "string"} if scope.keyed else {}
     return {column_name(tag, path): tag for tag in scope.fields.get(path, ())}

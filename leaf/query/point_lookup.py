@@ -95,7 +95,7 @@ class PointLookup:
         left = self._fragment.selection.limit if self._accepts_any_rows else None
         found: list[_MatchedRows] = []
         for shard in shards:
-            for task in shard.tasks:
+            for task in shard.each_task():
                 self._cancellation.check()
                 if left is not None and left <= 0:
                     break
@@ -131,7 +131,7 @@ class PointLookup:
             for task in shard.tasks:
                 self._cancellation.check()
                 candidates = self._filter_by_indexes(task, shard)
-                is_whole = task.selected.rows is None and not self._flat and self._terms_decide
+                is_whole = task.selected.is_whole and not self._flat and self._terms_decide
                 if candidates is not None and candidates.exact and is_whole:
                     count += candidates.count
                 else:

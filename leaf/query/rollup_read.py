@@ -19,6 +19,7 @@ from alder.catalog.field_types import column_name
 from alder_common.catalog import members
 from alder_common.catalog.schema import Schema
 from leaf.engine.projection import TABLE
+from leaf.format.zonemap import Zones
 from leaf.query.engine_scan import run_over_rows
 from leaf.query.model import FragmentTools
 from leaf.query.prepared import PreparedFragment
@@ -53,12 +54,12 @@ class _SplitBuckets:
     def rows_of(self, served: ServedSegment) -> Rows:
         """The visible rows of a segment in these ranges. Reads only pages that may have some."""
         segment = served.segment
-        zones = segment.zones(self.column) if segment.has(self.column) else ()
-        lows = np.array([_BOUNDS.min if one.low is None else one.low for one in zones], np.int64)
-        highs = np.array([_BOUNDS.max if one.high is None else one.high for one in zones], np.int64)
+        zones = segment.zones(self.column) if segment.has(self.column) else Zones.of([])
+        lows = np.where(zones.known, zones.lows, _BOUNDS.min)
+        highs = np.where(zones.known, zones.highs, _BOUNDS.max)
         if not (wanted := self._overlap(lows, highs)).any():
             return np.empty(0, np.int64)
-        rows = np.flatnonzero(np.repeat(wanted, [one.rows for one in zones]))
+        rows = np.flatnonzero(np.repeat(wanted, zones.sizes))
         rows = rows[self.contain(segment.column(self.column, rows))]
         return served.task.selected.narrowed(rows).numbers()
 

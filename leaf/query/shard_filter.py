@@ -5,7 +5,7 @@ later ones. The live tail has no index, so its ids and values are compared.
 """
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final
@@ -49,10 +49,15 @@ class ShardFilter:
         self.scope: Final = IndexScope(
             view.schema.fields, self._reader.keyed, view.streams, filtering.excluded_indexes
         )
+        self._expected: Iterable[int] = ()
         self._costly_lookups = 0
         self._equalities: dict[Condition, Comparison | None] = {}
         self._found: dict[Segment, CandidateRows] = {}
         self._compared: dict[tuple[MemtableChunk, Condition], Rows | None] = {}
+
+    def expect(self, places: Iterable[int]) -> None:
+        """Notes the positions of the segments that may be searched ahead of need."""
+        self._expected = places
 
     def of_segment(self, segment: Segment) -> CandidateRows:
         """The candidate rows of a segment. Its indexes are searched only once.
@@ -61,9 +66,8 @@ class ShardFilter:
         stops early, at a LIMIT, has made at most twice the lookups that it needed.
         """
         if segment not in self._found:
-            others = (
-                one for one in self._segments if one is not segment and one not in self._found
-            )
+            expected = map(self._segments.__getitem__, self._expected)
+            others = (one for one in expected if one is not segment and one not in self._found)
             some = [segment, *islice(others, self._costly_lookups)]
             rows = sum(one.rows for one in some[1:])
             self._costly_lookups += sum(self._reader.map(self._search, some, rows))

@@ -7,11 +7,14 @@ before any condition is evaluated. A row is left out only if it surely comes lat
 with enough others and a single column decides. The fragment itself sorts the rest.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
+from heapq import merge
+from itertools import chain, islice
 from math import inf
+from operator import itemgetter
 from typing import Any, Final
 
 import numpy as np
@@ -22,7 +25,7 @@ from numpy.typing import NDArray
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import numbers_of, validity
 from leaf.engine.projection import Projection, reads_lists, unnested_path
-from leaf.format.zonemap import Zone
+from leaf.format.zonemap import Zone, Zones
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.model import FragmentTools
 from leaf.query.scan import Scan, ScanPart
@@ -42,6 +45,8 @@ _ZONES_MAX: Final = 256
 _NO_ROWS: Final[Rows] = np.empty(0, dtype=np.int64)
 Values = NDArray[Any]
 """Integers, floats or Python strings."""
+_Part = tuple[float | int, ShardAtCut, Callable[[], ScanTask]]
+"""A value that no row of a part comes before, its shard, and a function that makes its task."""
 
 
 @dataclass(slots=True)
@@ -75,6 +80,18 @@ class _First:
             return -first
         bound = zone.high if self.descending else zone.low
         return bound if isinstance(bound, int | float) else first
+
+    def in_order(self, zones: Zones, places: Rows) -> Iterator[tuple[float | int, int]]:
+        """Yields :meth:`best_of` some of the zones, the best first, each with its position."""
+        bounds = (zones.highs if self.descending else zones.lows)[places]
+        # Zones without bounds may have any value. Those without values come last.
+        ranks = np.where(zones.nulls[places] == zones.sizes[places], 2, 0)
+        if bounds.dtype != object:
+            ranks += zones.known[places]
+            if self.descending:
+                bounds = -bounds if bounds.dtype.kind == "f" else ~bounds
+        order = np.lexsort([ranks] if bounds.dtype == object else [bounds, ranks])
+        return ((self.best_of(zones[at]), at) for at in map(int, places[order]))
 
     def may_need(self, best: float | int) -> bool:
         """False if no row is needed whose value is this or a later one."""
@@ -118,24 +135,18 @@ def keep_first_rows(
         return
     first = _First(selection.limit, selection.orders[0].descending, len(selection.orders) == 1)
     search = _Search(key, column, first, row_filter, tools)
-    tasks = [
-        (first.best_of(_bounds(task, column)), shard, task)
-        for shard in shards
-        for task in shard.tasks
-    ]
-    tasks.sort(key=lambda one: one[0], reverse=first.descending)
     found: list[_Found] = []
     nulls = search.nulls(shards) if selection.orders[0].nulls_first_column else []
     only_nulls = sum(len(one.nulls) for one in nulls if one.exact) >= first.limit
-    for best, shard, task in tasks:
+    parts = [part for shard in shards for part in _best_first(shard, column, first)]
+    for best, shard, task in merge(*parts, key=itemgetter(0), reverse=first.descending):
         reader.cancellation.check()
         if only_nulls or not first.may_need(best):
             break
-        found += search.of_task(shard, task)
-    for _, _, task in tasks:
-        task.selected = SelectedRows(task.selected.part, _NO_ROWS)
-    _select(found, nulls, first)
+        found += search.of_task(shard, task())
+    needed = _select(found, nulls, first)
     for shard in shards:
+        shard.keep_only(needed)
         shard.access_paths[f"order({column.partition(':')[2] or column or 'expression'})"] = None
 
 
@@ -169,7 +180,7 @@ class _Search:
     def nulls(self, shards: Sequence[ShardAtCut]) -> list[_Found]:
         """The rows without a sort key: all of them, or enough if no other column orders them."""
         found, needed = [], self.first.limit
-        for shard, task in ((one, task) for one in shards for task in one.tasks):
+        for shard, task in ((one, task) for one in shards for task in self._with_nulls(one)):
             if (bounds := _bounds(task, self.column)) and not bounds.nulls:
                 continue
             scan = self._scan(shard, *shard.filter.matching(task.selected))
@@ -180,6 +191,12 @@ class _Search:
                     if needed <= 0:
                         return found
         return found
+
+    def _with_nulls(self, shard: ShardAtCut) -> Iterator[ScanTask]:
+        places = shard.places
+        if self.column:
+            places = places[shard.view.segments.bounds(self.column).nulls[places] > 0]
+        return chain(map(shard.task_at, places.tolist()), shard.tail_tasks)
 
     def _nulls_of_batch(self, task: ScanTask, part: ScanPart, batch: Batch) -> _Found | None:
         left, exact = self.row_filter.matching(batch, [], part.exact)
@@ -203,13 +220,10 @@ class _Search:
             yield selected
             return
         zones = part.zones(self.column)
-        bests = [first.best_of(zone) for zone in zones]
-        edges = np.cumsum([0, *(zone.rows for zone in zones)])
+        edges = np.append(0, np.cumsum(zones.sizes))
         edges = edges if rows is None else rows.searchsorted(edges)
-        left = np.flatnonzero(np.diff(edges)).tolist()
-        left.sort(key=bests.__getitem__, reverse=first.descending)
-        while needed := sorted(at for at in left[: self.zones] if first.may_need(bests[at])):
-            left = left[self.zones :]
+        left = first.in_order(zones, np.flatnonzero(np.diff(edges)))
+        while needed := sorted(at for best, at in islice(left, self.zones) if first.may_need(best)):
             if len(needed) == len(zones):
                 yield selected
             else:
@@ -280,7 +294,7 @@ def _first_strings(strings: pa.Array, first: _First) -> Rows:
 def _more_may_match(shards: Sequence[ShardAtCut], limit: int) -> bool:
     """False if the conditions leave no more rows than are wanted, so that none can be left out."""
     for shard in shards:
-        for task in shard.tasks:
+        for task in shard.each_task():
             part = task.selected.part
             if isinstance(part, Segment):
                 limit -= shard.filter.of_segment(part).count
@@ -291,8 +305,23 @@ def _more_may_match(shards: Sequence[ShardAtCut], limit: int) -> bool:
     return False
 
 
-def _select(found: Sequence[_Found], nulls: Sequence[_Found], first: _First) -> None:
+def _best_first(shard: ShardAtCut, column: str, first: _First) -> list[Iterable[_Part]]:
+    """The segments of a shard and the chunks of its live tail, as two lists with the best first."""
+    segments = shard.view.segments
+    bounds = segments.bounds(column) if column else Zones.unknown(segments.rows)
+    ordered = first.in_order(bounds, shard.places)
+    sealed = ((best, shard, partial(shard.task_at, at)) for best, at in ordered)
+    tail: list[_Part] = [
+        (first.best_of(_bounds(task, column)), shard, partial(shard.tail_tasks.__getitem__, at))
+        for at, task in enumerate(shard.tail_tasks)
+    ]
+    return [sealed, sorted(tail, key=itemgetter(0), reverse=first.descending)]
+
+
+def _select(found: Sequence[_Found], nulls: Sequence[_Found], first: _First) -> set[int]:
     """Selects the rows before the last one that is needed, and those with its value.
+
+    Returns the ``id()`` of each task that has any.
 
     If no other column breaks ties, only as many of the latter are selected as are needed. If too
     few rows have a value, all rows that were found are selected. So are all of ``nulls``.
@@ -318,6 +347,7 @@ def _select(found: Sequence[_Found], nulls: Sequence[_Found], first: _First) -> 
         own.append(rows.rows[before])
     for task, own in chosen.values():
         task.selected = SelectedRows(task.selected.part, np.unique(np.concatenate(own)))
+    return {key for key, (task, _) in chosen.items() if task.selected.rows_count}
 
 
 def _sort_key(fragment: leaf_pb2.Fragment) -> RowValue:

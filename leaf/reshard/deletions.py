@@ -12,7 +12,7 @@ from leaf.rows.tombstones import TombstoneBlock
 
 def copy_tombstones(parent: Parent, writer: ChildWriter, rows: RowIds) -> None:
     """Copies the tombstones of the copied ``rows``, in a collection without a key."""
-    for block in parent.view.tombstones.blocks:
+    for block in parent.view.tombstones.blocks():
         own = block.chosen(np.isin(block.deleted, rows) & parent.in_cut(block.deleted_by))
         deleted, deleted_by = map(parent.renumbered, (own.deleted, own.deleted_by))
         writer.add_tombstones(TombstoneBlock(deleted, deleted_by, own.times, own.numbers))

@@ -19,7 +19,7 @@ from leaf.rows.tombstones import TombstoneBlock
 from leaf.segment.builder import seal
 from leaf.segment.files import BlockWriter
 from leaf.settings import LeafSettings
-from leaf.shard.expiry import TOMBSTONES_PER_BLOCK
+from leaf.shard.tombstone_changes import TOMBSTONES_PER_BLOCK
 
 
 class ChildWriter:
@@ -94,7 +94,7 @@ class ChildWriter:
         own = {
             keyspace.COUNTERS_KEY: keyspace.encode_counters(counters),
             keyspace.MANIFEST_KEY: keyspace.encode_manifest(manifest),
-            keyspace.FORMAT_KEY: keyspace.LEAF_FORMAT,
+            keyspace.FORMAT_KEY: keyspace.BASE_FORMAT,
         }
         self.put(keyspace.META, {**records, **own})
 

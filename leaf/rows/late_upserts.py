@@ -148,9 +148,9 @@ class KeyHistory:
         row_ids = np.sort(self.row_ids)
         blocks = [
             block.chosen(is_member(block.deleted, row_ids) & block.by_key)
-            for block in tombstones.blocks
+            for block in tombstones.deleting(row_ids)
         ]
-        return TombstoneBlock.merged([TombstoneBlock.of_rows([]), *blocks])
+        return TombstoneBlock.merged(blocks)
 
     def decided(self, key: bytes, streams: Sequence[PartitionKey]) -> tuple[bytes, TombstoneBlock]:
         """Recomputes the key's tombstones and its key map entry from the key's history.

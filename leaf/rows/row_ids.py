@@ -117,6 +117,8 @@ def places_of(row_ids: RowIds) -> NDArray[np.int64]:
 
 def first_row_ids(row_ids: RowIds) -> RowIds:
     """Returns the smallest of the given row ids for each source partition, in ascending order."""
+    if len(row_ids) and row_ids.min() >> PLACE_BITS == row_ids.max() >> PLACE_BITS:
+        return np.asarray([row_ids.min()])
     ascending = np.sort(row_ids)
     first: RowIds = ascending[np.diff(streams_of(ascending), prepend=-1) != 0]
     return first

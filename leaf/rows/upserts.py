@@ -226,7 +226,7 @@ class _Resolver:
 
 def deleted_by(version: Version, tombstones: Tombstones) -> Iterator[Version]:
     """Yields the entries (rows or deletions) that ``version`` deleted in its source partition."""
-    for block in tombstones.blocks:
+    for block in tombstones.made_by(version.row_id):
         deleters = block.deleters_ascending
         place = int(np.searchsorted(deleters, version.row_id))
         while place < len(deleters) and deleters[place] == version.row_id:

@@ -6,23 +6,32 @@ error names the segment and the shard.
 
 import struct
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
 from typing import Final, TypeVar, cast
 
 import pyarrow as pa
+import xxhash
 
 from alder.common_errors import corrupt
 from alder.errors import AlderError
 from alder_common.store.rocksdb import Store
-from leaf.format import dictionary, keyspace
-from leaf.format.segment_meta import TERMS, ColumnMeta, suffix
+from leaf.format import keyspace
+from leaf.format.dictionary import StoredDictionary
+from leaf.format.directory import decode_directory
+from leaf.format.meta_block import legacy_zones
+from leaf.format.segment_meta import DIRECTORY_SUFFIX, META_SUFFIX, TERMS, ZONES, ColumnMeta, suffix
+from leaf.format.zonemap import Zones, decode_zones
 from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
 from leaf.indexes.zones import ZoneMap
-from leaf.segment.page_cache import PageCache
+from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.read_counts import may_evict, note_cached, note_read
 
 T = TypeVar("T")
 _SCOPE: Final = struct.Struct(">Q")
+_LISTED_BYTES: Final = 128
+"""The memory of one entry of a decoded directory."""
 
 
 class SegmentBlocks:
@@ -33,6 +42,8 @@ class SegmentBlocks:
         self.number: Final = number
         self.scope: Final = cache.scope()
         """A number that is unique to this opened segment, used as the prefix of its cache keys."""
+        self.is_legacy = False
+        """As in the segment's metadata. Whoever reads that sets it."""
         self._store = store
         self._name = name
         self._cache = cache
@@ -53,7 +64,7 @@ class SegmentBlocks:
         self._store = store
 
     def stored(self, family: str, key: bytes) -> bytes | None:
-        """Reads a block of this segment; None if it does not exist. Raises CORRUPT."""
+        """Reads a block of this segment; None if the store does not have it. Raises CORRUPT."""
         note_read(self.scope)
         try:
             return self._store.get(family, keyspace.number_key(self.number) + key)
@@ -66,6 +77,25 @@ class SegmentBlocks:
         if data is None:
             raise corrupt(f"{self.what('a block')} is missing")
         return data
+
+    def head(self) -> tuple[bytes, int]:
+        """The block of metadata, and a checksum that tells it from that of any other segment."""
+        data = self.block(keyspace.COLUMNS, META_SUFFIX)
+        return data, xxhash.xxh3_64_intdigest(data)
+
+    def optional(self, family: str, key: bytes) -> bytes | None:
+        """Reads a block; None only if the segment never had it. Raises AlderError(CORRUPT)."""
+        data = self.stored(family, key)
+        if data is None and not self.is_legacy and key in self._directory():
+            raise corrupt(f"{self.what('a block')} is missing")
+        return data
+
+    def _directory(self) -> dict[bytes, int]:
+        def load() -> dict[bytes, int]:
+            data = self.block(keyspace.COLUMNS, DIRECTORY_SUFFIX)
+            return decode_directory(data, self.what("the directory"))
+
+        return self.cached(DIRECTORY_SUFFIX, load, lambda found: len(found) * _LISTED_BYTES)
 
     def columns(self, keys: Sequence[bytes]) -> list[bytes]:
         """Reads several column blocks in one store call. Raises CORRUPT if any block is missing."""
@@ -86,6 +116,10 @@ class SegmentBlocks:
         if found is not None:
             note_cached(self.scope)
         return found
+
+    def peek_cached(self, key: bytes) -> object | None:
+        """Like :meth:`get_cached`, for a value that stands for no block and is not counted."""
+        return self._cache.peek(self._names + key)
 
     def is_cached(self, key: bytes) -> bool:
         """True if a value is cached under ``key``. This does not count as a use."""
@@ -110,6 +144,10 @@ class SegmentBlocks:
         if may_evict() or cache.size + size_bytes <= cache.size_max:
             cache.put(self._names + key, value, size_bytes, replace=False, owner=self)
 
+    def replace_cached(self, key: bytes, value: object, size_bytes: int) -> None:
+        """Caches a value in place of any other under ``key``, even during a large scan."""
+        self._cache.put(self._names + key, value, size_bytes, owner=self)
+
     def cached(self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """The value cached under ``key``; on a miss, calls ``load`` and caches its result."""
         found = self.get_cached(key)
@@ -119,20 +157,38 @@ class SegmentBlocks:
         self.keep(key, made, size_bytes(made))
         return made
 
+    def dictionary(self, name: str, meta: ColumnMeta) -> StoredDictionary:
+        """Opens a column's sorted dictionary, which must exist. Raises AlderError(CORRUPT)."""
+        return StoredDictionary(_DictionaryBlocks(self, name, meta.number))
+
     def terms(self, name: str, meta: ColumnMeta) -> pa.Array:
-        """Reads a column's sorted dictionary, which must exist. Raises AlderError(CORRUPT)."""
-        key = suffix(meta.number, TERMS)
-        what = self.what(f"the dictionary of column {name!r}")
-        return self.cached(
-            key,
-            lambda: dictionary.decode_terms(self.block(keyspace.COLUMNS, key), what),
-            lambda array: int(array.nbytes),
-        )
+        """Reads all terms of a column's dictionary. Raises AlderError(CORRUPT)."""
+        return self.dictionary(name, meta).whole()
+
+    def zones(self, name: str, meta: ColumnMeta) -> Zones:
+        """Reads a column's zone map. Raises AlderError(CORRUPT)."""
+        key = suffix(meta.number, ZONES)
+
+        def load() -> Zones:
+            if meta.rows <= meta.zone_rows:
+                return Zones.of([meta.bounds])
+            what = self.what(f"the zone map of column {name!r}")
+            if not self.is_legacy:
+                data = self.block(keyspace.COLUMNS, key)
+                return decode_zones(data, meta.rows, meta.zone_rows, what)
+            return self.cached(
+                META_SUFFIX,
+                lambda: legacy_zones(self.block(keyspace.COLUMNS, META_SUFFIX), what),
+                lambda found: sum(one.size_bytes for one in found.values()),
+            )[meta.number]
+
+        return self.cached(key, load, lambda zones: ENTRY_BYTES + zones.size_bytes)
 
     def indexes(self, name: str, meta: ColumnMeta) -> Sequence[ColumnIndex]:
         """Opens a column's indexes. The best index for equality comes first, the zone map last."""
         blocks = IndexBlocks(self, name, meta, meta.rows)
-        return (*(registry.opened(one, blocks) for one in meta.indexes), ZoneMap(meta, meta.rows))
+        zone_map = ZoneMap(meta, partial(self.zones, name, meta))
+        return (*(registry.opened(one, blocks) for one in meta.indexes), zone_map)
 
     def what(self, part: str) -> str:
         """Appends the segment's number and the shard's name to ``part``, for error messages."""
@@ -146,6 +202,27 @@ class SegmentBlocks:
         return AlderError(error.reason, f"{self.what('a block')} can't be read: {error.message}")
 
 
+@dataclass(slots=True)
+class _DictionaryBlocks:
+    """Implements DictionaryBlocks for the column ``name``, which has the number ``column``."""
+
+    blocks: SegmentBlocks
+    name: str
+    column: int
+
+    def read(self, numbers: Sequence[int]) -> list[bytes]:
+        return self.blocks.columns([suffix(self.column, TERMS, number) for number in numbers])
+
+    def cached(self, number: int, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
+        return self.blocks.cached(b"terms %d %d" % (self.column, number), load, size_bytes)
+
+    def is_cached(self, number: int) -> bool:
+        return self.blocks.is_cached(b"terms %d %d" % (self.column, number))
+
+    def what(self) -> str:
+        return self.blocks.what(f"the dictionary of column {self.name!r}")
+
+
 class IndexBlocks:
     """Reads the stored blocks for the indexes of one column. Implements ColumnBlocks."""
 
@@ -155,13 +232,13 @@ class IndexBlocks:
         self.rows: Final = rows
         self._blocks = blocks
 
-    def terms(self) -> pa.Array:
-        """The distinct values in the column's dictionary, ascending."""
-        return self._blocks.terms(self.name, self.meta)
+    def dictionary(self) -> StoredDictionary:
+        """The column's distinct values, ascending."""
+        return self._blocks.dictionary(self.name, self.meta)
 
     def stored(self, part: int, page: int = 0) -> bytes | None:
         """Reads a block of the index; None if it does not exist."""
-        return self._blocks.stored(keyspace.POSTINGS, suffix(self.meta.number, part, page))
+        return self._blocks.optional(keyspace.POSTINGS, suffix(self.meta.number, part, page))
 
     def decoded(
         self, part: int, page: int, load: Callable[[bytes, str], T], size_bytes: Callable[[T], int]

@@ -22,28 +22,32 @@ from alder_common.records.row_layout import LAYOUTS
 from alder_common.records.sparse_columns import SortedEntries, packed_tag
 from alder_common.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
+from leaf.format.directory import encode_directory
 from leaf.format.document_templates import frame_version
 from leaf.format.hashing import hash_strings
+from leaf.format.meta_block import encode_meta
 from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS, encode_pages
 from leaf.format.segment_meta import (
+    DIRECTORY_SUFFIX,
     META_SUFFIX,
     PAGE,
     TEMPLATES,
-    TERMS,
     Block,
     ColumnMeta,
     ListsMeta,
     SegmentMeta,
-    encode_meta,
+    column_meta,
+    dictionary_blocks,
     sparse_names,
     suffix,
+    zone_blocks,
 )
 from leaf.format.shredding import list_columns, path_of
 from leaf.format.zonemap import Zone, zone_of, zone_of_codes
 from leaf.indexes.base import ROW_ID, Column
 from leaf.indexes.registry import SELECTIVE, WITHOUT_WORDS, WORDS_ONLY, indexed
 from leaf.rows.pushed_rows import SYSTEM_COLUMNS
-from leaf.rows.row_ids import last_row_ids
+from leaf.rows.row_ids import first_row_ids, last_row_ids
 from leaf.segment.member_choice import columns_per_field, is_large, split_lists, text_bytes
 from leaf.segment.row_order import key_columns, row_order
 from leaf.segment.sparse_choice import pinned_paths, sorted_entries, with_sparse_packed
@@ -55,6 +59,8 @@ SPELLED_STRINGS_MIN: Final = 4_096
 
 Noting them would slow the sealing of a small segment with hundreds of columns by a tenth.
 """
+SPELLED_ROWS_MIN: Final = 1 << 15
+"""From this many rows on they are always noted, because a shard may have many such segments."""
 _PARALLEL_BYTES_MIN: Final = 4 << 20
 _SYSTEM_TAGS: Final = {"_key": "string", "_doc": "json", "_time": "timestamp"}
 
@@ -127,9 +133,9 @@ def seal(
         wanted = index_of(name, indexes)
         columns[name], parts = seal_column(len(columns), tag, single_array(values), wanted)
         blocks.extend(parts)
-    last = tuple(last_row_ids(row_ids).tolist())
-    meta = SegmentMeta(table.num_rows, last, columns, tuple(cluster_by), lists, sparse)
-    blocks.append(meta_block(meta))
+    first, last = (tuple(ends(row_ids).tolist()) for ends in (first_row_ids, last_row_ids))
+    meta = SegmentMeta(table.num_rows, last, columns, tuple(cluster_by), lists, sparse, first)
+    blocks += closing_blocks(meta, {block.suffix: len(block.value) for block in blocks})
     return SealedSegment(table.num_rows, tuple(blocks))
 
 
@@ -139,9 +145,12 @@ def _is_large(json: pa.Array) -> bool:
     return is_large(max(int(offsets[-1] - offsets[0]), text_bytes(len(json), page_rows_of(json))))
 
 
-def meta_block(meta: SegmentMeta) -> Block:
-    """Builds a segment's metadata block, which is needed to open the segment."""
-    return Block(keyspace.COLUMNS, META_SUFFIX, encode_meta(meta))
+def closing_blocks(meta: SegmentMeta, sizes: Mapping[bytes, int]) -> list[Block]:
+    """Builds a segment's directory and metadata, given the sizes of its other blocks by suffix."""
+    return [
+        Block(keyspace.COLUMNS, DIRECTORY_SUFFIX, encode_directory(sizes)),
+        Block(keyspace.COLUMNS, META_SUFFIX, encode_meta(meta)),
+    ]
 
 
 def seal_lists(
@@ -160,7 +169,8 @@ def seal_lists(
     # Readers estimate the size of the restored JSON from its rows per page.
     page_rows = page_rows_of(json)
     zones, blocks = plain_pages(number, "json", split.skeletons, page_rows)
-    columns = {f"json:{field}": ColumnMeta(number, page_rows, PAGE_ROWS, False, (), zones)}
+    columns = {f"json:{field}": column_meta(number, page_rows, zones)}
+    blocks += zone_blocks(number, zones)
     for name, values in split.columns():
         columns[name], own = seal_column(
             number + len(columns), tag_of(name), values, wanted, may_scale(name)
@@ -221,8 +231,10 @@ def coded_column(
         number, encoded.codes, PAGE_ROWS, 0, lambda zone: zone_of_codes(zone, terms)
     )
     indexes, blocks = indexed(Column(number, "string", encoded), wanted)
-    meta = ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, True, indexes, zones, _spellings(terms))
-    return meta, (_terms_block(number, dictionary.encode_terms(terms)), *blocks, *pages)
+    spellings = _spellings(terms, len(encoded.codes))
+    meta = column_meta(number, PAGE_ROWS, zones, indexes, True, spellings)
+    stored = dictionary_blocks(number, dictionary.encode_dictionary(terms))
+    return meta, (*stored, *blocks, *pages, *zone_blocks(number, zones))
 
 
 def template_column(
@@ -233,9 +245,9 @@ def template_column(
     The column has no index, because queries never search it.
     """
     zones, pages = _pages(number, encoded.codes, PAGE_ROWS, 0, _zone_without_bounds)
-    meta = ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, True, (), zones)
     terms = dictionary.encode_terms(encoded.terms, frame_version(encoded.terms))
-    return meta, (_terms_block(number, terms), *pages)
+    blocks = (*dictionary_blocks(number, [terms]), *pages, *zone_blocks(number, zones))
+    return column_meta(number, PAGE_ROWS, zones, coded=True), blocks
 
 
 def plain_column(
@@ -258,14 +270,15 @@ def plain_column(
             index = partial(thread.submit(index).result)
         zones, pages = plain_pages(number, tag, values, page_rows, scaled=scaled)
         indexes, blocks = index()
-    spellings = _spellings(values) if tag == "string" else None
-    meta = ColumnMeta(number, page_rows, PAGE_ROWS, False, indexes, zones, spellings)
-    return meta, (*blocks, *pages)
+    strings = values.flatten() if tag == "list<string>" else values
+    spellings = _spellings(strings, len(values)) if tag in ("string", "list<string>") else None
+    meta = column_meta(number, page_rows, zones, indexes, False, spellings)
+    return meta, (*blocks, *pages, *zone_blocks(number, zones))
 
 
-def _spellings(strings: pa.Array) -> tuple[str, ...] | None:
-    """The spellings to note for a column, given its dictionary or its values."""
-    if len(strings) - strings.null_count < SPELLED_STRINGS_MIN:
+def _spellings(strings: pa.Array, rows: int) -> tuple[str, ...] | None:
+    """The spellings to note for a column with this many rows, given its dictionary or values."""
+    if len(strings) - strings.null_count < SPELLED_STRINGS_MIN and rows < SPELLED_ROWS_MIN:
         return None
     return tuple(sorted(spellings_of(strings)))
 
@@ -287,10 +300,6 @@ def plain_pages(
     return _pages(number, values, page_rows, first_row, zone_of_rows, scaled)
 
 
-def _terms_block(number: int, terms: bytes) -> Block:
-    return Block(keyspace.COLUMNS, suffix(number, TERMS), terms)
-
-
 def index_of(name: str, indexes: Iterable[IndexSetting]) -> str:
     """The kind of index that the collection's settings request for a column."""
     if name in SYSTEM_COLUMNS:
@@ -304,10 +313,7 @@ def member_index_of(field: str, indexes: Iterable[IndexSetting]) -> str:
 
 
 def may_scale(name: str) -> bool:
-    """True if a column's floats may be stored as scaled integers.
-
-    Only those of members may, so that earlier releases can still read a segment without members.
-    """
+    """True if a column's floats may be stored as scaled integers, as those of members may."""
     return is_member(path_of(name))
 
 

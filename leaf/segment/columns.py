@@ -19,13 +19,13 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import converted, numbers_of, short_decimal, strings_at, taken
+from leaf.format.dictionary import StoredDictionary
 from leaf.format.frame import unframed
 from leaf.format.page_lookup import PageLookup, Value, is_plain
 from leaf.format.page_runs import decode_pages
 from leaf.format.pages import UNDECODABLE, decoding, is_integral, undecodable
 from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
 from leaf.format.shredding import value_type
-from leaf.format.zonemap import joined_zone
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.read_counts import may_evict
 
@@ -62,14 +62,11 @@ class ColumnPages:
         self._blocks = blocks
         self._columns = columns
         self._whole_keys: dict[str, bytes] = {}
-        self._gaps: dict[str, bool] = {}
         self._compact_types: dict[str, pa.DataType] = {}
 
     def zone(self, name: str, zone: int) -> pa.Array:
         """Reads and caches a column's values in one zone (the rows of one zone map entry)."""
-        meta = self._columns[name]
-        begin = zone * meta.zone_rows
-        (compact,) = self.compact(name, range(begin, begin + meta.zones[zone].rows))
+        (compact,) = self.compact(name, self._columns[name].rows_of_zone(zone))
         return self.expanded(name, compact)
 
     def compact(self, name: str, rows: Rows | range) -> list[pa.Array]:
@@ -102,7 +99,8 @@ class ColumnPages:
         """Converts values from the compact form to the column's type."""
         meta = self._columns[name]
         if meta.coded:
-            return self._blocks.terms(name, meta).take(compact)
+            terms, codes = self._blocks.dictionary(name, meta).around(compact)
+            return terms.take(codes)
         return converted(compact, value_type(name))
 
     def column(self, name: str, rows: Rows | range) -> list[pa.Array]:
@@ -135,12 +133,17 @@ class ColumnPages:
                 parts.append(self._decoded(name, span) if cached is None else cached)
             return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
-        key = self._whole_keys[name] = _span_key(meta, pages)
-        return self._blocks.cached(key, load, pa.Array.get_total_buffer_size)
+        return self._blocks.cached(self._whole_key(name), load, pa.Array.get_total_buffer_size)
 
     def has_whole(self, name: str) -> bool:
         """True if :meth:`whole` need not decode anything."""
-        return name in self._whole_keys and self._blocks.is_cached(self._whole_keys[name])
+        return name in self._columns and self._blocks.is_cached(self._whole_key(name))
+
+    def _whole_key(self, name: str) -> bytes:
+        if name not in self._whole_keys:
+            meta = self._columns[name]
+            self._whole_keys[name] = _span_key(meta, range(meta.pages))
+        return self._whole_keys[name]
 
     def _is_scattered(self, name: str, rows: Rows) -> bool:
         """True if rows of a narrow column lie in so many pages that all of it would be decoded."""
@@ -152,7 +155,7 @@ class ColumnPages:
         return bool(is_dense and self.compact_bytes(name))
 
     def _cached_whole(self, name: str) -> pa.Array | None:
-        return self._blocks.get_cached(self._whole_keys[name]) if self.has_whole(name) else None
+        return self._blocks.get_cached(self._whole_key(name)) if self.has_whole(name) else None
 
     def _of_span(self, name: str, begin: int, rows: Rows | range) -> pa.Array:
         """Reads rows of the span that starts at row ``begin``."""
@@ -192,9 +195,7 @@ class ColumnPages:
     def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
         """Reads and decodes ascending pages. Pages that have only nulls are not stored."""
         meta = self._columns[name]
-        stored = pages
-        if self._has_gaps(name):
-            stored = [page for page in pages if not meta.zone_of_page(page).empty]
+        stored = [*filter(meta.is_stored, pages)] if meta.gaps else pages
         keys = [suffix(meta.number, PAGE, page) for page in stored]
         blocks = dict(zip(stored, self._blocks.columns(keys), strict=True))
         rows = [meta.page_rows] * (len(pages) - 1) + [meta.rows_of_page(pages[-1])]
@@ -207,7 +208,7 @@ class ColumnPages:
         meta = self._columns[name]
         if meta.coded:
             codes = numbers_of(compact)
-            if codes.min() < 0 or codes.max() >= len(self._blocks.terms(name, meta)):
+            if codes.min() < 0 or codes.max() >= self._blocks.dictionary(name, meta).count:
                 raise undecodable(self._what(name), ValueError("a code is not in the dictionary"))
         return compact
 
@@ -224,9 +225,9 @@ class ColumnPages:
             meta = self._columns[name]
             kind = short_decimal(_stored_type(name, meta))
             if meta.coded:
-                kind = _narrowest(0, len(self._blocks.terms(name, meta)))
+                kind = _narrowest(0, self._blocks.dictionary(name, meta).count)
             elif kind == pa.int64():
-                bounds = joined_zone(meta.zones)
+                bounds = meta.bounds
                 if isinstance(bounds.low, int) and isinstance(bounds.high, int):
                     kind = _narrowest(bounds.low, bounds.high)
             self._compact_types[name] = kind
@@ -263,7 +264,7 @@ class ColumnPages:
                 meta = self._columns[name]
                 values = _values(pages)
                 if meta.coded:
-                    values = _texts(self._blocks.terms(name, meta), values)
+                    values = _texts(self._blocks.dictionary(name, meta), values)
                 found.append(values)
         except UNDECODABLE as error:
             raise undecodable(self._what(name), error) from error
@@ -292,9 +293,9 @@ class ColumnPages:
                 grouped[shared] = _runs(rows, meta.page_rows)
             runs = grouped[shared]
             own: list[bytes | None] = [suffix(meta.number, PAGE, page) for page in runs[0]]
-            if self._has_gaps(name):
+            if meta.gaps:
                 for place, page in enumerate(runs[0]):
-                    if meta.zone_of_page(page).empty:
+                    if not meta.is_stored(page):
                         own[place] = None
             named.append((name, runs, own))
             keys += own
@@ -316,13 +317,6 @@ class ColumnPages:
             return lookups
         found = iter(lookups)
         return [None if key is None else next(found) for key in keys]
-
-    def _has_gaps(self, name: str) -> bool:
-        """True if a column has all-null pages that were left out of the store."""
-        found = self._gaps.get(name)
-        if found is None:
-            found = self._gaps[name] = any(zone.empty for zone in self._columns[name].zones)
-        return found
 
     def _read_lookups(
         self, named: Sequence[_Wanted], keys: Sequence[bytes], cached: Sequence[object | None]
@@ -378,9 +372,14 @@ def _values(pages: _Pages) -> list[Value]:
     return found
 
 
-def _texts(terms: pa.Array, codes: Sequence[Value]) -> list[Value]:
+def _texts(dictionary: StoredDictionary, codes: Sequence[Value]) -> list[Value]:
     """Looks up codes in a dictionary; a null code gives None. Raises IndexError."""
-    texts = iter(strings_at(terms, [code for code in codes if isinstance(code, int)]))
+    places = [code for code in codes if isinstance(code, int)]
+    if dictionary.prefers_whole(1):
+        texts = iter(strings_at(dictionary.whole(), places))
+    else:
+        terms, moved = dictionary.around(pa.array(places, pa.int64()))
+        texts = iter(strings_at(terms, moved.to_pylist()))
     return [None if code is None else next(texts) for code in codes]
 
 

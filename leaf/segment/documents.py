@@ -50,8 +50,7 @@ class DocumentReader:
         The document is null for a row that represents a deletion.
         """
         meta = self._columns.get(TEMPLATES) or self._columns[DOCUMENTS]
-        first = zone * meta.zone_rows
-        (documents,) = self.of(range(first, first + meta.zones[zone].rows))
+        (documents,) = self.of(meta.rows_of_zone(zone))
         return documents
 
     def as_pushed(self, wanted: Rows | range) -> dict[str, pa.Array]:

@@ -20,9 +20,11 @@ from alder.errors import AlderError
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.segment_meta import Block
+from leaf.rows.tombstones import TombstoneBlock
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
+from leaf.segment.tombstone_runs import StoredRun, run_blocks
 
 BATCH_BYTES_MAX: Final = 1 << 20
 
@@ -41,7 +43,8 @@ class BlockWriter:
         self._lock = lock
         self._putting = threading.Lock()
         self._batch = store.batch()
-        self._size_bytes = 0
+        self.sizes: Final[dict[bytes, int]] = {}
+        """The size of each block so far, by key suffix."""
 
     def put(self, blocks: Iterable[Block]) -> None:
         """Writes blocks, in batches not much larger than BATCH_BYTES_MAX. Raises UNAVAILABLE."""
@@ -49,7 +52,7 @@ class BlockWriter:
         with self._putting:
             for block in blocks:
                 self._batch.put(block.family, prefix + block.suffix, block.value)
-                self._size_bytes += len(block.value)
+                self.sizes[block.suffix] = len(block.value)
                 if self._batch.size_bytes >= BATCH_BYTES_MAX:
                     self._write()
 
@@ -57,7 +60,7 @@ class BlockWriter:
         """Flushes all blocks to disk and returns their total size. Raises UNAVAILABLE."""
         self._write()
         flush_segments(self._store)
-        return self._size_bytes
+        return sum(self.sizes.values())
 
     def _write(self) -> None:
         with self._lock:
@@ -97,8 +100,8 @@ class SegmentFiles:
         self.watch(segment, number)
         return segment
 
-    def watch(self, segment: Segment, number: int) -> None:
-        """Schedules the segment's blocks for deletion when the segment is garbage-collected."""
+    def watch(self, segment: object, number: int) -> None:
+        """Schedules the blocks of a segment or run for deletion when it is garbage-collected."""
         self.stored.add(number)
         weakref.finalize(segment, self._unused.append, number).atexit = False
 
@@ -113,6 +116,18 @@ class SegmentFiles:
             writer = self.writer(number)
             writer.put(blocks)
             writer.finish()
+
+    def add_run(self, tombstones: TombstoneBlock) -> StoredRun:
+        """Writes and opens a run, which is deleted once it is unused. Raises UNAVAILABLE."""
+        number = self.new_number()
+        try:
+            self.write(number, run_blocks(tombstones))
+            run = StoredRun(SegmentBlocks(self._store, self._name, number, self._cache))
+        except BaseException:
+            self.discard(number)
+            raise
+        self.watch(run, number)
+        return run
 
     def discard(self, number: int) -> None:
         """Schedules the deletion of a segment that was written but never added to the manifest."""

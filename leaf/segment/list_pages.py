@@ -104,8 +104,8 @@ class ListPages(ColumnPages):
     def _present(self, name: str, rows: Rows) -> pa.Array:
         """The non-null values of some rows: as codes, if there are more of them than terms."""
         values, meta = pa.concat_arrays(self.compact(name, rows)).drop_null(), self._columns[name]
-        if meta.coded and len(terms := self._blocks.terms(name, meta)) < len(values):
-            return pa.DictionaryArray.from_arrays(values, terms, safe=False)
+        if meta.coded and (terms := self._blocks.dictionary(name, meta)).count < len(values):
+            return pa.DictionaryArray.from_arrays(values, terms.whole(), safe=False)
         return self.expanded(name, values)
 
     def _member_rows(self, name: str, rows: Rows) -> Iterator[tuple[str, Rows]]:

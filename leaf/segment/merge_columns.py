@@ -23,7 +23,7 @@ from leaf.format.pages import decode_page
 from leaf.format.segment_meta import TEMPLATES, Block, ColumnMeta
 from leaf.format.shredding import value_type
 from leaf.indexes.base import Part, PartwiseKind
-from leaf.rows.row_ids import last_row_ids
+from leaf.rows.row_ids import first_row_ids, last_row_ids
 from leaf.segment.builder import (
     Pages,
     coded_column,
@@ -65,7 +65,7 @@ class ColumnPart:
     """
 
     meta: ColumnMeta | None = None
-    terms: bytes | None = None
+    terms: Sequence[bytes] = ()
     pages: Mapping[int, bytes] | None = None
 
 
@@ -100,9 +100,10 @@ class Order:
 
 @dataclass(frozen=True, slots=True)
 class MergedRowIds:
-    """The row order of a merged segment, and its largest row id from each source partition."""
+    """The row order of a merged segment, and its range of row ids in each source partition."""
 
     order: Order
+    first_row_ids: tuple[int, ...]
     last_row_ids: tuple[int, ...]
 
 
@@ -139,8 +140,8 @@ def merge_row_ids(
         gone[begin + numbers] = True
     order = order[~gone[order]]
     row_ids = row_ids[~gone]
-    last = tuple(last_row_ids(row_ids).tolist())
-    return MergedRowIds(Order(segments[order], rows[order]), last)
+    first, last = (tuple(ends(row_ids).tolist()) for ends in (first_row_ids, last_row_ids))
+    return MergedRowIds(Order(segments[order], rows[order]), first, last)
 
 
 def merge_elements(
@@ -296,7 +297,7 @@ def decoded_pages(name: str, part: ColumnPart, what: str) -> pa.Array:
     kind = pa.int32() if part.meta.coded else value_type(name)
     pages = []
     for page, data in sorted((part.pages or {}).items()):
-        if part.meta.zone_of_page(page).empty:
+        if not part.meta.is_stored(page):
             pages.append(pa.nulls(part.meta.rows_of_page(page), kind))
         else:
             pages.append(decode_page(data, kind, what))
@@ -304,6 +305,7 @@ def decoded_pages(name: str, part: ColumnPart, what: str) -> pa.Array:
 
 
 def _terms(part: ColumnPart, what: str) -> pa.Array:
-    if part.terms is None:
+    if not part.terms:
         return pa.array([], pa.string())
-    return dictionary.decode_terms(part.terms, what)
+    blocks = dictionary.BlocksInMemory(part.terms.__getitem__, what)
+    return dictionary.StoredDictionary(blocks).whole()

@@ -21,8 +21,10 @@ from alder_common.catalog.members import LIST, OBJECT
 from alder_common.sql import spellings
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
+from leaf.format.dictionary import mean_term_bytes, pages_after
 from leaf.format.frame import payload_bytes
 from leaf.format.keyspace import SegmentEntry
+from leaf.format.meta_block import decode_meta
 from leaf.format.segment_meta import (
     META_SUFFIX,
     PAGE,
@@ -32,15 +34,16 @@ from leaf.format.segment_meta import (
     IndexMeta,
     ListsMeta,
     SegmentMeta,
-    decode_meta,
+    column_meta,
     sparse_names,
     suffix,
+    zone_blocks,
 )
 from leaf.format.shredding import path_of, table_of
 from leaf.format.zonemap import Zone
 from leaf.indexes.registry import WORDS_ONLY, has_index, partwise
 from leaf.segment.blocks import SegmentBlocks
-from leaf.segment.builder import index_of, member_index_of, meta_block, tag_of
+from leaf.segment.builder import closing_blocks, index_of, member_index_of, tag_of
 from leaf.segment.files import BlockWriter
 from leaf.segment.member_choice import columns_per_field, large_fields
 from leaf.segment.merge_columns import (
@@ -170,9 +173,9 @@ class _Merge:
         with ThreadPoolExecutor(workers, "leaf-merge") as threads:
             found = threads.map(merged, count(len(columns)), names)
             columns |= {name: meta for name, meta in zip(names, found, strict=True) if meta}
-        last = row_ids.last_row_ids
-        meta = SegmentMeta(len(order), last, columns, self._cluster_by, lists, sparse)
-        self._writer.put([meta_block(meta)])
+        first, last = row_ids.first_row_ids, row_ids.last_row_ids
+        meta = SegmentMeta(len(order), last, columns, self._cluster_by, lists, sparse, first)
+        self._writer.put(closing_blocks(meta, self._writer.sizes))
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
 
     def _add_entries(
@@ -259,10 +262,13 @@ class _Merge:
         limits the size of each segment's templates.
         """
         parts, decoded_bytes = [], 0
+        stays_coded = all(one.columns[name].coded for one in self._metas if name in one.columns)
         for i in range(len(self._inputs)):
             part = self._part(i, name, None)
-            stored = [*(part.pages or {}).values(), part.terms or b""]
+            stored = [*(part.pages or {}).values(), *part.terms]
             decoded_bytes += sum(map(payload_bytes, stored))
+            if part.meta is not None and part.terms and not stays_coded:
+                decoded_bytes += part.meta.values * mean_term_bytes(part.terms, self._what)
             if decoded_bytes > WHOLE_BYTES_MAX and name != TEMPLATES:
                 return None
             parts.append(part)
@@ -304,7 +310,8 @@ class _Merge:
             indexes += (built.meta,)
             self._writer.put(built.blocks)
         noted = tuple(sorted(spelled)) if tag == "string" else None
-        return ColumnMeta(number, page_rows, zone_rows, False, indexes, tuple(zones), noted)
+        self._writer.put(zone_blocks(number, zones))
+        return column_meta(number, page_rows, zones, indexes, False, noted, zone_rows)
 
     def _run(
         self, name: str, order: Order, first: int, zone_rows: int
@@ -348,15 +355,19 @@ class _Merge:
             return ColumnPart()
         if pages is None:
             pages = {page: self._page(i, name, page) for page in range(meta.pages)}
-        terms = None
-        if meta.coded:
-            terms = self._inputs[i].block(suffix(meta.number, TERMS))
-        return ColumnPart(meta, terms, pages)
+        return ColumnPart(meta, self._dictionary(i, meta) if meta.coded else (), pages)
+
+    def _dictionary(self, i: int, meta: ColumnMeta) -> list[bytes]:
+        """Reads the blocks of a column's dictionary from input segment ``i``."""
+        read = self._inputs[i].block
+        head = read(suffix(meta.number, TERMS))
+        pages = range(1, 1 + pages_after(head, self._what))
+        return [head, *(read(suffix(meta.number, TERMS, page)) for page in pages)]
 
     def _page(self, i: int, name: str, page: int) -> bytes:
         """Reads a page from input segment ``i``; an all-null page that is not stored yields b""."""
         meta = self._metas[i].columns[name]
-        if meta.zone_of_page(page).empty:
+        if not meta.is_stored(page):
             return b""
         return self._inputs[i].block(suffix(meta.number, PAGE, page))
 

@@ -4,31 +4,36 @@ Blocks are read from the store on demand, verified against their checksums, and 
 leaf's cache.
 """
 
+import weakref
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
+from itertools import islice
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
-import xxhash
 from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
 from alder_common.arrays.buffers import numbers_of, validity
+from alder_common.arrays.json_tokens import ranges
 from alder_common.sql.inner_strings import spellings_inside
 from alder_common.sql.spellings import Spellings, spellings_of
-from leaf.format import keyspace
+from leaf.format.frame import payload_bytes
+from leaf.format.meta_block import ColumnLines, decode_meta, encode_meta
 from leaf.format.pages import PAGE_BYTES_TARGET
-from leaf.format.segment_meta import META_SUFFIX, TEMPLATES, Index, decode_meta
-from leaf.format.zonemap import Zone, joined_zone
+from leaf.format.segment_meta import TEMPLATES, Index, SegmentMeta
+from leaf.format.zonemap import Zone, Zones
 from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
+from leaf.indexes.paged import by_page
 from leaf.indexes.row_sets import RowSet, no_rows, of_numbers
 from leaf.indexes.sparse import SparseIndex
-from leaf.indexes.terms import term_offsets
+from leaf.indexes.terms import TermOffsets
+from leaf.indexes.zones import ZoneMap
 from leaf.rows.pushed_rows import column_type
-from leaf.rows.row_ids import first_row_ids
+from leaf.rows.row_ids import PLACE_MAX, first_row_ids
 from leaf.rows.tombstones import is_member
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
 from leaf.segment.columns import ColumnPages, span_rows
@@ -41,6 +46,11 @@ from leaf.segment.stored_members import SegmentMembers
 
 _ROW_IDS_KEY = b"row ids"
 _TIMES_KEY = b"times"
+_OPENED_KEY = b"opened"
+_OPENED_BYTES: Final = 8 << 10
+_OPENED_FACTOR: Final = 4
+"""Decoded, the columns that queries use take about this many times the size of the metadata."""
+_HASHED_IDS_MAX: Final = 1 << 10
 _NUMBER_COLUMNS: Final = ("int:", "float:", "timestamp:", "date:", "_time")
 _NUMBER_BYTES: Final = 8
 _CODED_BYTES: Final = 16
@@ -49,8 +59,46 @@ _ZONES_FEW: Final = 16
 Rows = NDArray[np.int64]
 
 
+class _Opened:
+    """The decoded metadata of a segment, and the readers that are made from it."""
+
+    def __init__(self, blocks: SegmentBlocks, meta: SegmentMeta) -> None:
+        self.stored = self.meta = meta
+        self.sparse = SparseColumns(blocks, meta) if meta.sparse else None
+        self.pages = ListPages(blocks, meta) if meta.lists else ColumnPages(blocks, meta.columns)
+        if self.sparse is not None:
+            self.meta = replace(meta, columns=self.sparse)
+            self.pages = SparsePages(blocks, self.meta, self.sparse)
+        self.columns = self.meta.columns
+        self.documents = DocumentReader(blocks, self.pages, self.meta)
+        self.indexes: dict[str, Sequence[ColumnIndex]] = {}
+        self.spellings: dict[str, Spellings] = {}
+        self.members: dict[str, SegmentMembers] = {}
+
+    @cached_property
+    def ordinary(self) -> list[str]:
+        return self.stored.row_columns()
+
+
+class _Lease:
+    """Stands for a segment's _Opened in the page cache, and drops it when it is evicted.
+
+    The cache can't hold the readers themselves, because they would keep the segment's files open.
+    """
+
+    def __init__(self, segment: "Segment") -> None:
+        self._segment = weakref.ref(segment)
+
+    def __del__(self) -> None:
+        if (segment := self._segment()) is not None:
+            vars(segment).pop("_opened", None)
+
+
 class Segment:
-    """An opened sealed segment. Thread-safe; calls may block on I/O.
+    """A sealed segment. Thread-safe; calls may block on I/O.
+
+    A segment that no query reads takes a few kilobytes: its attributes, and its metadata in the
+    stored, compressed form. All else is made on demand, and counts towards the page cache.
 
     Methods that take a column name require that the segment has that column (see :meth:`has`).
     """
@@ -63,41 +111,63 @@ class Segment:
         """The segment's number, which is unique within the shard and never reused."""
         self.scope: Final = blocks.scope
         """A number that is unique to this opened segment, used as the prefix of its cache keys."""
-        what = blocks.what("the metadata")
-        self._meta = meta = decode_meta(blocks.block(keyspace.COLUMNS, META_SUFFIX), what)
+        data, self.checksum = blocks.head()
+        meta = decode_meta(data, blocks.what("the metadata"))
+        blocks.is_legacy = meta.is_legacy
+        self._stored_meta = encode_meta(meta) if meta.is_legacy else data
         self.rows: Final = meta.rows
         """The number of rows, including deleted and replaced ones."""
-        lists = meta.lists
-        lacks_members = len(large_fields([meta])) > len(lists)
-        self.needs_rebuild: Final = lacks_members or registry.needs_rebuild(meta)
+        self.needs_rebuild: Final = _needs_rebuild(meta)
         """True if the segment must be rewritten before queries can use all its indexes."""
-        elements = [one.rows[path] for one in lists.values() for path in one.starts]
+        elements = [one.rows[path] for one in meta.lists.values() for path in one.starts]
         self.elements: Final = max([0, *elements, *(sum(n.values()) for n in meta.sparse.values())])
         """The largest number of stored elements at one path, or of entries of one type."""
-        self.ordinary: Final = meta.row_columns()
-        """The names of the columns other than sparse ones and members."""
-        self.sparse: Final = SparseColumns(blocks, meta) if meta.sparse else None
-        """The sparse columns, if there are any. All other methods read them like any column."""
-        self._pages = ListPages(blocks, meta) if lists else ColumnPages(blocks, meta.columns)
-        if self.sparse is not None:
-            self._meta = replace(meta, columns=self.sparse)
-            self._pages = SparsePages(blocks, self._meta, self.sparse)
-        self._documents = DocumentReader(blocks, self._pages, self._meta)
-        self._indexes: dict[str, Sequence[ColumnIndex]] = {}
-        self._last_mask = 0, np.empty(0, np.uint8)
-        self._bounds: dict[str, Zone] = {}
-        self._spellings: dict[str, Spellings] = {}
-        self._members: dict[str, SegmentMembers] = {}
+        times = meta.columns["_time"].bounds if "_time" in meta.columns else Zone(0, 0)
+        self.time_low_us, self.time_high_us = int(times.low or 0), int(times.high or 0)
+        """The oldest and the newest event time in the segment, in microseconds."""
+        self.last_row_ids: Final[Rows] = np.asarray(meta.last_row_ids, np.int64)
+        """The segment's largest row id from each source partition."""
+        self.row_id_floors: Final[Rows] = _row_id_floors(meta)
+        """For each of the ``last_row_ids``, a lower bound of that partition's row ids."""
 
     @cached_property
-    def last_row_ids(self) -> Rows:
-        """The segment's largest row id from each source partition."""
-        return np.asarray(self._meta.last_row_ids, dtype=np.int64)
+    def _opened(self) -> _Opened:
+        size_bytes = _OPENED_BYTES + _OPENED_FACTOR * payload_bytes(self._stored_meta)
+        if size_bytes <= self.blocks.cache_bytes:
+            self.blocks.replace_cached(_OPENED_KEY, _Lease(self), size_bytes)
+        return _Opened(self.blocks, self._metadata())
+
+    def _metadata(self) -> SegmentMeta:
+        """The metadata without sparse columns. It is not kept, unless the segment is in use."""
+        opened: _Opened | None = vars(self).get("_opened")
+        if opened is not None:
+            return opened.stored
+        return decode_meta(self._stored_meta, self.blocks.what("the metadata"))
+
+    @property
+    def ordinary(self) -> list[str]:
+        """The names of the columns other than sparse ones and members."""
+        return self._opened.ordinary
+
+    @property
+    def sparse(self) -> SparseColumns | None:
+        """The sparse columns, if there are any. All other methods read them like any column."""
+        return self._opened.sparse
 
     @cached_property
     def first_row_ids(self) -> Rows:
         """The segment's smallest row id from each source partition. Raises AlderError(CORRUPT)."""
-        return first_row_ids(np.asarray(self.uncached("_birth")))
+        if self.blocks.is_legacy and len(self.last_row_ids) > 1:
+            return first_row_ids(np.asarray(self.uncached("_birth")))
+        return self.row_id_floors
+
+    def summary(self, column: str) -> Zone:
+        """Like :meth:`bounds` for any column, but reads nothing: a sparse one has no bounds."""
+        meta = self._metadata()
+        if (found := meta.columns.get(column)) is not None:
+            return found.bounds
+        tag, _, path = column.partition(":")
+        return Zone(self.rows, self.rows - meta.sparse.get(tag, {}).get(path, 0))
 
     def row_ids(self) -> Rows:
         """Reads the row id of every row. Raises AlderError(CORRUPT).
@@ -118,129 +188,94 @@ class Segment:
             lambda array: array.nbytes,
         )
 
-    @cached_property
-    def time_low_us(self) -> int:
-        """The oldest event time in the segment, in microseconds."""
-        return min(int(zone.low) for zone in self.zones("_time") if zone.low is not None)
-
-    @cached_property
-    def time_high_us(self) -> int:
-        """The newest event time in the segment, in microseconds."""
-        return max(int(zone.high) for zone in self.zones("_time") if zone.high is not None)
-
     def rows_with_ids(self, row_ids: Rows) -> RowSet:
-        """Finds the rows that have the given row ids.
+        """Finds the rows that have the given row ids, which must be ascending and distinct.
 
-        ``row_ids`` must be ascending. Where possible, only the pages that may hold these ids are
-        read. Raises AlderError(CORRUPT).
+        Where possible, only the pages that may hold these ids are read. Raises AlderError(CORRUPT).
         """
-        meta = self._meta.columns["_birth"]
-        if not len(row_ids) or row_ids[-1] < self._row_id_low or row_ids[0] > self._row_id_high:
+        first, last = self.row_id_floors, self.last_row_ids
+        if not len(row_ids := _in_ranges(row_ids, first, last)):
             return no_rows()
-        if meta.has(Index.HASHES):
-            return self._rows_with_ids_unordered(row_ids)
-        zones = np.searchsorted(self._row_id_lows, row_ids, "right") - 1
-        wanted = dict.fromkeys(zones[zones >= 0].tolist())
+        meta = self._opened.meta
+        if meta.cluster_by:
+            return of_numbers(self._rows_with_ids_unordered(row_ids).astype(np.uint32))
+        if (last - first + 1).sum() == self.rows:
+            # There is no gap, so the row ids follow from the ranges.
+            at = last.searchsorted(row_ids)
+            starts = np.cumsum(last - first + 1) - last - 1
+            return of_numbers((row_ids + starts[at]).astype(np.uint32))
+        zones, zone_rows = self.zones("_birth"), meta.columns["_birth"].zone_rows
+        wanted = list(
+            islice(by_page(zones.lows.searchsorted(row_ids, "right") - 1), _ZONES_FEW + 1)
+        )
         if len(wanted) > _ZONES_FEW:
             return of_numbers(_places_in(self.row_ids(), row_ids).astype(np.uint32))
         found = [np.empty(0, dtype=np.int64)]
-        for zone in wanted:
-            own, low, rows = row_ids[zones == zone], self._row_id_lows[zone], meta.zones[zone].rows
-            # Row ids are distinct and ascending, so the bounds of a zone show if it has no gap.
-            if meta.zones[zone].high == low + rows - 1:
-                places = own[own < low + rows] - low
-            else:
-                places = _places_in(np.asarray(self._pages.zone("_birth", zone)), own)
-            found.append(places + zone * meta.zone_rows)
+        for zone, own in (one for one in wanted if one[0] >= 0):
+            stored = np.asarray(self._opened.pages.zone("_birth", zone))
+            found.append(_places_in(stored, row_ids[own]) + zone * zone_rows)
         return of_numbers(np.concatenate(found).astype(np.uint32))
 
-    @cached_property
-    def _row_id_low(self) -> int:
-        return int(self._row_id_lows.min())
-
-    @cached_property
-    def _row_id_high(self) -> int:
-        return int(self.last_row_ids.max())
-
-    @cached_property
-    def _row_id_lows(self) -> Rows:
-        zones = self._meta.columns["_birth"].zones
-        return np.asarray([zone.low for zone in zones], dtype=np.int64)
-
-    def _rows_with_ids_unordered(self, row_ids: Rows) -> RowSet:
-        """Finds rows by row id through a hash index, in a segment that is not sorted by row id."""
+    def _rows_with_ids_unordered(self, row_ids: Rows) -> Rows:
+        """Finds rows by row id in a segment that is not sorted by row id; few by a hash index."""
+        if len(row_ids) > _HASHED_IDS_MAX or not self.has_index("_birth", Index.HASHES):
+            return np.flatnonzero(is_member(self.row_ids(), row_ids))
         answers = (index.find("in", row_ids.tolist()) for index in self.indexes("_birth"))
         rows = next(answer for answer in answers if answer is not None).rows().rows()
-        mine = np.isin(np.asarray(self.column("_birth", rows)), row_ids)
-        return of_numbers(rows[mine].astype(np.uint32))
+        return rows[np.isin(np.asarray(self.column("_birth", rows)), row_ids)]
 
     def has(self, column: str) -> bool:
         """True if at least one row of the segment has a value in the given column."""
-        made = column == DOCUMENTS and TEMPLATES in self._meta.columns
-        return made or column in self._meta.columns
+        made = column == DOCUMENTS and TEMPLATES in self._opened.columns
+        return made or column in self._opened.columns
 
     def indexes(self, column: str) -> Sequence[ColumnIndex]:
         """Opens a column's indexes. The best index for equality comes first, the zone map last."""
-        found = self._indexes.get(column)
+        opened = self._opened
+        found = opened.indexes.get(column)
         if found is None:
-            meta = self._meta.columns[column]
-            found = self.blocks.indexes(column, meta)
-            if (sparse := self.sparse) is not None and sparse.is_sparse(column):
-                found = SparseIndex(meta.values, lambda: sparse.entries(column)[0]), *found
-            self._indexes[column] = found
+            meta = opened.columns[column]
+            if (sparse := opened.sparse) is not None and sparse.is_sparse(column):
+                entries = SparseIndex(meta.values, lambda: sparse.entries(column)[0])
+                found = entries, ZoneMap(meta, partial(sparse.zones, column))
+            else:
+                found = self.blocks.indexes(column, meta)
+            opened.indexes[column] = found
         return found
 
-    def zones(self, column: str) -> Sequence[Zone]:
-        """The zone map entries of a column: one for each array chunk of the whole column."""
-        return self._meta.columns[column].zones
-
-    def in_range(self, row_ids: Rows) -> Rows:
-        """Those of these sorted ids that lie in the segment's range of their partition."""
-        begins = row_ids.searchsorted(self.first_row_ids)
-        ends = row_ids.searchsorted(self.last_row_ids, "right")
-        return np.concatenate([row_ids[begin:end] for begin, end in zip(begins, ends, strict=True)])
-
-    def without(self, row_ids: Rows) -> NDArray[np.bool_]:
-        """A mask of the rows whose id is not among these sorted ids.
-
-        The last mask is kept as bits, because queries far outnumber deletions.
-        """
-        key, (known, bits) = xxhash.xxh3_128_intdigest(row_ids.data), self._last_mask
-        if key != known:
-            bits = np.packbits(~is_member(self.row_ids(), row_ids))
-            self._last_mask = key, bits
-        return np.unpackbits(bits, count=self.rows).view(np.bool_)
+    def zones(self, column: str) -> Zones:
+        """The zone map of a column. Raises AlderError(CORRUPT)."""
+        if (sparse := self.sparse) is not None and sparse.is_sparse(column):
+            return sparse.zones(column)
+        return self.blocks.zones(column, self._opened.columns[column])
 
     def bounds(self, column: str) -> Zone:
         """The row count, null count, minimum and maximum of a whole column."""
-        if column not in self._bounds:
-            self._bounds[column] = joined_zone(self.zones(column))
-        return self._bounds[column]
+        return self._opened.columns[column].bounds
 
     def spellings(self, column: str) -> Spellings:
         """The spellings of a string, list or JSON column. Raises AlderError(CORRUPT).
 
         If the segment has no note of them, the first call reads the dictionary or the column.
         """
-        if column not in self._spellings:
-            meta = self._meta.columns[column]
-            if column.startswith("list<string>:") and meta.has(Index.TERMS):
-                self._spellings[column] = spellings_of(self.blocks.terms(column, meta))
-            elif not column.startswith("string:"):
-                self._spellings[column] = spellings_inside(column, self.column(column, None))
-            elif meta.spellings is not None:
-                self._spellings[column] = frozenset(meta.spellings)
-            elif meta.coded:
-                self._spellings[column] = spellings_of(self.blocks.terms(column, meta))
+        if (meta := self._metadata().columns.get(column)) and meta.spellings is not None:
+            return frozenset(meta.spellings)
+        known, meta = self._opened.spellings, self._opened.columns[column]
+        if column not in known:
+            if meta.coded or (column.startswith("list<string>:") and meta.has(Index.TERMS)):
+                known[column] = spellings_of(self.blocks.terms(column, meta))
+            elif column.startswith("string:"):
+                known[column] = spellings_of(self.column(column, None))
             else:
-                self._spellings[column] = spellings_of(self.column(column, None))
-        return self._spellings[column]
+                known[column] = spellings_inside(column, self.column(column, None))
+        return known[column]
 
     def members(self, field: str) -> SegmentMembers:
         """The members of a field's lists. The segment need not have the field."""
-        if field not in self._members:
-            self._members[field] = SegmentMembers(field, self.blocks, self._pages, self._meta)
-        return self._members[field]
+        opened = self._opened
+        if field not in opened.members:
+            opened.members[field] = SegmentMembers(field, self.blocks, opened.pages, opened.meta)
+        return opened.members[field]
 
     def reopened(self, cache: PageCache) -> "Segment":
         """Opens the segment again with another cache, rereading its metadata. Raises CORRUPT."""
@@ -248,7 +283,7 @@ class Segment:
 
     def has_index(self, column: str, kind: Index) -> bool:
         """True if the column has an index of the given kind."""
-        return self._meta.columns[column].has(kind)
+        return self._opened.columns[column].has(kind)
 
     def has_repeated_values(self, column: str) -> bool:
         """True if the column has few distinct values compared with its number of rows."""
@@ -256,8 +291,8 @@ class Segment:
 
     def terms_count(self, name: str) -> int:
         """The number of distinct values of a column that has a term index. Raises CORRUPT."""
-        blocks = IndexBlocks(self.blocks, name, self._meta.columns[name], self.rows)
-        return len(term_offsets(blocks)) - 1
+        blocks = IndexBlocks(self.blocks, name, self._opened.columns[name], self.rows)
+        return TermOffsets(blocks).count()
 
     def dictionary_codes(self, name: str) -> tuple[pa.Array, NDArray[np.integer]] | None:
         """Reads a column's dictionary, and the dictionary code of each row.
@@ -265,7 +300,7 @@ class Segment:
         Returns None if the column is not dictionary-encoded. Codes start at 1, and 0 stands for
         NULL. Raises AlderError(CORRUPT).
         """
-        meta = self._meta.columns[name]
+        meta = self._opened.columns[name]
         if not meta.coded:
             return None
         terms = self.blocks.terms(name, meta)
@@ -279,9 +314,9 @@ class Segment:
 
         The column itself is not read. Raises AlderError(CORRUPT).
         """
-        meta = self._meta.columns[name]
+        meta = self._opened.columns[name]
         blocks = IndexBlocks(self.blocks, name, meta, self.rows)
-        terms, offsets = blocks.terms(), term_offsets(blocks).astype(np.int64)
+        terms, offsets = blocks.dictionary().whole(), TermOffsets(blocks).whole().astype(np.int64)
         if len(offsets) != len(terms) + 1 or offsets[-1] > self.rows:
             raise corrupt(f"{blocks.what()} is corrupt: it does not match the column's dictionary")
         return terms, np.diff(offsets)
@@ -292,33 +327,36 @@ class Segment:
         This method does not cache the array, because the caller caches its own data that it derives
         from the array.
         """
-        return self._pages.expanded(name, pa.concat_arrays(self._pages.uncached(name)))
+        return self._opened.pages.expanded(
+            name, pa.concat_arrays(self._opened.pages.uncached(name))
+        )
 
     def documents(self, zone: int) -> pa.Array:
         """Reads all documents in one zone (the rows of one zone map entry).
 
         This is cheaper than reading the same documents by row number. Raises AlderError(CORRUPT).
         """
-        return self._documents.zone(zone)
+        return self._opened.documents.zone(zone)
 
     def tables(self) -> Iterator[pa.Table]:
         """Yields all rows with all their columns, in tables of a few thousand rows each.
 
         Raises AlderError(CORRUPT).
         """
-        step = self._meta.columns["_birth"].zone_rows
+        columns, every = self._opened.columns, self._opened.meta.row_columns()
+        step = columns["_birth"].zone_rows
         for zone, first in enumerate(range(0, self.rows, step)):
-            names = (one for one in self._meta.row_columns() if not self.zones(one)[zone].empty)
+            names = (one for one in every if not columns[one].gaps >> zone & 1)
             yield self._table(names, range(first, min(first + step, self.rows)))
 
     def table(self, rows: Rows | range) -> pa.Table:
         """Reads ascending rows with all columns that they have. Raises AlderError(CORRUPT)."""
-        return self._table(self._meta.row_columns(), rows)
+        return self._table(self._opened.meta.row_columns(), rows)
 
     def _table(self, names: Iterable[str], rows: Rows | range) -> pa.Table:
         read = ((one, self.column(one, rows)) for one in names if one not in (DOCUMENTS, TEMPLATES))
         columns = {name: one for name, one in read if one.null_count < len(one)}
-        return pa.table(columns | self._documents.as_pushed(rows))
+        return pa.table(columns | self._opened.documents.as_pushed(rows))
 
     def column(self, name: str, rows: Rows | range | None) -> pa.ChunkedArray:
         """Reads a column's values in the given ascending rows, or in all rows if ``rows`` is None.
@@ -326,7 +364,11 @@ class Segment:
         Raises AlderError(CORRUPT).
         """
         rows = range(self.rows) if rows is None else rows
-        chunks = self._documents.of(rows) if name == DOCUMENTS else self._pages.column(name, rows)
+        chunks = (
+            self._opened.documents.of(rows)
+            if name == DOCUMENTS
+            else self._opened.pages.column(name, rows)
+        )
         return pa.chunked_array(chunks, column_type(name))
 
     def compact(self, name: str, rows: Rows | range) -> pa.Array:
@@ -335,16 +377,16 @@ class Segment:
         The result has codes if the column has a :meth:`dictionary`, and integers may have a
         narrower type than the column. Raises AlderError(CORRUPT).
         """
-        parts = self._pages.compact(name, rows)
+        parts = self._opened.pages.compact(name, rows)
         return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
     def whole(self, name: str) -> pa.Array:
         """Like :meth:`compact` for all rows, and cached as one array. Use it for narrow columns."""
-        return self._pages.whole(name)
+        return self._opened.pages.whole(name)
 
     def column_rows(self, name: str) -> int:
         """The number of rows of a stored column, which may be elements or entries."""
-        return self._meta.columns[name].rows
+        return self._opened.columns[name].rows
 
     def first_with_template(self, rows: Rows) -> Rows:
         """For each of some ascending rows, the index of the first of them with the same template.
@@ -352,7 +394,7 @@ class Segment:
         For a row without a template, that is its own index. Raises AlderError(CORRUPT).
         """
         found = np.arange(len(rows))
-        if len(rows) and TEMPLATES in self._meta.columns:
+        if len(rows) and TEMPLATES in self._opened.columns:
             codes = self.compact(TEMPLATES, rows)
             own = np.flatnonzero(validity(codes))
             numbers = numbers_of(codes)[own]
@@ -363,11 +405,11 @@ class Segment:
 
     def span_rows(self, name: str) -> int:
         """How many rows of a column a scan decodes and caches together."""
-        return span_rows(self._meta.columns[name])
+        return span_rows(self._opened.columns[name])
 
     def has_cached(self, name: str) -> bool:
         """True if :meth:`whole` need not decode anything."""
-        return self._pages.has_whole(name)
+        return self._opened.pages.has_whole(name)
 
     def is_narrow(self, name: str) -> bool:
         """True if the segment has a column, and it holds numbers, times or dictionary codes."""
@@ -376,25 +418,46 @@ class Segment:
     def is_coded(self, name: str) -> bool:
         """True if a column is stored as codes of a dictionary."""
         is_sparse = self.sparse is not None and self.sparse.is_sparse(name)
-        return not is_sparse and name in self._meta.columns and self._meta.columns[name].coded
+        return not is_sparse and name in self._opened.columns and self._opened.columns[name].coded
 
     def dictionary(self, name: str) -> pa.Array:
         """The sorted distinct values of a dictionary-encoded column. Raises AlderError(CORRUPT)."""
-        return self.blocks.terms(name, self._meta.columns[name])
+        return self.blocks.terms(name, self._opened.columns[name])
 
     def cached_row_bytes(self, name: str) -> int:
         """Estimates, from the metadata, the room that one value of a column takes in the cache."""
-        is_stored = name != DOCUMENTS and name in self._meta.columns
-        return (is_stored and self._pages.compact_bytes(name)) or self.row_bytes(name)
+        is_stored = name != DOCUMENTS and name in self._opened.columns
+        return (is_stored and self._opened.pages.compact_bytes(name)) or self.row_bytes(name)
 
     def row_bytes(self, name: str) -> int:
         """Estimates, from the metadata, the memory that a scan needs for one value of a column."""
-        meta = self._meta.columns.get(name)
-        if name == DOCUMENTS and TEMPLATES in self._meta.columns:
+        meta = self._opened.columns.get(name)
+        if name == DOCUMENTS and TEMPLATES in self._opened.columns:
             return 2 * sum(self.row_bytes(one) for one in self.ordinary if one != DOCUMENTS)
         if meta is None or meta.page_rows == meta.zone_rows or name.startswith("decimal"):
             return _CODED_BYTES if meta is not None and meta.coded else _NUMBER_BYTES
         return max(_NUMBER_BYTES, PAGE_BYTES_TARGET // meta.page_rows)
+
+
+def _needs_rebuild(meta: SegmentMeta) -> bool:
+    if isinstance(meta.columns, ColumnLines):
+        meta = replace(meta, columns=meta.columns.mentioning(b'"json:', b'["text",'))
+    return len(large_fields([meta])) > len(meta.lists) or registry.needs_rebuild(meta)
+
+
+def _row_id_floors(meta: SegmentMeta) -> Rows:
+    if not meta.is_legacy:
+        return np.asarray(meta.first_row_ids, np.int64)
+    partitions = np.asarray(meta.last_row_ids, np.int64) & ~PLACE_MAX
+    return partitions.clip(min=int(meta.columns["_birth"].bounds.low or 0))
+
+
+def _in_ranges(row_ids: Rows, firsts: Rows, lasts: Rows) -> Rows:
+    """Those of some sorted ids that lie in any of these ascending ranges."""
+    begins, ends = row_ids.searchsorted(firsts), row_ids.searchsorted(lasts, "right")
+    if len(firsts) == 1:
+        return row_ids[begins.item() : ends.item()]
+    return row_ids.take(ranges(begins, ends - begins))
 
 
 def _code_type(terms_count: int) -> type[np.integer]:

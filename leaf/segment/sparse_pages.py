@@ -15,8 +15,8 @@ from alder_common.arrays.buffers import converted, numbers_of, single_array
 from alder_common.records.sparse_columns import path_ranges, spread
 from leaf.format.page_lookup import Value
 from leaf.format.pages import PAGE_ROWS, is_integral, is_text
-from leaf.format.segment_meta import ColumnMeta, SegmentMeta, sparse_names
-from leaf.format.zonemap import Zone, zone_of
+from leaf.format.segment_meta import ColumnMeta, SegmentMeta, column_meta, sparse_names
+from leaf.format.zonemap import Zone, Zones, zone_of
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages, Rows
 from leaf.segment.list_pages import ListPages
@@ -33,7 +33,7 @@ class SparseColumns(Mapping[str, ColumnMeta]):
         self._blocks = blocks
         self._meta = meta
         self._pages = ColumnPages(blocks, meta.columns)
-        self._known = dict(meta.columns)
+        self._known: dict[str, ColumnMeta] = {}
 
     @cached_property
     def ranges(self) -> Mapping[str, Mapping[str, range]]:
@@ -76,11 +76,12 @@ class SparseColumns(Mapping[str, ColumnMeta]):
         return single_array(pa.chunked_array(self._pages.column(sparse_names(tag)[0], entries)))
 
     def __contains__(self, name: object) -> bool:
-        return name in self._known or (isinstance(name, str) and self.is_sparse(name))
+        return isinstance(name, str) and (self.is_sparse(name) or name in self._meta.columns)
 
     def __getitem__(self, name: str) -> ColumnMeta:
-        if name not in self._known and self.is_sparse(name):
-            self._known[name] = self._described(name)
+        if name not in self._known:
+            is_sparse = self.is_sparse(name)
+            self._known[name] = self._described(name) if is_sparse else self._meta.columns[name]
         return self._known[name]
 
     def __iter__(self) -> Iterator[str]:
@@ -91,7 +92,12 @@ class SparseColumns(Mapping[str, ColumnMeta]):
     def __len__(self) -> int:
         return len(self._meta.columns) + sum(map(len, self._meta.sparse.values()))
 
-    def _described(self, name: str) -> ColumnMeta:
+    def zones(self, name: str) -> Zones:
+        """The zone map of a sparse column."""
+        key = b"zones:" + name.encode()
+        return self._blocks.cached(key, lambda: Zones.of(self._zones(name)), lambda z: z.size_bytes)
+
+    def _zones(self, name: str) -> list[Zone]:
         (rows, values), total = self.entries(name), self._meta.rows
         begins = [*range(0, total, PAGE_ROWS), total]
         zones = []
@@ -100,11 +106,14 @@ class SparseColumns(Mapping[str, ColumnMeta]):
             is_bounded = first < last and not name.startswith("json:")
             zone = zone_of(values[first:last]) if is_bounded else Zone(0, 0)
             zones.append(replace(zone, rows=end - begin, nulls=end - begin - (last - first)))
+        return zones
+
+    def _described(self, name: str) -> ColumnMeta:
         # No block has such a number, but the keys of cached values need one.
         tag, path = split_column_name(name)
         before = sum(sum(own.values()) for one, own in self._meta.sparse.items() if one < tag)
         number = (1 << 31) + before + self.ranges[tag][path].start
-        return ColumnMeta(number, PAGE_ROWS, PAGE_ROWS, False, (), tuple(zones))
+        return column_meta(number, PAGE_ROWS, self._zones(name))
 
 
 class SparsePages(ListPages):

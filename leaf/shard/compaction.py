@@ -9,19 +9,36 @@ last reader has finished.
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from math import inf
+from typing import Final
+
+import numpy as np
+from pyroaring import FrozenBitMap
 
 from alder.catalog.model import CollectionSettings
+from alder.catalog.positions import PositionVector
 from leaf.format.keyspace import SegmentEntry
+from leaf.rows.row_ids import cut_ends
+from leaf.segment.dead_rows import bitmap_of_ids, rows_of, united
 from leaf.segment.member_choice import MERGED_ELEMENTS_MAX
 from leaf.segment.merge_columns import Compute
 from leaf.segment.merge_job import MergePlan, merge_stored, merged_entries
+from leaf.segment.reader import Segment
+from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
-from leaf.shard.expiry import ExpiryTracker, put_tombstones, rows_dropped
-from leaf.shard.merge_policy import MergePolicy, choose_merges
+from leaf.shard.expiry import ExpiryTracker, are_obsolete, oldest_cut, rows_dropped
+from leaf.shard.merge_policy import MergePolicy, choose_merges, choose_old_merge
 from leaf.shard.state import ReplicaState
+from leaf.shard.tombstone_changes import TombstoneChange, archived, without
+from leaf.snapshot.view import ShardView
+
+_ROWS_PER_RECENT: Final = 512
+"""A large shard keeps up to one recent tombstone for this many rows."""
+_AT_REST_DIVISOR: Final = 64
+"""An idle shard archives its tombstones at 1/N of the usual number."""
 
 
 class Compaction:
@@ -34,12 +51,14 @@ class Compaction:
         collection: CollectionSettings,
         settings: LeafSettings,
         clock: Callable[[], float] = time.monotonic,
+        since_load_s: Callable[[], float] = lambda: inf,
     ) -> None:
         """``name`` is the shard's name in errors.
 
         ``collection`` provides the collection's settings.
 
-        ``clock`` returns the time in seconds. It affects only the timing of merges.
+        ``clock`` returns the time in seconds, and ``since_load_s`` the time since the last push of
+        a bulk load. They affect only the timing of merges.
         """
         self._replica = replica
         self._name = name
@@ -49,27 +68,26 @@ class Compaction:
         )
         self._expiry = ExpiryTracker()
         self._merge: MergePlan | None = None
-        self._rest_s = settings.merge_rest_s
+        self._settings = settings
+        self._archive_at: tuple[PositionVector, float] | None = None
+        """The cut up to which tombstones will be archived, and when it was the newest."""
+        self._archived: tuple[object, ...] | None = None
+        """The last state of the shard in which all was archived that could be."""
         self._clock = clock
+        self._since_load_s = since_load_s
         self._rows_born = replica.view.counters.rows_born
         self._last_row_s = clock()
         self.with_erased: frozenset[int] = frozenset()
         """The segments that have erased rows."""
-        self._settled: tuple[object, ...] | None = None
-        """The last state of the shard that needed no compaction even though the shard was idle."""
+        self._choice: tuple[tuple[object, ...], list[tuple[SegmentEntry, ...]]] | None = None
 
     @property
     def due(self) -> bool:
-        """True if a purge or a segment merge is needed, and no merge is running."""
-        view = self._replica.view
-        state = view.positions, [one.number for one in view.segments], self._expiry.droppable
-        if self._merge is not None or (state == self._settled and not self.with_erased):
+        """True if a purge, an archiving or a segment merge is needed, and no merge is running."""
+        if self._merge is not None:
             return False
-        is_at_rest = self._is_at_rest()
-        due = self._expiry.due(view) or bool(self._chosen())
-        if is_at_rest and not due:
-            self._settled = state
-        return due
+        has_merges = bool(self._chosen())
+        return self._is_archiving_due() or self._expiry.due(self._replica.view) or has_merges
 
     def purge(self) -> None:
         """Drops the segments whose rows have all expired, and drops obsolete tombstones.
@@ -78,29 +96,67 @@ class Compaction:
 
         Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if the store can't be written.
         """
-        replica = self._replica
-        replaced, view = replica.tombstones_replaced, replica.view
+        replaced, view = self._replica.tombstones_replaced, self._replica.view
         if not self._expiry.due(view):
             return
-        gone, kept = self._expiry.scan(view)
-        if not gone and kept is None:
-            return
+        oldest, change = oldest_cut(view), None
+        gone, has_moved = self._expiry.scan(oldest)
+        if has_moved and len(view.tombstones):
+            is_obsolete = partial(are_obsolete, view, oldest.ends)
+            change = without(view, self._replica.segments, is_obsolete, 0.5, oldest.ends)
+        if gone or change:
+            self._commit(gone, change, replaced)
+
+    def archive_if_due(self) -> None:
+        """Moves recent tombstones to the archive, if there are enough. Raises as :meth:`purge`."""
+        view = self._replica.view
+        if self._is_archiving_due() and self._archive_at is not None:
+            cut = self._archive_at[0]
+            self.archive(cut, self._archived_min(view) // 2)
+            self._archived = cut, view.segments.scopes.tobytes(), self._is_at_rest()
+            self._archive_at = None
+
+    def archive(self, cut: PositionVector, count_min: int = 1) -> None:
+        """Archives the tombstones that a cut includes, unless there are fewer than this."""
+        replaced, view = self._replica.tombstones_replaced, self._replica.view
+        if change := archived(view, cut_ends(view.streams, cut), self._replica.segments, count_min):
+            self._commit(set(), change, replaced)
+
+    def _is_archiving_due(self) -> bool:
+        """Notes the shard's positions once there are enough recent tombstones, and then waits.
+
+        Queries that are under way have slightly older cuts, and must not need the archive.
+        """
+        view = self._replica.view
+        if view.tombstones.recent_count < self._archived_min(view):
+            return False
+        if (view.positions, view.segments.scopes.tobytes(), self._is_at_rest()) == self._archived:
+            return False
+        self._archive_at = self._archive_at or (view.positions, self._clock())
+        return self._clock() >= self._archive_at[1] + self._settings.archive_wait_s
+
+    def _archived_min(self, view: ShardView) -> int:
+        """Archiving may rewrite the bitmap of every segment, so large shards do it less often."""
+        rows = view.rows_stored - self._replica.manifest.dead_rows
+        count = max(self._settings.archive_tombstones, rows // _ROWS_PER_RECENT)
+        return max(1, count // _AT_REST_DIVISOR) if self._is_at_rest() else count
+
+    def _commit(self, gone: set[int], change: TombstoneChange | None, replaced: int) -> None:
+        """Drops segments, and changes the tombstones unless something else has changed them."""
+        replica = self._replica
         with replica.lock:
-            gone = gone.difference(self._merge.inputs if self._merge else ())
-            entries = tuple(e for e in replica.manifest.segments if e.segment not in gone)
-            manifest = replace(replica.manifest, segments=entries)
-            batch = replica.store.batch()
-            tombstones = replica.view.tombstones
-            if kept is not None and replaced == replica.tombstones_replaced:
-                numbers = manifest.tombstone_from, view.counters.tombstone_next
-                number_next = replica.view.counters.tombstone_next
-                first, tombstones = put_tombstones(
-                    replica.store, batch, kept, *numbers, number_next
-                )
-                manifest = replace(manifest, tombstone_from=first)
-            segments = tuple(s for s in replica.view.segments if s.number not in gone)
-            after = replace(replica.view, segments=segments, tombstones=tombstones)
-            replica.publish(batch, manifest, after)
+            view, batch = replica.view, replica.store.batch()
+            manifest, tombstones = replica.manifest, view.tombstones
+            is_unchanged = replaced == replica.tombstones_replaced
+            if change and is_unchanged and change.view.tombstones.archive is tombstones.archive:
+                manifest, tombstones = change.put(batch, replica)
+            if gone := gone.difference(self._merge.inputs if self._merge else ()):
+                entries = tuple(one for one in manifest.segments if one.segment not in gone)
+                segments = (one for one in view.segments if one.number not in gone)
+                manifest = replace(manifest, segments=entries)
+                view = replace(view, segments=Segments(segments, view.segments))
+                tombstones = tombstones.with_dead(dict.fromkeys(gone))
+            replica.publish(batch, manifest, replace(view, tombstones=tombstones))
 
     def begin(self) -> MergePlan | None:
         """Plans the next merge; None if there is nothing to merge or a merge is running.
@@ -135,19 +191,18 @@ class Compaction:
         writer = replica.segments.writer(plan.segment)
         entry = merge_stored(replica.store, self._name, plan, writer, compute, workers)
         segment = None if entry is None else replica.segments.open(plan.segment)
+        archive = replica.view.tombstones.archive
+        dead = _moved_dead_rows(replica.view, plan, segment)
         with replica.lock:
-            old = replica.manifest.segments
-            entries = merged_entries(old, plan.inputs, entry)
+            view = replica.view
+            if view.tombstones.archive is not archive:
+                dead = _moved_dead_rows(view, plan, segment)
+            entries = merged_entries(replica.manifest.segments, plan.inputs, entry)
             number_next = max(replica.manifest.segment_next, plan.segment + 1)
             manifest = replace(replica.manifest, segment_next=number_next, segments=entries)
-            opened = {
-                entry.segment: segment
-                for entry, segment in zip(old, replica.view.segments, strict=True)
-            }
-            if segment is not None:
-                opened[plan.segment] = segment
-            segments = tuple(opened[entry.segment] for entry in entries)
-            view = replace(replica.view, segments=segments)
+            opened = {one.number: one for one in (*view.segments, *filter(None, [segment]))}
+            segments = Segments((opened[entry.segment] for entry in entries), view.segments)
+            view = replace(view, segments=segments, tombstones=view.tombstones.with_dead(dead))
             replica.publish(replica.store.batch(), manifest, view)
             self._merge = None
 
@@ -163,21 +218,37 @@ class Compaction:
         self._rows_born, self._last_row_s = self._replica.view.counters.rows_born, -inf
 
     def _chosen(self) -> list[tuple[SegmentEntry, ...]]:
-        segments, droppable = self._replica.manifest.segments, self._expiry.droppable
-        if erased := [one for one in segments if one.segment in self.with_erased]:
+        """The groups to merge. The choice is kept until something that it depends on changes."""
+        manifest, view = self._replica.manifest, self._replica.view
+        scopes = view.segments.scope_set  # The two are replaced one after the other.
+        state = manifest, scopes, self._expiry.droppable, self.with_erased, self._pace()
+        if self._choice is None or self._choice[0] != state:
+            self._choice = state, self._choose(manifest.segments, view.segments)
+        return self._choice[1]
+
+    def _choose(
+        self, entries: Sequence[SegmentEntry], segments: Segments
+    ) -> list[tuple[SegmentEntry, ...]]:
+        if erased := [one for one in entries if one.segment in self.with_erased]:
             return [(one,) for one in erased]
-        # Elements compress well, but a merge needs memory for each, so they count as bytes.
-        least = {
-            one.number: one.elements * self._policy.bytes_max // MERGED_ELEMENTS_MAX
-            for one in self._replica.view.segments
-        }
-        weighed = [
-            replace(one, size_bytes=max(one.size_bytes, least.get(one.segment, 0)))
-            for one in segments
-        ]
-        chosen = choose_merges(weighed, self._policy, droppable, self._is_at_rest())
-        outdated = {one.number for one in self._replica.view.segments if one.needs_rebuild}
-        return chosen or [(entry,) for entry in segments if entry.segment in outdated]
+        settings, policy, (is_at_rest, is_loading) = self._settings, self._policy, self._pace()
+        weighed = _weighed(entries, segments, policy)
+        if chosen := choose_merges(weighed, policy, self._expiry.droppable, is_at_rest):
+            return chosen
+        if outdated := {one.number for one in segments if one.needs_rebuild}:
+            return [(entry,) for entry in entries if entry.segment in outdated]
+        if is_loading or policy.factor < 2:
+            return []
+        factor, times = settings.old_segment_factor, {s.number: s.time_low_us for s in segments}
+        larger = MergePolicy(factor, policy.rows_max * factor, policy.bytes_max * factor)
+        full = [one for one in weighed if policy.is_full(one) and one.segment in times]
+        by_time = sorted(_weighed(full, segments, larger), key=lambda one: times[one.segment])
+        group = choose_old_merge(by_time, larger, settings.young_segments)
+        return [group] if group else []
+
+    def _pace(self) -> tuple[bool, bool]:
+        """Whether the shard is idle, and whether it is in a bulk load."""
+        return self._is_at_rest(), self._since_load_s() < self._settings.merge_rest_s
 
     def _is_at_rest(self) -> bool:
         """True if the shard is idle, meaning that it has received no rows for a while.
@@ -188,4 +259,34 @@ class Compaction:
         rows_born = self._replica.view.counters.rows_born
         if rows_born != self._rows_born:
             self._rows_born, self._last_row_s = rows_born, self._clock()
-        return self._clock() - self._last_row_s >= self._rest_s
+        return self._clock() - self._last_row_s >= self._settings.merge_rest_s
+
+
+def _weighed(
+    entries: Sequence[SegmentEntry], segments: Segments, policy: MergePolicy
+) -> list[SegmentEntry]:
+    """Elements compress well, but a merge needs memory for each, so they count as bytes."""
+    least = {
+        one.number: one.elements * policy.bytes_max // MERGED_ELEMENTS_MAX
+        for one in segments
+        if one.elements
+    }
+    return [
+        replace(one, size_bytes=size)
+        if (size := least.get(one.segment, 0)) > one.size_bytes
+        else one
+        for one in entries
+    ]
+
+
+def _moved_dead_rows(
+    view: ShardView, plan: MergePlan, merged: Segment | None
+) -> dict[int, FrozenBitMap | None]:
+    """The bitmaps that change when a merged segment replaces its inputs. Raises CORRUPT."""
+    dead = view.tombstones.archive.dead
+    changed = dict[int, FrozenBitMap | None].fromkeys(plan.inputs)
+    inputs = [one for one in view.segments if one.number in changed and one.number in dead]
+    if inputs and merged is not None:
+        row_ids = [np.asarray(one.uncached("_birth"))[rows_of(dead[one.number])] for one in inputs]
+        changed[merged.number] = united([bitmap_of_ids(merged, np.sort(np.concatenate(row_ids)))])
+    return changed

@@ -22,11 +22,11 @@ from leaf.rows.merge_patches import name_prefix
 from leaf.rows.push_acceptance import PushHeader
 from leaf.rows.pushed_rows import PushedRows
 from leaf.rows.row_ids import RowIds, places_of, streams_of
-from leaf.rows.tombstones import TombstoneBlock, is_member
+from leaf.rows.tombstones import Mask, TombstoneBlock, is_member
 from leaf.segment.reader import Segment
-from leaf.shard.expiry import put_tombstones
 from leaf.shard.state import ReplicaState
-from leaf.snapshot.selection import are_stored, parts_of
+from leaf.shard.tombstone_changes import without
+from leaf.snapshot.selection import are_stored, parts_with
 from leaf.snapshot.view import ShardView
 
 _READ_ROWS: Final = 4_096
@@ -106,11 +106,7 @@ class Erasing:
 
     def _stored_rows(self) -> Iterator[pa.Table]:
         view, erased = self._view, self._erased
-        for part in parts_of(view):
-            if isinstance(part, Segment) and not (
-                view.streams.ordinal_bits or len(part.in_range(erased.firsts))
-            ):
-                continue
+        for part in parts_with(view, erased.firsts, view.streams.ordinal_bits):
             rows = np.flatnonzero(erased.mask(row_ids := part.row_ids()))
             rows = rows[~np.isin(row_ids[rows], view.erasures.hidden, assume_unique=True)]
             read = part.table if isinstance(part, Segment) else part.table.take
@@ -146,17 +142,16 @@ class Erasing:
     def _commit(self, versions: RowIds, resolved: Iterable[TombstoneBlock]) -> None:
         """``resolved`` replaces the tombstones that link the ``versions`` of keys."""
         replica, tombstones, manifest = self._replica, self._view.tombstones, self._replica.manifest
-        every = tombstones.whole()
-        # The links of a key without rows stay until the purge finds that key.
-        is_linked = is_member(every.deleted, np.sort(versions))
-        obsolete = np.where(every.by_key, is_linked, self._erased.mask(every.deleted))
-        if obsolete.any():
-            kept = TombstoneBlock.merged([every.chosen(~obsolete), *resolved])
-            end = self._counters.tombstone_next
-            first, tombstones = put_tombstones(
-                replica.store, self._batch, kept, manifest.tombstone_from, end, end
-            )
-            manifest = replace(manifest, tombstone_from=first)
+        versions = np.sort(versions)
+
+        def is_obsolete(block: TombstoneBlock) -> Mask:
+            # The links of a key without rows stay until the purge finds that key.
+            is_linked = is_member(block.deleted, versions)
+            return np.where(block.by_key, is_linked, self._erased.mask(block.deleted))
+
+        if change := without(self._view, replica.segments, is_obsolete):
+            change = change.adding(TombstoneBlock.merged(resolved))
+            manifest, tombstones = change.put(self._batch, replica)
         self._batch.put(
             keyspace.META, keyspace.COUNTERS_KEY, keyspace.encode_counters(self._counters)
         )

@@ -10,6 +10,10 @@ larger than each input. Values that repeat across those segments then share one 
 A deleted row is kept as long as a query at an older cut can still see it
 (:mod:`leaf.shard.expiry`). A segment in which many rows can be removed is rewritten regardless of
 its tier.
+
+Segments that are too large for a tier are *full*. All but the newest of them are merged once more,
+each only with its neighbours in time. A lookup without a time range then visits fewer segments, and
+a time range still selects few of them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -38,6 +42,10 @@ class MergePolicy:
     factor: int
     rows_max: int
     bytes_max: int
+
+    def is_full(self, entry: SegmentEntry) -> bool:
+        """True if a segment exceeds half of a limit, so that two such segments may not fit."""
+        return 2 * entry.rows > self.rows_max or 2 * entry.size_bytes > self.bytes_max
 
 
 def choose_merges(
@@ -68,7 +76,7 @@ def choose_merges(
     for entry in segments:
         if _is_mostly_gone(entry, droppable):
             continue
-        if 2 * entry.rows <= policy.rows_max and 2 * entry.size_bytes <= policy.bytes_max:
+        if not policy.is_full(entry):
             tiers.setdefault(tier_of(entry.rows, policy.factor), []).append(entry)
     for tier in tiers.values():
         while len(tier) >= policy.factor:
@@ -79,6 +87,31 @@ def choose_merges(
         group = _group_at_rest(segments, policy)
         return [group] if len(group) > 1 else []
     return chosen
+
+
+def choose_old_merge(
+    by_time: Sequence[SegmentEntry], policy: MergePolicy, young: int
+) -> tuple[SegmentEntry, ...]:
+    """Chooses neighbours among full segments, oldest first; none of the last ``young`` ones.
+
+    A group waits until no further neighbour could join it, so each row is rewritten only once.
+    """
+    group: list[SegmentEntry] = []
+    rows = size_bytes = 0
+    for at, entry in enumerate(by_time):
+        fits = rows + entry.rows <= policy.rows_max
+        if policy.is_full(entry) or not (
+            fits and size_bytes + entry.size_bytes <= policy.bytes_max
+        ):
+            if len(group) > 1:
+                return tuple(group)
+            group, rows, size_bytes = [], 0, 0
+        if at >= len(by_time) - young:
+            break
+        if not policy.is_full(entry):
+            group.append(entry)
+            rows, size_bytes = rows + entry.rows, size_bytes + entry.size_bytes
+    return ()
 
 
 def _is_mostly_gone(entry: SegmentEntry, droppable: Mapping[int, int]) -> bool:

@@ -68,7 +68,7 @@ class Purging:
         self._finish(state)
 
     def _segments(self) -> set[int]:
-        return {one.segment for one in self.replica.manifest.segments}
+        return self.replica.manifest.numbers
 
     def _tail_files(self) -> set[Path]:
         return {chunk.file.path for chunk in self.replica.view.tail if chunk.file}
@@ -92,18 +92,20 @@ class Purging:
 
     def _latest_after(self, erased: RecordRows) -> RowIds:
         """The latest versions of the keys that still have tombstones of erased versions."""
-        every = self.replica.view.tombstones.whole()
-        is_erased = erased.mask(every.deleted)
-        return (chain_ends(every) if is_erased.any() else every.deleted_by)[is_erased]
+        tombstones = self.replica.view.tombstones
+        if not any(erased.mask(block.deleted).any() for block in tombstones.blocks()):
+            return np.empty(0, np.int64)
+        every = tombstones.whole()
+        return chain_ends(every)[erased.mask(every.deleted)]
 
     def _request_rewrites(self, hidden: RowIds, has_erased: dict[int, bool]) -> bool:
         """Asks for seals and merges. Returns False once none of the rows is stored."""
         view = self.replica.view
-        for one in view.segments:
+        possible = view.segments.chosen(view.segments.may_have(hidden))
+        for one in possible:
             if one.number not in has_erased:
-                own = one.in_range(hidden)
-                has_erased[one.number] = bool(len(own) and not one.without(own).all())
-        segments = frozenset(one.number for one in view.segments if has_erased[one.number])
+                has_erased[one.number] = bool(one.rows_with_ids(hidden).count)
+        segments = frozenset(one.number for one in possible if has_erased[one.number])
         self.compaction.with_erased = segments
         return self.tail.is_urgent(view) or bool(segments)
 

@@ -28,10 +28,12 @@ from leaf.rows.erasure_state import ErasureState
 from leaf.rows.push_acceptance import AcceptanceState
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import Streams, check_row_ids_fit
-from leaf.rows.tombstones import Tombstones
+from leaf.rows.tombstones import Archive, Tombstones
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
+from leaf.segment.segment_list import Segments
+from leaf.segment.tombstone_runs import StoredRun
 from leaf.snapshot.memtable import MemtableChunk, TailBlock, appended
 from leaf.snapshot.view import ShardView
 
@@ -44,7 +46,7 @@ class Recovered:
     counters: Counters
     manifest: Manifest
     schema: Schema
-    segments: tuple[Segment, ...]
+    segments: Segments
     tail: tuple[MemtableChunk, ...]
     tombstones: Tombstones
     rebuild_to: PositionVector = field(default_factory=PositionVector)
@@ -162,15 +164,15 @@ def recover(store: Store, name: str, cache: PageCache) -> Recovered:
     """
     if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
         return _initialised(store)
-    _check_format(store)
+    checked_format(store)
     manifest = keyspace.decode_manifest(required_record(store, keyspace.MANIFEST_KEY))
     counters = keyspace.decode_counters(required_record(store, keyspace.COUNTERS_KEY))
     schema = _schema(store)
     streams = _streams(store)
     tail = _tail(store, manifest, counters, len(streams))
-    tombstones = _tombstones(store, manifest, counters)
+    tombstones = stored_tombstones(store, manifest, counters, name, cache)
     _remove_orphans(store, manifest)
-    segments = tuple(
+    segments = Segments(
         Segment(SegmentBlocks(store, name, entry.segment, cache)) for entry in manifest.segments
     )
     erasures = ErasureState.decode(store.get(keyspace.META, keyspace.ERASURES_KEY) or b"")
@@ -196,7 +198,7 @@ def outline(store: Store) -> tuple[Manifest, PositionVector, dict[PartitionKey, 
     """
     if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
         _initialised(store)
-    _check_format(store)
+    checked_format(store)
     manifest = keyspace.decode_manifest(required_record(store, keyspace.MANIFEST_KEY))
     streams = _streams(store)
     identities = {(one.source, one.partition): one.identity for one in streams}
@@ -207,22 +209,24 @@ def _initialised(store: Store) -> Recovered:
     for family in keyspace.FAMILIES:
         if next(iter(store.scan(family)), None) is not None:
             raise corrupt("the shard's store has data, but no format version")
-    empty = Recovered((), Counters(), Manifest(), Schema(), (), (), Tombstones())
+    empty = Recovered((), Counters(), Manifest(), Schema(), Segments(), (), Tombstones())
     batch = store.batch()
-    batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.LEAF_FORMAT)
+    batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.BASE_FORMAT)
     batch.put(keyspace.META, keyspace.COUNTERS_KEY, keyspace.encode_counters(empty.counters))
     batch.put(keyspace.META, keyspace.MANIFEST_KEY, keyspace.encode_manifest(empty.manifest))
     store.write(batch, sync=True)
     return empty
 
 
-def _check_format(store: Store) -> None:
+def checked_format(store: Store) -> str:
+    """The store's format version. Raises AlderError(UNSUPPORTED) for one that is unknown."""
     found = required_record(store, keyspace.FORMAT_KEY)
-    if found != keyspace.LEAF_FORMAT:
+    if found not in (keyspace.BASE_FORMAT, keyspace.LEAF_FORMAT):
         raise unsupported(
             f"the shard is stored in format {found.decode(errors='replace')}, but this version of "
             f"Alder supports format {keyspace.LEAF_FORMAT.decode()}; run the version that wrote it"
         )
+    return found.decode()
 
 
 def required_record(store: Store, key: bytes) -> bytes:
@@ -272,22 +276,33 @@ def _tail(
     return tail
 
 
-def _tombstones(store: Store, manifest: Manifest, counters: Counters) -> Tombstones:
+def stored_tombstones(
+    store: Store, manifest: Manifest, counters: Counters, name: str, cache: PageCache
+) -> Tombstones:
+    """Loads the recent tombstones, and opens the archive. Raises AlderError(CORRUPT)."""
     prefix = keyspace.TOMBSTONE_PREFIX
     found = list(store.scan(keyspace.META, prefix, prefix_end(prefix)))
     numbers = range(manifest.tombstone_from, counters.tombstone_next)
     expected = [keyspace.tombstone_key(number) for number in numbers]
     if [key for key, _ in found] != expected:
         raise corrupt("a block of the shard's tombstones is missing")
-    tombstones = Tombstones()
+    prefix = keyspace.DEAD_PREFIX
+    dead = {
+        keyspace.number_of(key[len(prefix) :]): keyspace.decode_dead(value)
+        for key, value in store.scan(keyspace.META, prefix, prefix_end(prefix))
+    }
+    if sum(map(len, dead.values())) != manifest.dead_rows:
+        raise corrupt("a bitmap of the shard's deleted rows is missing")
+    runs = tuple(StoredRun(SegmentBlocks(store, name, number, cache)) for number in manifest.runs)
+    tombstones = Tombstones((), Archive(runs, dead))
     for _, value in found:
         tombstones = tombstones.added(keyspace.decode_tombstones(value))
     return tombstones
 
 
 def _remove_orphans(store: Store, manifest: Manifest) -> None:
-    """Removes the blocks of all segments that are not in the manifest."""
-    ends = [*(keyspace.number_key(entry.segment) for entry in manifest.segments), _NUMBERS_END]
+    """Removes the blocks of all segments and runs that are not in the manifest."""
+    ends = [*map(keyspace.number_key, manifest.numbers), _NUMBERS_END]
     batch = store.batch()
     begin = keyspace.number_key(0)
     for end in sorted(ends):

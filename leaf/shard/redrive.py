@@ -8,7 +8,7 @@ Upserts are resolved again only for the keys of the redriven rows. That is not e
 row's log time would change the order of later rows, so such a row is refused.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -33,8 +33,9 @@ from leaf.rows.pushed_rows import (
 )
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import pack_row_ids, streams_of
-from leaf.shard.expiry import put_tombstones, tombstones_without
+from leaf.rows.tombstones import Mask, TombstoneBlock
 from leaf.shard.state import ReplicaState
+from leaf.shard.tombstone_changes import without
 from leaf.shard.write_set import Lookup, WriteSet, counted, with_row_ids
 from leaf.snapshot.memtable import TailBlock
 from leaf.snapshot.selection import SelectedRows, are_stored, parts_of, stored_column
@@ -192,13 +193,9 @@ def put_redrive(batch: Batch, replica: ReplicaState, late: Redrive) -> tuple[Wri
     """
     before, manifest, view = replica.view, replica.manifest, late.write_set.view
     tombstones = before.tombstones
-    if late.replaced:
-        number = before.counters.tombstone_next
-        kept = tombstones_without(tombstones, late.replaced)
-        first, tombstones = put_tombstones(
-            replica.store, batch, kept, manifest.tombstone_from, number, number
-        )
-        manifest = replace(manifest, tombstone_from=first)
+    is_replaced = partial(_is_listed, late.replaced)
+    if late.replaced and (change := without(before, replica.segments, is_replaced)):
+        manifest, tombstones = change.put(batch, replica)
         replica.tombstones_replaced += 1
     if late.write_set.tombstones is not None:
         tombstones = tombstones.added(late.write_set.tombstones)
@@ -207,6 +204,14 @@ def put_redrive(batch: Batch, replica: ReplicaState, late: Redrive) -> tuple[Wri
     write_set = replace(late.write_set, view=view)
     write_set.put(batch, before)
     return write_set, manifest
+
+
+def _is_listed(pairs: Collection[tuple[int, int]], block: TombstoneBlock) -> Mask:
+    """A mask of the tombstones that are listed as (deleted row id, deleting row id)."""
+    mask = np.isin(block.deleted, [row for row, _ in pairs])
+    for place in np.flatnonzero(mask).tolist():
+        mask[place] = (block.deleted.item(place), block.deleted_by.item(place)) in pairs
+    return mask
 
 
 def _in_order(

@@ -21,9 +21,8 @@ from leaf.format import keyspace
 from leaf.rows.push_acceptance import PushHeader
 from leaf.rows.row_ids import PLACE_BITS, RowIds, Streams, streams_of
 from leaf.rows.tombstones import BY_DELETION, TombstoneBlock, is_member
-from leaf.segment.reader import Segment
 from leaf.shard.write_set import WriteSet
-from leaf.snapshot.selection import parts_of
+from leaf.snapshot.selection import parts_with
 from leaf.snapshot.view import ShardView
 
 Deletions = Mapping[tuple[int, int], RowDeletion]
@@ -88,10 +87,9 @@ def _stored_rows(view: ShardView, deletion: RowDeletion) -> Iterator[RowIds]:
     """The row ids of the segments and tail chunks that may have deleted rows."""
     streams = view.streams
     first = streams.index(deletion.key) << PLACE_BITS | streams.first_places(deletion.offsets)
-    for part in parts_of(view):
-        if streams.ordinal_bits or not isinstance(part, Segment) or len(part.in_range(first)):
-            rows, erased = part.row_ids(), view.erasures.hidden
-            yield rows[~is_member(rows, erased)]
+    for part in parts_with(view, first, streams.ordinal_bits):
+        rows, erased = part.row_ids(), view.erasures.hidden
+        yield rows[~is_member(rows, erased)]
 
 
 def _tombstones(

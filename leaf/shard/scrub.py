@@ -4,7 +4,7 @@ Queries verify only the blocks that they read. A scrub also finds damage in the 
 enough that the shard can still be rebuilt from another replica or from the log.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from itertools import chain
 from typing import Final
 
@@ -12,26 +12,30 @@ from alder.common_errors import corrupt
 from alder.errors import AlderError, Reason
 from alder_common.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
+from leaf.format.directory import decode_directory
 from leaf.format.frame import FRAME_FORMAT, check_frame
 from leaf.format.keyspace import Manifest, SegmentEntry
+from leaf.format.meta_block import decode_meta
 from leaf.format.segment_meta import (
+    DIRECTORY_SUFFIX,
     META_SUFFIX,
     PAGE,
     TERMS,
+    ZONES,
     ColumnMeta,
     Index,
-    decode_meta,
+    family_of,
     parts_of,
     suffix,
 )
 from leaf.indexes.registry import KINDS
-from leaf.segment.reader import Segment
+from leaf.segment.blocks import SegmentBlocks
+from leaf.segment.page_cache import PageCache
+from leaf.segment.tombstone_runs import StoredRun
 from leaf.snapshot.memtable import TailBlock
 
 FORMATS: Final = f"leaf {keyspace.LEAF_FORMAT.decode()}, frame {FRAME_FORMAT}"
 """The format versions of this release. Another leaf's scrub counts only if it used the same."""
-_OF_COLUMNS: Final = frozenset({PAGE, TERMS})
-"""The block kinds that hold a column's values. All other kinds belong to indexes."""
 _READ_BYTES: Final = 4 << 20
 """The approximate size of one batched read. Unlike a store scan, such a read releases the GIL."""
 
@@ -48,14 +52,14 @@ class Scrub:
         manifest: Manifest,
         name: str,
         check: Callable[[], None],
-        segments: Sequence[Segment] = (),
+        held: object = None,
     ) -> None:
         """``check`` is called between blocks, and raises an exception to end the scrub.
 
-        The scrub keeps a reference to each given segment. Otherwise a merge could delete their
+        ``held`` references the manifest's segments and runs. Otherwise a merge could delete their
         blocks during the scrub, and the missing blocks would look like damage.
         """
-        self._segments = segments
+        self._held = held
         self.blocks = 0
         self.size_bytes = 0
         self._store = store
@@ -75,6 +79,14 @@ class Scrub:
             yield f"the key map of shard {self._name}: {_corrupt(error)}"
         for entry in self._manifest.segments:
             yield from self._segment(entry)
+        for number in self._manifest.runs:
+            try:
+                run = StoredRun(SegmentBlocks(self._store, self._name, number, PageCache(0)))
+                for page in range(len(run.pages)):
+                    self._check()
+                    run.read(page)
+            except AlderError as error:
+                yield _corrupt(error)
 
     def damages_everywhere(self) -> Iterator[str]:
         """Like :meth:`damages`, but also checks the live tail, quarantine and metadata.
@@ -98,14 +110,14 @@ class Scrub:
         except AlderError as error:
             yield f"the live tail of shard {self._name}: {_corrupt(error)}"
 
-    def _is_intact(self, entry: SegmentEntry, columns: Mapping[str, ColumnMeta]) -> bool:
+    def _is_intact(self, entry: SegmentEntry, needed: set[bytes]) -> bool:
         """Quickly checks a segment by its block checksums and its total size.
 
         Unlike :meth:`_segment`, this does not find out which block is damaged or missing.
         """
         blocks = size_bytes = 0
         try:
-            for value in chain(self._column_blocks(entry, columns), self._index_blocks(entry)):
+            for value in chain(self._column_blocks(entry, needed), self._index_blocks(entry)):
                 self._check()
                 if value is None:
                     return False
@@ -122,11 +134,9 @@ class Scrub:
         self.size_bytes += size_bytes
         return True
 
-    def _column_blocks(
-        self, entry: SegmentEntry, columns: Mapping[str, ColumnMeta]
-    ) -> Iterator[bytes | None]:
+    def _column_blocks(self, entry: SegmentEntry, needed: set[bytes]) -> Iterator[bytes | None]:
         prefix = keyspace.number_key(entry.segment)
-        keys = [prefix + block for block in (*_of_columns(columns), META_SUFFIX)]
+        keys = [prefix + block for block in sorted(needed) if family_of(block) == keyspace.COLUMNS]
         step = 1 + len(keys) * _READ_BYTES // max(entry.size_bytes, 1)
         for begin in range(0, len(keys), step):
             yield from self._store.get_many(keyspace.COLUMNS, keys[begin : begin + step])
@@ -134,8 +144,8 @@ class Scrub:
     def _index_blocks(self, entry: SegmentEntry) -> Iterator[bytes]:
         """Yields a segment's index blocks.
 
-        They are found by scanning the store, because the segment's metadata does not list all of
-        them.
+        They are found by scanning the store, because a segment without a directory does not list
+        all of them.
         """
         prefix = keyspace.number_key(entry.segment)
         for key, value in self._store.scan(keyspace.POSTINGS, prefix, prefix_end(prefix)):
@@ -146,16 +156,18 @@ class Scrub:
         what = f"segment {entry.segment} of shard {self._name}"
         prefix = keyspace.number_key(entry.segment)
         try:
-            description = self._store.get(keyspace.COLUMNS, prefix + META_SUFFIX)
-            if description is None:
-                raise corrupt(f"the metadata of {what} is missing")
-            columns = decode_meta(description, f"the metadata of {what}").columns
+            meta = decode_meta(*self._required(prefix + META_SUFFIX, f"the metadata of {what}"))
+            if meta.is_legacy:
+                needed = {META_SUFFIX, *_needed(meta.columns)}
+            else:
+                listed = self._required(prefix + DIRECTORY_SUFFIX, f"the directory of {what}")
+                needed = {META_SUFFIX, DIRECTORY_SUFFIX, *decode_directory(*listed)}
         except AlderError as error:
             yield _corrupt(error)
             return
-        if self._is_intact(entry, columns):
+        if self._is_intact(entry, needed):
             return
-        named = _Names(columns)
+        named = _Names(meta.columns)
         found: set[bytes] = set()
         size_bytes, intact = 0, True
         for block, value in self._scanned(prefix):
@@ -165,11 +177,10 @@ class Scrub:
                 intact = False
                 yield damage
         # A store scan ends at the first unreadable block, so read the remaining ones individually.
-        for block in sorted(_needed(columns) - found):
+        for block in sorted(needed - found):
             label = f"{named.of(block)} in {what}"
-            family = keyspace.COLUMNS if parts_of(block)[1] in _OF_COLUMNS else keyspace.POSTINGS
             try:
-                single = self._store.get(family, prefix + block)
+                single = self._store.get(family_of(block), prefix + block)
             except AlderError as error:
                 intact = False
                 yield f"{label} can't be read: {_corrupt(error)}"
@@ -179,8 +190,13 @@ class Scrub:
                 intact = False
                 yield damage
         if intact and size_bytes != entry.size_bytes:
-            # Some index blocks are optional, so only the total size reveals that one is lost.
+            # Without a directory, only the total size reveals that an optional block is lost.
             yield f"a block of {what} is missing"
+
+    def _required(self, key: bytes, what: str) -> tuple[bytes, str]:
+        if (data := self._store.get(keyspace.COLUMNS, key)) is None:
+            raise corrupt(f"{what} is missing")
+        return data, what
 
     def _scanned(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yields a segment's blocks.
@@ -216,14 +232,16 @@ class _Names:
 
     def of(self, block: bytes) -> str:
         """Describes the block with this key suffix."""
-        if block == META_SUFFIX:
-            return "the metadata"
+        if block in (META_SUFFIX, DIRECTORY_SUFFIX):
+            return "the metadata" if block == META_SUFFIX else "the directory"
         number, part, page = parts_of(block)
         name = self._names.get(number)
         if name is None:
             return "a block of an unknown column"
         if part == TERMS:
             return f"the dictionary of column {name!r}"
+        if part == ZONES:
+            return f"the zone map of column {name!r}"
         if part != PAGE:
             return f"a block of the index of column {name!r}"
         meta = self._columns[name]
@@ -232,23 +250,15 @@ class _Names:
         return f"page {page} of column {name!r} (rows {first} to {last})"
 
 
-def _of_columns(columns: Mapping[str, ColumnMeta]) -> Iterator[bytes]:
-    """Yields the key suffixes of the stored pages and dictionaries of all columns."""
+def _needed(columns: Mapping[str, ColumnMeta]) -> Iterator[bytes]:
+    """The key suffixes of the blocks that the columns of a segment without a directory require."""
     for meta in columns.values():
-        for page in range(meta.pages):
-            if not meta.zone_of_page(page).empty:
-                yield suffix(meta.number, PAGE, page)
+        pages = filter(meta.is_stored, range(meta.pages))
+        yield from (suffix(meta.number, PAGE, page) for page in pages)
         if meta.coded or meta.has(Index.TERMS):
             yield suffix(meta.number, TERMS)
-
-
-def _needed(columns: Mapping[str, ColumnMeta]) -> set[bytes]:
-    """The key suffixes of all blocks that a segment must have, except its metadata."""
-    needed = set(_of_columns(columns))
-    for meta in columns.values():
         for index in meta.indexes:
-            needed |= KINDS[index.kind].needed(meta.number, index.details)
-    return needed
+            yield from KINDS[index.kind].needed(meta.number, index.details)
 
 
 def _tail_damage(value: bytes) -> str:

@@ -14,6 +14,7 @@ from dataclasses import replace
 from alder.catalog.model import CollectionSettings
 from leaf.format import keyspace
 from leaf.segment.builder import SealedSegment
+from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
 from leaf.shard.compaction import Compaction
 from leaf.shard.deferred_writes import DeferredWrites
@@ -98,7 +99,8 @@ class Sealing:
             )
             self._deferred.put_sealed(batch, plan.to_block)
             old = self._replica.view
-            view = replace(old, segments=(*old.segments, segment), tail=old.tail[len(plan.tail) :])
+            segments = Segments((*old.segments, segment), old.segments)
+            view = replace(old, segments=segments, tail=old.tail[len(plan.tail) :])
             self._replica.publish(batch, manifest, view)
             self._deferred.drop_sealed(plan.to_block)
             self._plan = None

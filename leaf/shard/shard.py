@@ -105,7 +105,15 @@ class Shard:
         self.store: Final = store
         self.partial_store = PartialStore(store, keyed)
         self.quarantine = Quarantine(self._replica, self._writer.records, self._writer.write_all)
-        self.compaction = Compaction(self._replica, self._name, self._collection, settings, clock)
+        tail = self._tail
+        self.compaction = Compaction(
+            self._replica,
+            self._name,
+            self._collection,
+            settings,
+            clock,
+            lambda: tail.since_large_push_s,
+        )
         self.sealing = Sealing(
             self._replica,
             self._writer.deferred,
@@ -122,8 +130,8 @@ class Shard:
             self.partial_store,
             self.digests,
         )
-        for entry, segment in zip(recovered.manifest.segments, recovered.segments, strict=True):
-            segments.watch(segment, entry.segment)
+        for stored in (*recovered.segments, *recovered.tombstones.archive.runs):
+            segments.watch(stored, stored.number)
 
     @property
     def view(self) -> ShardView:
@@ -155,9 +163,7 @@ class Shard:
         The counter grows when unused data is removed from disk, and when the stored partials
         change.
         """
-        removals = (
-            self._replica.segments.removed + self.sealing.freed_to_block + self.purging.rounds
-        )
+        removals = self._replica.segments.removed + self.sealing.freed_to_block
         return removals + self.partial_store.version
 
     @property
@@ -265,8 +271,9 @@ class Shard:
         ``check`` is called between blocks, and may raise an exception to abort the scrub.
         """
         with self._replica.lock:
-            manifest, segments = self._replica.manifest, self.view.segments
-        return Scrub(self._replica.store, manifest, self._name, check, segments)
+            manifest, view = self._replica.manifest, self.view
+        stored = view.segments, view.tombstones.archive
+        return Scrub(self._replica.store, manifest, self._name, check, stored)
 
     def collect(self) -> None:
         """Frees the disk space of unused segments and of sealed live tail blocks.

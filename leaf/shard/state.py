@@ -6,7 +6,7 @@ before it is committed, and a failed commit leaves everything unchanged.
 """
 
 import threading
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from alder.common_errors import corrupt, unavailable
@@ -14,6 +14,7 @@ from alder.errors import AlderError, Reason
 from alder_common.store.rocksdb import Batch, Store
 from leaf.format import keyspace
 from leaf.format.keyspace import Manifest
+from leaf.rows.tombstones import Archive
 from leaf.segment.files import SegmentFiles
 from leaf.snapshot.view import ShardView
 
@@ -69,9 +70,27 @@ class ReplicaState:
 
         The caller holds the lock. Raises the same errors as :meth:`commit`.
         """
+        if view.tombstones.archive is not self.view.tombstones.archive:
+            manifest = self._put_archive(batch, manifest, view.tombstones.archive)
         batch.put(keyspace.META, keyspace.MANIFEST_KEY, keyspace.encode_manifest(manifest))
         self.commit(batch)
         self.manifest, self.view = manifest, view
+
+    def _put_archive(self, batch: Batch, manifest: Manifest, archive: Archive) -> Manifest:
+        """Writes the bitmaps that have changed, and returns the manifest with the new runs."""
+        for segment, rows in archive.changes_from(self.view.tombstones.archive).items():
+            if rows is None:
+                batch.delete(keyspace.META, keyspace.dead_key(segment))
+            else:
+                batch.put(keyspace.META, keyspace.dead_key(segment), keyspace.encode_dead(rows))
+        batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.LEAF_FORMAT)
+        runs = tuple(run.number for run in archive.runs)
+        return replace(
+            manifest,
+            segment_next=max([manifest.segment_next, *(number + 1 for number in runs)]),
+            runs=runs,
+            dead_rows=sum(map(len, archive.dead.values())),
+        )
 
     def mark(self) -> SyncMark:
         """Begins a sync, and returns the argument for :meth:`flush`. The caller holds the lock."""

@@ -51,7 +51,7 @@ def with_truncations(
     for number, truncations in earlier.items():
         blocks.append(truncated(new, number, truncations, blocks, unnumbered))
     if pushed:
-        stored = before.tombstones.blocks
+        stored = [before.tombstones.whole()]
         old = _versions((entry for _, entry in store.scan(keyspace.KEYS)), stored)
         streams = [number for number, record in enumerate(records) if record.source == source]
         old = old[np.isin(streams_of(old[:, ROW_ID]), streams) & are_stored(before, old[:, ROW_ID])]

@@ -95,6 +95,8 @@ def _on_words(fragment: leaf_pb2.Fragment) -> list[leaf_pb2.RowCondition]:
 
 def rows_key(segment: Segment, selected: SelectedRows) -> tuple[int, bytes]:
     """A cache key that identifies an opened segment and the selected rows in it."""
+    if selected.dead is not None:
+        return segment.scope, selected.dead.digest
     if selected.rows is None:
         return segment.scope, b""
     mask = np.zeros(segment.rows, dtype=bool)

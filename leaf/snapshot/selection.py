@@ -5,8 +5,8 @@ them a part. Every part yields a table with the same columns, using nulls for a 
 lacks. So the tables of all shards can be concatenated without copying.
 """
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -22,8 +22,9 @@ from alder_common.fragments.flat_rows import ORDINALITY
 from leaf.format.shredding import member_type
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import RowIds, Streams, streams_of
-from leaf.rows.tombstones import Horizon, Mask, alive, is_member
+from leaf.rows.tombstones import Mask, is_member
 from leaf.segment.columns import SPAN_ROWS_MAX
+from leaf.segment.dead_rows import DeadRows
 from leaf.segment.reader import Segment
 from leaf.snapshot.derived_values import derived_values
 from leaf.snapshot.memtable import MemtableChunk
@@ -107,20 +108,37 @@ class ColumnNeeds:
         return pa.schema(fields or [(COUNTING_COLUMN, pa.bool_())])
 
 
-@dataclass(frozen=True, slots=True)
 class SelectedRows:
-    """A selection of rows from one segment or one chunk of the live tail.
+    """A selection of rows from one segment or one chunk of the live tail."""
 
-    ``rows`` has the ascending row numbers, or is None if all rows are selected.
-    """
+    __slots__ = ("_rows", "dead", "part")
 
-    part: MemtableChunk | Segment
-    rows: Rows | None
+    def __init__(
+        self, part: MemtableChunk | Segment, rows: Rows | None, dead: DeadRows | None = None
+    ) -> None:
+        """Selects these ascending rows or, if ``rows`` is None, all that are not ``dead``."""
+        self.part: Final = part
+        self.dead: Final = dead
+        self._rows = rows
+
+    @property
+    def rows(self) -> Rows | None:
+        """The ascending row numbers; None if all rows are selected."""
+        if self._rows is None and self.dead is not None and isinstance(self.part, Segment):
+            self._rows = self.dead.others(self.part)
+        return self._rows
+
+    @property
+    def is_whole(self) -> bool:
+        """True if ``rows`` is None. This does not list the rows that a bitmap leaves."""
+        return self._rows is None and self.dead is None
 
     @property
     def rows_count(self) -> int:
         """The number of selected rows."""
-        return self.part.rows if self.rows is None else len(self.rows)
+        if self._rows is not None:
+            return len(self._rows)
+        return self.part.rows - (0 if self.dead is None else len(self.dead.bitmap))
 
     def numbers(self) -> Rows:
         """The numbers of the selected rows, ascending."""
@@ -140,40 +158,12 @@ class SelectedRows:
         """Intersects the selection with ``rows``; None stands for all rows."""
         if rows is None:
             return self
+        if self.dead is not None:
+            return SelectedRows(self.part, self.dead.subtracted_from(rows))
         if self.rows is None:
             return SelectedRows(self.part, rows)
         few, many = sorted((self.rows, rows), key=len)
         return SelectedRows(self.part, few[is_member(few, many)] if len(few) else few)
-
-
-def select_alive(part: MemtableChunk | Segment, at: Horizon) -> SelectedRows:
-    """Selects the rows of a segment or live tail chunk that are visible at a cut.
-
-    The argument ``at`` describes the cut. A row is visible if it is in the cut, not deleted and not
-    expired. Raises AlderError(CORRUPT).
-    """
-    if _all_alive([part], at):
-        return SelectedRows(part, None)
-    if isinstance(part, Segment) and _all_alive([part], replace(at, dead=at.dead[:0])):
-        dead = part.in_range(at.dead)
-        is_whole = not len(dead) or (kept := part.without(dead)).all()
-        return SelectedRows(part, None if is_whole else np.flatnonzero(kept))
-    if at.oldest_us is not None and part.time_high_us < at.oldest_us:
-        return SelectedRows(part, np.empty(0, dtype=np.int64))
-    mask = alive(part.row_ids(), at)
-    if at.oldest_us is not None and part.time_low_us < at.oldest_us:
-        mask &= part.times() >= at.oldest_us
-    return SelectedRows(part, None if mask.all() else np.flatnonzero(mask))
-
-
-def select_alive_of(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> list[SelectedRows]:
-    """For each given segment or live tail chunk, selects the rows that are visible at a cut.
-
-    If the metadata shows that all rows are visible, one check covers all segments and chunks.
-    """
-    if parts and _all_alive(parts, at):
-        return [SelectedRows(part, None) for part in parts]
-    return [select_alive(part, at) for part in parts]
 
 
 def whole_table(segment: Segment, needs: ColumnNeeds) -> pa.Table:
@@ -241,23 +231,25 @@ def parts_of(view: ShardView) -> tuple[MemtableChunk | Segment, ...]:
     return (*view.segments, *view.tail)
 
 
+def parts_with(
+    view: ShardView, row_ids: RowIds, ordinal_bits: int = 0
+) -> list[MemtableChunk | Segment]:
+    """The parts that may have one of these sorted ids. See :meth:`Segments.may_have`."""
+    return [*view.segments.chosen(view.segments.may_have(row_ids, ordinal_bits)), *view.tail]
+
+
 def are_stored(view: ShardView, row_ids: RowIds) -> Mask:
     """For each row id, whether the shard stores that row. Raises AlderError(CORRUPT)."""
     wanted = np.unique(row_ids)
     found = np.zeros(len(wanted), dtype=bool)
-    for part in parts_of(view) if len(wanted) else ():
-        present = part.row_ids()
+    for part in parts_with(view, wanted) if len(wanted) else ():
+        if isinstance(part, Segment):
+            present = row_ids_of(SelectedRows(part, part.rows_with_ids(wanted).rows()))
+        else:
+            present = part.row_ids()
         found[np.searchsorted(wanted, present[is_member(present, wanted)])] = True
     mask: Mask = found[np.searchsorted(wanted, row_ids)]
     return mask
-
-
-def _all_alive(parts: Sequence[MemtableChunk | Segment], at: Horizon) -> bool:
-    """True if metadata alone shows that every row in these segments or tail chunks is visible."""
-    if at.oldest_us is not None and min(part.time_low_us for part in parts) < at.oldest_us:
-        return False
-    last = np.concatenate([part.last_row_ids for part in parts])
-    return not len(at.dead) and bool((last < at.ends[streams_of(last)]).all())
 
 
 def row_id_columns(

@@ -3,7 +3,7 @@
 The spellings are those of all stored rows, whatever the cut of a query, so they are cheap to keep.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from functools import cache, partial, reduce
 from math import inf
 from typing import Final, NamedTuple
@@ -29,7 +29,7 @@ from alder_common.sql.inner_strings import (
 )
 from alder_common.sql.spellings import ANY, NONE, Spellings, has_numbers, merged, spellings_of
 from leaf.segment.reader import Segment
-from leaf.snapshot.selection import parts_of
+from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
 
 _PARSED: Final = frozenset({"json", EMPTY_LIST})
@@ -70,8 +70,8 @@ class StoredSpellings:
                 found.update(_of_members(view, key))
                 continue
             for column in columns_of(key):
-                segments = (one for one in view.segments if one.has(column))
-                found.update(self._of_segment(one, column, member) for one in segments)
+                of_segment = partial(self._of_segment, column=column, member=member)
+                found.update(_of_segments(view, (column, member), [column], of_segment))
                 found.update(one.spellings for one in self._of_tail(view, column, member))
         return reduce(partial(merged_for, key), found, NONE)
 
@@ -83,17 +83,19 @@ class StoredSpellings:
 
     def _widths(self, view: ShardView, key: str) -> Iterator[Spellings]:
         for column in integer_widths.columns_of(key):
-            yield from (self._width(one, column) for one in view.segments if one.has(column))
+            width = partial(self._width, column=column)
+            yield from _of_segments(view, (column, _WIDTH), [column], width)
             yield from (one.spellings for one in self._of_tail(view, column, _WIDTH))
         path = integer_widths.numbers_path(key)
-        for part in parts_of(view) if "json" in view.schema.fields.get(path, ()) else ():
-            structure = part.members(path).structure if part.has(column_name("json", path)) else ()
-            if column_name(members.OTHER, path) in structure:
+        if "json" in view.schema.fields.get(path, ()):
+            structures = _of_parts(view, (path,), [column_name("json", path)], _structure(path))
+            if any(column_name(members.OTHER, path) in one for one in structures):
                 yield integer_widths.LONG
 
     def _width(self, segment: Segment, column: str) -> Spellings:
         if column.startswith("int:"):
-            bounds = segment.bounds(column)
+            bounds = segment.summary(column)
+            bounds = segment.bounds(column) if bounds.low is None else bounds
             return integer_widths.of_bounds(int(bounds.low or 0), int(bounds.high or 0))
         if column.startswith("string:") and not has_numbers(segment.spellings(column)):
             return NONE
@@ -140,12 +142,40 @@ def _examined(column: str, values: pa.Array | pa.ChunkedArray, member: str) -> S
 def _of_members(view: ShardView, key: str) -> Iterator[Spellings]:
     """The structure of a field, or the spellings of a member, in each part of a shard."""
     path = members.field_path(structure_path(key) or key)
-    for part in parts_of(view):
-        if any(part.has(column_name(tag, path)) for tag in _PARSED):
-            own = part.members(path)
-            yield own.structure if structure_path(key) else own.spellings(key)
+    columns = [column_name(tag, path) for tag in _PARSED]
     if structure_path(key):
+        yield from _of_parts(view, key, columns, _structure(path))
         yield other_values(view.schema, path)
+    else:
+        yield from _of_parts(view, key, columns, lambda part: part.members(path).spellings(key))
+
+
+def _structure(path: str) -> Callable[[Segment | MemtableChunk], Spellings]:
+    return lambda part: part.members(path).structure
+
+
+def _of_parts(
+    view: ShardView,
+    key: Hashable,
+    columns: Sequence[str],
+    examine: Callable[[Segment | MemtableChunk], Spellings],
+) -> Iterator[Spellings]:
+    yield from _of_segments(view, key, columns, examine)
+    yield from (examine(chunk) for chunk in view.tail if any(map(chunk.has, columns)))
+
+
+def _of_segments(
+    view: ShardView, key: Hashable, columns: Sequence[str], examine: Callable[[Segment], Spellings]
+) -> frozenset[Spellings]:
+    """The distinct results for the segments that have one of the columns. Each is examined once."""
+    segments, key, distinct = view.segments, ("spellings", key), dict[Spellings, Spellings]()
+
+    def of(segment: Segment) -> Spellings | None:
+        if all(segment.summary(column).empty for column in columns):
+            return None
+        return distinct.setdefault(found := examine(segment), found)
+
+    return segments.derived(key, lambda: frozenset(segments.each(key, of, object)) - {None})
 
 
 def other_values(schema: Schema, path: str) -> members.Structure:

@@ -16,7 +16,7 @@ from leaf.rows.erasure_state import ErasureState
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import Streams
 from leaf.rows.tombstones import Tombstones
-from leaf.segment.reader import Segment
+from leaf.segment.segment_list import Segments
 from leaf.snapshot.memtable import MemtableChunk
 
 _REPLICAS: Final = itertools.count()
@@ -34,7 +34,7 @@ class ShardView:
 
     streams: Streams
     positions: PositionVector
-    segments: tuple[Segment, ...]
+    segments: Segments
     tail: tuple[MemtableChunk, ...]
     tombstones: Tombstones
     schema: Schema
@@ -58,7 +58,7 @@ class ShardView:
     @property
     def rows_stored(self) -> int:
         """The number of stored rows, including deleted and replaced ones."""
-        return self.tail_rows + sum(segment.rows for segment in self.segments)
+        return self.tail_rows + int(self.segments.rows.sum())
 
     @property
     def tail_bytes(self) -> int:

@@ -11,28 +11,27 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-import numpy as np
-
 from alder.catalog.positions import PositionVector
 from alder.common_errors import invalid, unsupported
 from alder_common.store.rocksdb import Store, prefix_end
-from leaf.format import dictionary, keyspace
+from leaf.format import keyspace
 from leaf.format.keyspace import Manifest, SegmentEntry
+from leaf.format.meta_block import decode_meta
 from leaf.format.segment_meta import (
     META_SUFFIX,
     TERMS,
     ColumnMeta,
     SegmentMeta,
-    decode_meta,
-    suffix,
+    parts_of,
 )
 from leaf.rows.digests import to_hex
 from leaf.rows.row_ids import RowIds
-from leaf.rows.tombstones import is_member
+from leaf.rows.tombstones import Archive, TombstoneBlock
 from leaf.segment.blocks import SegmentBlocks
+from leaf.segment.dead_rows import NO_ROWS, bitmap_of_ids
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
-from leaf.shard.recovery import required_record
+from leaf.shard.recovery import checked_format, required_record, stored_tombstones
 
 COLUMN_BYTES: Final = 4
 """The size of the column number, which follows the segment number in a block's key."""
@@ -121,13 +120,9 @@ def inspect_store(path: Path) -> ShardSummary:
 
 
 def _summary(store: Store) -> ShardSummary:
-    found = store.get(keyspace.META, keyspace.FORMAT_KEY)
-    if found != keyspace.LEAF_FORMAT:
-        raise unsupported(
-            f"the shard is stored in format {(found or b'unknown').decode(errors='replace')}, but "
-            f"this version of Alder supports format {keyspace.LEAF_FORMAT.decode()}; "
-            "run the version that wrote it"
-        )
+    if store.get(keyspace.META, keyspace.FORMAT_KEY) is None:
+        raise unsupported("the shard is stored in an unknown format; run the version that wrote it")
+    version = checked_format(store)
     manifest = keyspace.decode_manifest(required_record(store, keyspace.MANIFEST_KEY))
     counters = keyspace.decode_counters(required_record(store, keyspace.COUNTERS_KEY))
     prefix = keyspace.STREAM_PREFIX
@@ -135,26 +130,25 @@ def _summary(store: Store) -> ShardSummary:
         keyspace.decode_stream(value)
         for _, value in store.scan(keyspace.META, prefix, prefix_end(prefix))
     ]
-    prefix = keyspace.TOMBSTONE_PREFIX
-    tombstones = [
-        keyspace.decode_tombstones(value)
-        for _, value in store.scan(keyspace.META, prefix, prefix_end(prefix))
-    ]
-    dead = np.unique(np.concatenate([np.empty(0, np.int64), *(one.deleted for one in tombstones)]))
+    tombstones = stored_tombstones(store, manifest, counters, "inspected", PageCache(0))
+    recent = TombstoneBlock.merged(tombstones.recent).deleted_rows.row_ids
     metas = {entry.segment: _meta(store, entry) for entry in manifest.segments}
     return ShardSummary(
-        format=keyspace.LEAF_FORMAT.decode(),
+        format=version,
         digest=to_hex(counters.digest),
         rows_born=counters.rows_born,
         rows_late=counters.rows_late,
-        tombstones=sum(map(len, tombstones)),
-        tombstone_blocks=counters.tombstone_next - manifest.tombstone_from,
+        tombstones=len(tombstones),
+        tombstone_blocks=counters.tombstone_next - manifest.tombstone_from + len(manifest.runs),
         quarantined=counters.quarantined,
         tail_blocks=counters.block_next - manifest.sealed_to_block,
         disk_bytes=store.size_bytes(),
         positions=PositionVector({(s.source, s.partition): s.next_offset for s in streams}),
         families=tuple(_family(store, family) for family in keyspace.FAMILIES),
-        segments=tuple(_segment(store, e, metas[e.segment], dead) for e in manifest.segments),
+        segments=tuple(
+            _segment(store, e, metas[e.segment], tombstones.archive, recent)
+            for e in manifest.segments
+        ),
         fields=_fields(store, manifest, metas),
     )
 
@@ -171,22 +165,20 @@ def _family(store: Store, family: str) -> FamilySummary:
     return FamilySummary(family, keys, size_bytes)
 
 
-def _segment(store: Store, entry: SegmentEntry, meta: SegmentMeta, dead: RowIds) -> SegmentSummary:
-    """Summarizes a segment. The array ``dead`` contains the sorted ids of all deleted rows."""
-    blocks = SegmentBlocks(store, "inspected", entry.segment, PageCache(0))
-    row_ids = Segment(blocks).row_ids()
-    zones = meta.columns["_time"].zones if "_time" in meta.columns else ()
-    lows = [zone.low for zone in zones if isinstance(zone.low, int)]
-    highs = [zone.high for zone in zones if isinstance(zone.high, int)]
+def _segment(
+    store: Store, entry: SegmentEntry, meta: SegmentMeta, archive: Archive, recent: RowIds
+) -> SegmentSummary:
+    """Summarizes a segment. ``recent`` are the sorted ids of the rows with recent tombstones."""
+    segment = Segment(SegmentBlocks(store, "inspected", entry.segment, PageCache(0)))
     return SegmentSummary(
         segment=entry.segment,
         rows=entry.rows,
-        dead=int(is_member(row_ids, dead).sum()),
+        dead=len(bitmap_of_ids(segment, recent) | archive.dead.get(entry.segment, NO_ROWS)),
         cluster_by=meta.cluster_by,
         size_bytes=entry.size_bytes,
         columns=len(meta.columns),
-        time_low_us=min(lows, default=None),
-        time_high_us=max(highs, default=None),
+        time_low_us=segment.time_low_us,
+        time_high_us=segment.time_high_us,
     )
 
 
@@ -200,19 +192,18 @@ def _fields(
         prefix = keyspace.number_key(entry.segment)
         columns = metas[entry.segment].columns
         names = {meta.number: name for name, meta in columns.items()}
-        terms_keys = {suffix(meta.number, TERMS) for meta in columns.values()}
+        blocks = SegmentBlocks(store, "inspected", entry.segment, PageCache(0))
         for family in keyspace.SEGMENT_FAMILIES:
             for key, value in store.scan(family, prefix, prefix_end(prefix)):
                 block = key[len(prefix) :]
                 name = names.get(int.from_bytes(block[:COLUMN_BYTES], "big"))
-                if name is None or block == META_SUFFIX:
+                if name is None:
                     continue
                 sizes[name, family] += len(key) + len(value)
-                if block in terms_keys:
-                    sizes[name, "terms"] += len(value)
-                    terms[name] += len(
-                        dictionary.decode_terms(value, f"the dictionary of {name!r}")
-                    )
+                _, part, page = parts_of(block)
+                sizes[name, "terms"] += len(value) if part == TERMS else 0
+                if (part, page) == (TERMS, 0):
+                    terms[name] += blocks.dictionary(name, columns[name]).count
     by_name: defaultdict[str, list[ColumnMeta]] = defaultdict(list)
     for segment in metas.values():
         for name, meta in segment.columns.items():

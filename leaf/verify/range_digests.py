@@ -26,6 +26,7 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
 from alder_common.records.erasures import sorted_union
+from leaf.format.pages import PAGE_ROWS
 from leaf.rows.digests import (
     combined,
     group_sums,
@@ -184,7 +185,7 @@ class RangeReader:
 
     def _deleted_rows(self, chosen: Callable[[TombstoneBlock], Mask]) -> RowIds:
         """Returns the sorted, distinct ids of the rows deleted by the selected tombstones."""
-        found = [block.deleted[chosen(block)] for block in self._view.tombstones.blocks]
+        found = [block.deleted[chosen(block)] for block in self._view.tombstones.blocks()]
         return np.unique(np.concatenate([np.empty(0, dtype=np.int64), *found]))
 
     def _read_chunk(self, chunk: MemtableChunk) -> None:
@@ -210,7 +211,7 @@ class RangeReader:
             damage = Damage(error.message, segment.number, segment.rows, nothing)
             self.report.damaged.append(damage)
             return
-        ends = np.cumsum([zone.rows for zone in opened.zones("_birth")])
+        ends = np.minimum(np.arange(0, opened.rows, PAGE_ROWS) + PAGE_ROWS, opened.rows)
         for zone, rows in enumerate(np.split(wanted, np.searchsorted(wanted, ends))[:-1]):
             if not len(rows):
                 continue
@@ -303,7 +304,7 @@ class RangeReader:
         there = np.sort(np.concatenate(self._dead_rows_read))
         if not len(there):
             return
-        for block in self._view.tombstones.blocks:
+        for block in self._view.tombstones.deleting(there):
             self._check()
             mask = before(block.deleted_by, self._ends) & is_member(block.deleted, there)
             victims, killers = block.deleted[mask], block.deleted_by[mask]
@@ -338,10 +339,9 @@ def _documents(segment: Segment, rows: NDArray[np.int64], zone: int | None) -> p
 
     If many rows of the zone are needed, the whole zone is read at once. Raises AlderError(CORRUPT).
     """
-    zones = segment.zones("_birth")
-    if zone is None or ZONE_SHARE * len(rows) < zones[zone].rows:
+    first = (zone or 0) * PAGE_ROWS
+    if zone is None or ZONE_SHARE * len(rows) < min(PAGE_ROWS, segment.rows - first):
         return stored_column(SelectedRows(segment, rows), DOCUMENTS)
-    first = sum(one.rows for one in zones[:zone])
     whole = segment.documents(zone)
     return pa.chunked_array([whole.take(pa.array(rows - first))])
 

@@ -12,6 +12,7 @@ from leaf.format.keyspace import Counters
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import PLACE_BITS, Streams, cut_ends
 from leaf.rows.tombstones import Tombstones
+from leaf.segment.segment_list import Segments
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
 
@@ -64,7 +65,9 @@ class Files:
         ids = [one.partition << PLACE_BITS | one.offset for one in self.rows]
         table = pa.table({"_birth": ids, "_time": [one.time_us for one in self.rows]})
         tail = (MemtableChunk(0, table),) if ids else ()
-        view = ShardView(STREAMS, self.positions, (), tail, Tombstones(), Schema(), Counters())
+        view = ShardView(
+            STREAMS, self.positions, Segments(), tail, Tombstones(), Schema(), Counters()
+        )
         return replace(view, log_time=self.clock)
 
 

@@ -10,7 +10,8 @@ import pyarrow as pa
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.keyspace import SegmentEntry
-from leaf.format.segment_meta import META_SUFFIX, TEMPLATES, decode_meta
+from leaf.format.meta_block import decode_meta
+from leaf.format.segment_meta import META_SUFFIX, TEMPLATES
 from leaf.rows.row_ids import places_of
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.builder import seal

@@ -4,12 +4,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
-import pyarrow as pa
 import volume
 from hypothesis import settings
 
-from leaf.format import dictionary
-from leaf.format.segment_meta import TERMS, ColumnMeta, suffix
+from leaf.format.dictionary import BlocksInMemory, StoredDictionary
+from leaf.format.segment_meta import TERMS, ColumnMeta, column_meta, suffix
+from leaf.format.zonemap import Zone
 from leaf.indexes import registry
 from leaf.indexes.base import Built, ColumnIndex
 
@@ -26,8 +26,8 @@ class Blocks:
     rows: int
     blocks: Mapping[bytes, bytes]
 
-    def terms(self) -> pa.Array:
-        return dictionary.decode_terms(self.blocks[suffix(0, TERMS)], "it")
+    def dictionary(self) -> StoredDictionary:
+        return StoredDictionary(BlocksInMemory(lambda at: self.blocks[suffix(0, TERMS, at)], "it"))
 
     def stored(self, part: int, page: int = 0) -> bytes | None:
         return self.blocks.get(suffix(0, part, page))
@@ -44,7 +44,7 @@ class Blocks:
 
 
 def opened(built: Built, tag: str, rows: int, coded: bool = False) -> ColumnIndex:
-    meta = ColumnMeta(0, 8192, 8192, coded, (built.meta,), ())
+    meta = column_meta(0, 8192, [Zone(rows, 0)], (built.meta,), coded)
     blocks = {block.suffix: block.value for block in built.blocks}
     assert registry.KINDS[built.meta.kind].needed(0, built.meta.details) <= blocks.keys()
     return registry.opened(built.meta, Blocks(f"{tag}:x", meta, rows, blocks))

@@ -25,12 +25,12 @@ from alder.catalog.model import (
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.v1 import leaf_pb2
 from alder_common.records.patch_modes import CREATE, MODES, REPLACE, UPDATE
-from leaf.query.shard_read import horizon_of
+from leaf.query.shard_read import visibility_of
 from leaf.rows.push_acceptance import PushHeader
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard as Replica
-from leaf.snapshot.selection import ColumnNeeds, parts_of, select_alive, selected_table
+from leaf.snapshot.selection import ColumnNeeds, parts_of, selected_table
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.partition.encoded_range import prepare
 from tailer.rows.patched_documents import merged_documents
@@ -242,7 +242,7 @@ class Fed:
         needs = ColumnNeeds(("_key", "_doc", "int:n"), source=True, partition=True, offset=True)
         found = {}
         for part in parts_of(view):
-            table = selected_table(select_alive(part, horizon_of(view, cut)), view.streams, needs)
+            table = selected_table(visibility_of(view, cut).of(part), view.streams, needs)
             for row in table.to_pylist():
                 document = json.loads(row["_doc"])
                 assert row["_key"] not in found

@@ -17,11 +17,11 @@ from alder.catalog.origins import Origins
 from alder.catalog.positions import PositionVector
 from alder.conversion.arrow_ipc import join_chunks, to_bytes
 from alder.v1 import leaf_pb2
-from leaf.query.shard_read import horizon_of
+from leaf.query.shard_read import visibility_of
 from leaf.rows.digests import digest_rows, origins, seeds_of
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
-from leaf.snapshot.selection import ColumnNeeds, parts_of, select_alive, selected_table
+from leaf.snapshot.selection import ColumnNeeds, parts_of, selected_table
 from leaf.snapshot.view import ShardView
 
 NODE = "leaf-1"
@@ -205,7 +205,7 @@ def content(view: ShardView, cut: PositionVector | None = None) -> list[tuple[in
     needs = ColumnNeeds(("_doc",), partition=True, offset=True)
     found = []
     for part in parts_of(view):
-        table = selected_table(select_alive(part, horizon_of(view, cut)), view.streams, needs)
+        table = selected_table(visibility_of(view, cut).of(part), view.streams, needs)
         columns = [table.column(name).to_pylist() for name in ("_partition", "_offset", "_doc")]
         found.extend(zip(*columns, strict=True))
     return sorted(found)

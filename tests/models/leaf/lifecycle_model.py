@@ -12,12 +12,12 @@ from shard_model import merge_now, seal_now
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
-from leaf.query.shard_read import horizon_of
+from leaf.query.shard_read import visibility_of
 from leaf.rows.push_acceptance import PushHeader
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
-from leaf.snapshot.selection import ColumnNeeds, parts_of, select_alive, selected_table
+from leaf.snapshot.selection import ColumnNeeds, parts_of, selected_table
 from leaf.snapshot.view import ShardView
 
 MINUTE = 60_000_000
@@ -175,11 +175,11 @@ class Replica:
 
 
 def content(view: ShardView, cut: PositionVector | None = None) -> list[tuple[int, int]]:
-    at = horizon_of(view, cut)
+    at = visibility_of(view, cut)
     needs = ColumnNeeds(("int:n", "_doc"), partition=True, offset=True)
     found: list[tuple[int, int]] = []
     for part in parts_of(view):
-        table = selected_table(select_alive(part, at), view.streams, needs)
+        table = selected_table(at.of(part), view.streams, needs)
         assert table.column("int:n").to_pylist() == table.column("_offset").to_pylist()
         columns = [table.column(name).to_pylist() for name in ("_partition", "_offset")]
         found.extend(zip(*columns, strict=True))

@@ -5,6 +5,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
+from unittest.mock import patch
 
 from leaf_model import Document, rows_bytes
 
@@ -15,6 +16,7 @@ from leaf.engine.duckdb_pool import Engine
 from leaf.kernels.runner import Kernels
 from leaf.query.model import FragmentTools
 from leaf.rows.push_acceptance import PushHeader
+from leaf.segment import tombstone_runs
 from leaf.segment.builder import seal
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
@@ -104,9 +106,23 @@ def fragment_tools() -> FragmentTools:
     return FragmentTools(engine, Kernels(engine, partials, 1 << 20, 1 << 20), partials, 1 << 28)
 
 
+def archive_now(shard: Shard) -> None:
+    """Archives the tombstones of all sealed rows, in small pages."""
+    with patch.object(tombstone_runs, "PAGE_TOMBSTONES", 7):
+        shard.compaction.archive(shard.view.positions)
+
+
 def merge_now(shard: Shard) -> bool:
-    """Runs the next merge in this process; False if none is due."""
+    """Runs the next merge in this process; False if none is due.
+
+    Tombstones are archived before, during or not at all, so that every model meets each case.
+    """
+    turn = len(shard.view.tombstones) % 3
+    if turn == 1:
+        archive_now(shard)
     plan = shard.compaction.begin()
+    if turn == 2:
+        archive_now(shard)
     if plan is None:
         return False
     shard.compaction.merge(plan, lambda function, *args, **kwargs: function(*args, **kwargs), 2)

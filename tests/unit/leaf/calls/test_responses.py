@@ -7,6 +7,7 @@ from leaf.calls.responses import positions_response
 from leaf.format.keyspace import Counters
 from leaf.rows.row_ids import Streams
 from leaf.rows.tombstones import Tombstones
+from leaf.segment.segment_list import Segments
 from leaf.snapshot.view import ShardView
 
 
@@ -21,7 +22,7 @@ class CatchingUp:
         self.missing = ""
         positions = PositionVector({("log", 0): 5})
         return ShardView(
-            Streams([("log", 0)], 0), positions, (), (), Tombstones(), Schema(), Counters()
+            Streams([("log", 0)], 0), positions, Segments(), (), Tombstones(), Schema(), Counters()
         )
 
 

@@ -3,6 +3,7 @@
 import datetime
 import random
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from unittest.mock import patch
 
 import numpy as np
@@ -19,6 +20,7 @@ from leaf.format import dictionary, postings
 from leaf.format.document_templates import Template
 from leaf.format.frame import FRAME_FORMAT, framed, unframed
 from leaf.format.hashing import hash_strings
+from leaf.format.meta_block import decode_meta, encode_meta
 from leaf.format.page_lookup import PageLookup, Value
 from leaf.format.page_runs import decode_pages
 from leaf.format.pages import (
@@ -28,14 +30,12 @@ from leaf.format.pages import (
     encode_values,
 )
 from leaf.format.segment_meta import (
-    ColumnMeta,
     Index,
     IndexMeta,
     SegmentMeta,
-    decode_meta,
-    encode_meta,
+    column_meta,
 )
-from leaf.format.zonemap import Zone, may_hold, zone_of
+from leaf.format.zonemap import Zone, decode_zones, encode_zones, may_hold, zone_of
 
 OFFSETS = np.asarray([0, 3, 3, 9], np.uint32)
 """The offsets of three terms that have nine rows in total."""
@@ -240,7 +240,7 @@ def test_term_postings_list_exactly_the_matching_rows(
     encoded = dictionary.encode(pa.array(values, pa.int64()))
     built = postings.term_postings(encoded.codes, len(encoded.terms))
     with patch.object(postings, "ROWS_PER_PAGE", page_rows):
-        top, pages = built.encode()
+        (top,), pages = built.encode()
         offsets = postings.term_offsets(top, "it")
         rows = [postings.term_rows(data, offsets, page, "it") for page, data in enumerate(pages)]
         assert len(pages) == -(-len(built.rows) // page_rows)
@@ -335,10 +335,16 @@ def test_a_zone_excludes_values_outside_its_bounds() -> None:
 
 
 def test_segment_metadata_round_trips() -> None:
-    zones = (Zone(10, 2, -(1 << 63), (1 << 63) - 1), Zone(5, 0, "a", "b"), Zone(5, 5))
-    column = ColumnMeta(3, 1024, 8192, True, (IndexMeta(Index.HASHES, {"bits": 4}),), zones)
-    meta = SegmentMeta(20, (7, 1 << 50), {"string:a:b": column}, ("a", "_time"))
-    assert decode_meta(encode_meta(meta), "it") == meta
+    zones = (Zone(10, 2, -(1 << 63), (1 << 63) - 1), Zone(10, 10), Zone(5, 0, 1, 2))
+    columns = {
+        "int:a:b": column_meta(3, 5, zones, (IndexMeta(Index.HASHES, {"bits": 4}),), zone_rows=10),
+        'string:\n"int:a"\t': column_meta(4, 25, [Zone(25, 0, '\n"int:b"\t', "z")], (), True, ()),
+    }
+    meta = SegmentMeta(25, (7, 1 << 50), columns, ("a", "_time"), first_row_ids=(1, 1 << 50))
+    found = decode_meta(encode_meta(meta), "it")
+    assert found == meta
+    assert not any(name in found.columns for name in ("int:a", "int:b", ""))
+    assert tuple(decode_zones(encode_zones(zones), 25, 10, "it")) == zones
 
 
 MUTATED = st.recursive(
@@ -352,23 +358,32 @@ MUTATED = st.recursive(
 @given(st.data())
 def test_malformed_segment_metadata_is_rejected_or_decodes(data: st.DataObject) -> None:
     """The frame is valid, but one field of its JSON payload has a wrong value."""
-    zones = (Zone(10, 2, 1, 5), Zone(5, 5))
-    column = ColumnMeta(3, 1024, 8192, True, (IndexMeta(Index.HASHES, {"bits": 4}),), zones)
-    stored = orjson.loads(unframed(encode_meta(SegmentMeta(15, (7,), {"int:a": column})), "it"))
-    places = [stored, stored["columns"], *stored["columns"].values()]
-    places += [place for one in stored["columns"].values() for place in one["zones"]]
-    places += [place for one in stored["columns"].values() for place in one["indexes"]]
+    zones = [{"rows": 10, "nulls": 2, "low": 1, "high": 5}, {"rows": 5, "nulls": 5}]
+    index = {"kind": "hashes", "details": {"bits": 4}}
+    column = {"number": 3, "page_rows": 5, "zone_rows": 10, "coded": True}
+    column |= {"indexes": [index], "zones": zones}
+    lines = [{"rows": 15, "last_births": [7], "columns": {"int:a": column}, "cluster_by": []}]
+    places = [lines[0], lines[0]["columns"], column, index, *zones]
+    if data.draw(st.booleans(), "the current format"):
+        stored = unframed(encode_meta(decode_meta(framed(orjson.dumps(lines[0])), "it")), "it")
+        lines = places = [orjson.loads(line.split(b"\t")[-1]) for line in stored.splitlines()]
     place = data.draw(st.sampled_from(places))
-    name = data.draw(st.sampled_from(sorted(place)))
+    name = data.draw(st.sampled_from(sorted(place) if type(place) is dict else range(len(place))))
     if data.draw(st.booleans()):
         place[name] = data.draw(MUTATED)
     else:
         del place[name]
-    error, found = outcome(lambda: decode_meta(framed(orjson.dumps(stored)), "the segment"))
+    payload = b'\n"int:a"\t'.join(map(orjson.dumps, lines)) + b"\n" * (len(lines) - 1)
+
+    def decoded() -> SegmentMeta:
+        meta = decode_meta(framed(payload), "the segment")
+        return replace(meta, columns=dict(meta.columns))
+
+    error, found = outcome(decoded)
     if error is None:
         assert isinstance(found, SegmentMeta)
         assert decode_meta(encode_meta(found), "it") == found
-        assert all(column.pages >= 0 for column in found.columns.values() if column.zones)
+        assert all(column.pages >= 0 for column in found.columns.values())
     else:
         assert error.reason is Reason.UNSUPPORTED, "its checksum is right"
         assert "the segment" in error.message

@@ -15,7 +15,9 @@ from alder.errors import AlderError, Reason
 from leaf.format import keyspace
 from leaf.format.frame import unframed
 from leaf.format.keyspace import Counters, Manifest, SegmentEntry, StreamRecord
-from leaf.format.segment_meta import SegmentMeta, encode_meta
+from leaf.format.meta_block import encode_meta
+from leaf.format.segment_meta import SegmentMeta, column_meta
+from leaf.format.zonemap import Zone
 from leaf.rows import key_map
 from leaf.rows.key_map import Version
 from leaf.rows.retention import StepStart
@@ -91,8 +93,17 @@ def test_stored_field_names_do_not_change() -> None:
         b'{"source":"log","partition":0,"identity":"t","next_offset":5,"log_time_us":6,'
         b'"marks":[{"place":1,"step":2}],"leader_epoch":3}'
     )
-    described = unframed(encode_meta(SegmentMeta(4, (3, 9), {}, ("a",))), "it")
-    assert described == b'{"rows":4,"last_births":[3,9],"columns":{},"cluster_by":["a"]}'
+    columns = {"int:a": column_meta(2, 16, [Zone(4, 1, 5, 6)])}
+    meta = SegmentMeta(4, (3, 9), columns, ("a",), first_row_ids=(1, 8))
+    described = unframed(encode_meta(meta), "it")
+    assert described == (
+        b'{"rows":4,"first_births":[1,8],"last_births":[3,9],"cluster_by":["a"],"lists":{},'
+        b'"sparse":{},"kinds":[]}\n"int:a"\t[2,16,8192,false,[],4,1,5,6,"0",[5,6],null]\n'
+    )
+    assert keyspace.encode_manifest(Manifest(1, 2, (SegmentEntry(1, 5, 6),), 3)) == (
+        b'{"sealed_to_block":1,"segment_next":2,'
+        b'"segments":[{"segment":1,"rows":5,"size_bytes":6}],"tombstone_from":3}'
+    )
 
 
 DECODERS: dict[str, tuple[Callable[[bytes], object], bytes]] = {

@@ -16,14 +16,14 @@ from index_model import Blocks, fast, found_rows, opened
 from alder.errors import AlderError, Reason
 from leaf.format import dictionary, postings
 from leaf.format.frame import framed
-from leaf.format.segment_meta import TERM_BITS, TERMS, Block, ColumnMeta, suffix
-from leaf.format.zonemap import zone_of
+from leaf.format.segment_meta import TERM_BITS, TERMS, Block, column_meta, suffix
+from leaf.format.zonemap import Zones, zone_of
 from leaf.indexes import registry, sorted_values
 from leaf.indexes.base import ALWAYS, Built, Column
 from leaf.indexes.entries import Entries, compared, entries_of
 from leaf.indexes.hashes import Hashes
 from leaf.indexes.sorted_values import decode_pairs, encode_pairs, is_clustered, keys_of
-from leaf.indexes.zones import ZoneMap
+from leaf.indexes.zones import ZoneMap, matches
 
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)
 FLOATS = st.floats(allow_nan=False) | st.sampled_from([0.0, -0.0, math.inf, -math.inf])
@@ -172,7 +172,7 @@ def test_terms_find_exactly_the_rows(values: list[str | None], data: st.DataObje
     assert built is not None
     terms = {suffix(0, TERMS): dictionary.encode_terms(encoded.terms)}
     blocks = {block.suffix: block.value for block in built.blocks} | terms
-    meta = ColumnMeta(0, 8192, 8192, True, (built.meta,), ())
+    meta = column_meta(0, 8192, [zone_of(column)], (built.meta,), coded=True)
     index = registry.opened(built.meta, Blocks("string:x", meta, len(values), blocks))
     assert index.check(column).fault == ""
     wanted = data.draw(st.lists(st.sampled_from(["", "a", "ab", "b", "c", "ä"]), min_size=1))
@@ -238,7 +238,7 @@ def test_zone_maps_miss_no_row_and_exclude_pages_without_matches(data: st.DataOb
     values = data.draw(st.lists(st.none() | one, min_size=1, max_size=14))
     column = pa.array(values, kind)
     zones = tuple(zone_of(column.slice(at, 4)) for at in range(0, len(values), 4))
-    index = ZoneMap(ColumnMeta(0, 4, 4, False, (), zones), len(values))
+    index = ZoneMap(column_meta(0, 4, zones, zone_rows=4), lambda: Zones.of(zones))
     assert index.check(column).fault == ""
     wanted = data.draw(one.filter(lambda drawn: drawn == drawn))
     assert index.find("<>", [wanted]) is None
@@ -256,7 +256,7 @@ def test_zone_maps_miss_no_row_and_exclude_pages_without_matches(data: st.DataOb
         found = found_rows(index, operator, [wanted])
         assert found is not None
         assert expected <= found, operator
-        _, sure = index.matches(operator, [wanted])
+        _, sure = matches(Zones.of(zones), operator, [wanted])
         assert {row for row in range(len(values)) if sure[row // 4]} <= expected, operator
         assert not index.find(operator, [wanted]).exact or found == expected, operator
     several = [wanted, *data.draw(st.lists(one.filter(lambda drawn: drawn == drawn), max_size=3))]
@@ -345,8 +345,8 @@ def test_a_setting_chooses_the_index_kind() -> None:
 def test_zone_maps_know_the_zones_in_which_all_rows_match() -> None:
     column = pa.array([0, 1, 2, 3, 4, 5, 6, 7, 8, None, 10, 11, 12, 13, 14, 15])
     zones = tuple(zone_of(column.slice(at, 4)) for at in range(0, 16, 4))
-    index = ZoneMap(ColumnMeta(0, 4, 4, False, (), zones), 16)
-    possible, sure = index.matches(">", [1])
+    index = ZoneMap(column_meta(0, 4, zones, zone_rows=4), lambda: Zones.of(zones))
+    possible, sure = matches(Zones.of(zones), ">", [1])
     assert (possible.tolist(), sure.tolist()) == ([True] * 4, [False, True, False, True])
     found = [index.find(*one) for one in (("<", [8]), ("<=", [8]), (">", [11]), (">", [11.5]))]
     assert [(one.count, one.exact) for one in found] == [

@@ -108,7 +108,7 @@ def stored(fed: Fed) -> dict[str, object]:
     ]
     tombstones = [
         one
-        for b in view.tombstones.blocks
+        for b in view.tombstones.blocks()
         for one in zip(named(b.deleted), named(b.deleted_by), b.times, b.numbers, strict=True)
     ]
     return {

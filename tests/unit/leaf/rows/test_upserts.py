@@ -12,9 +12,8 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.late_upserts import insert
 from leaf.rows.row_ids import PLACE_BITS, PLACE_MAX, Streams, cut_ends, pack_row_ids
-from leaf.rows.tombstones import Tombstones, alive, horizon
+from leaf.rows.tombstones import Tombstones, before
 from leaf.rows.upserts import resolve, running_maximum
-from leaf.shard.expiry import tombstones_without
 
 Row = tuple[PartitionKey, int, str, int, int]
 """Partition, offset, key, log time, number of the version or UNNUMBERED."""
@@ -63,15 +62,18 @@ class Replica:
         if found.refused:
             assert not len(found.tombstones)
             return False
-        kept = tombstones_without(self.tombstones, found.replaced)
+        every = self.tombstones.whole()
+        pairs = zip(every.deleted.tolist(), every.deleted_by.tolist(), strict=True)
+        kept = every.chosen(np.asarray([pair not in found.replaced for pair in pairs], bool))
         self.tombstones = Tombstones().added(kept).added(found.tombstones)
         self.keys.update(found.keys)
         self.rows.append((int(number[0]), row))
         return True
 
     def alive_at(self, cut: PositionVector) -> set[Row]:
-        at = horizon(cut_ends(self.streams, cut), self.tombstones)
-        mask = alive(np.asarray([row_id for row_id, _ in self.rows], dtype=np.int64), at)
+        ends = cut_ends(self.streams, cut)
+        row_ids = np.asarray([row_id for row_id, _ in self.rows], dtype=np.int64)
+        mask = before(row_ids, ends) & ~self.tombstones.are_deleted(row_ids, ends)
         return {row for (_, row), lives in zip(self.rows, mask.tolist(), strict=True) if lives}
 
     def deaths(self) -> set[tuple[PartitionKey, int, PartitionKey, int]]:
@@ -80,7 +82,7 @@ class Replica:
 
         return {
             (*name(victim), *name(killer))
-            for block in self.tombstones.blocks
+            for block in self.tombstones.blocks()
             for victim, killer in zip(
                 block.deleted.tolist(), block.deleted_by.tolist(), strict=True
             )

@@ -273,10 +273,10 @@ def test_documents_of_typed_rows_are_rebuilt_from_their_columns(tmp_path: Path, 
             check_documents(opened(store, numbers[-1]), part.column("_doc").to_pylist())
         whole = merged(files, store, numbers)
         check_documents(whole, table.column("_doc").to_pylist())
-        assert "_doc" not in whole._meta.columns, "no text is kept"
+        assert "_doc" not in whole._opened.columns, "no text is kept"
         versions = [value[0] for _, value in store.scan(keyspace.COLUMNS)]
         assert versions.count(TYPED_VERSION) == 3
-    assert {block.value[0] for block in seal([table_of(['{"a":"b"}'] * 9)]).blocks} == {4}
+    assert {block.value[0] for block in seal([table_of(['{"a":"b"}'] * 9)]).blocks[:-1]} == {4}
 
 
 def test_a_template_can_be_made_for_any_json_layout() -> None:
@@ -324,7 +324,7 @@ def test_a_damaged_template_is_reported(tmp_path: Path) -> None:
         with files_in(tmp_path / str(len(text))) as (files, store):
             number = files.new_number()
             files.write(number, sealed.blocks)
-            meta = opened(store, number)._meta.columns[TEMPLATES]
+            meta = opened(store, number)._opened.columns[TEMPLATES]
             batch = store.batch()
             terms = dictionary.encode_terms(pa.array([text]))
             batch.put(

@@ -17,8 +17,15 @@ from alder.errors import AlderError, Reason
 from alder_common.records import sparse_columns
 from alder_common.records.sparse_columns import concat_rows, pack, packed_names, unpack
 from leaf.format import keyspace
+from leaf.format.meta_block import decode_meta
 from leaf.format.pages import PAGE_ROWS, encode_page
-from leaf.format.segment_meta import META_SUFFIX, PAGE, Index, decode_meta, sparse_names, suffix
+from leaf.format.segment_meta import (
+    META_SUFFIX,
+    PAGE,
+    Index,
+    sparse_names,
+    suffix,
+)
 from leaf.format.zonemap import zone_of
 from leaf.segment import builder
 from leaf.segment.read_counts import counting_reads

@@ -18,9 +18,10 @@ from alder.errors import AlderError, Reason
 from alder_common.catalog.members import ELEMENTS
 from alder_common.sql.spellings import spellings_of
 from leaf.format import keyspace, shredding
-from leaf.format.frame import BASE_VERSION, LISTS_VERSION, payload_bytes
+from leaf.format.frame import payload_bytes
+from leaf.format.meta_block import decode_meta
 from leaf.format.pages import encode_page
-from leaf.format.segment_meta import META_SUFFIX, PAGE, decode_meta, suffix
+from leaf.format.segment_meta import META_SUFFIX, PAGE, suffix
 from leaf.format.shredding import extract, path_of
 from leaf.format.skeletons import placeholder
 from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
@@ -171,8 +172,7 @@ def test_an_old_segment_is_converted_and_then_nothing_is_parsed(segments, parsed
     assert not merged.needs_rebuild
     members.column(f"text:{E}", elements)
     assert parsed == [len(expected)]
-    versions = [one.blocks.block(keyspace.COLUMNS, META_SUFFIX)[0] for one in (old, merged)]
-    assert versions == [BASE_VERSION, LISTS_VERSION]
+    assert [bool(one.members("f").stored) for one in (old, merged)] == [False, True]
 
 
 def test_a_shard_converts_old_segments_once_and_limits_merged_elements(tmp_path, monkeypatch):
@@ -184,8 +184,8 @@ def test_a_shard_converts_old_segments_once_and_limits_merged_elements(tmp_path,
     with opened(tmp_path, merge_factor=0) as shard:
         assert [merge_now(shard) for _ in range(3)] == [True, True, False]
         assert all(SKU in one.members("f").stored for one in shard.view.segments)
-    with opened(tmp_path, merge_factor=2) as shard:
-        for limit, merges in ((47_000, False), (48_000, True)):
+    for limit, merges in ((47_000, False), (48_000, True)):
+        with opened(tmp_path, merge_factor=2) as shard:
             monkeypatch.setattr(compaction, "MERGED_ELEMENTS_MAX", limit)
             assert merge_now(shard) == merges
 
@@ -217,9 +217,9 @@ def test_only_the_floats_of_members_are_scaled(segments, monkeypatch, whole_byte
 
 
 def test_a_few_long_lists_are_stored_and_a_few_short_ones_are_not():
-    for length, version in ((10_000, LISTS_VERSION), (10, BASE_VERSION)):
+    for length, is_stored in ((10_000, True), (10, False)):
         sealed = builder.seal([table_of([json.dumps([{"sku": "s"}] * length)] * 3)])
-        assert sealed.blocks[-1].value[0] == version
+        assert bool(decode_meta(sealed.blocks[-1].value, "it").lists) == is_stored
 
 
 def test_a_lookup_of_a_rare_list_reads_no_members(segments):

@@ -248,7 +248,7 @@ def test_truncations_by_version_do_not_depend_on_the_order_of_arrival(feed, seed
         view = fed.shards[0].view
         ids = view.streams.format_ids
         pairs = (
-            zip(ids(b.deleted), ids(b.deleted_by), strict=True) for b in view.tombstones.blocks
+            zip(ids(b.deleted), ids(b.deleted_by), strict=True) for b in view.tombstones.blocks()
         )
         found.append(sorted(pair for some in pairs for pair in some))
     assert found[0] == found[1]

@@ -151,8 +151,8 @@ def test_a_shard_with_a_new_kind_of_index_fails_to_open_and_is_kept(tmp_path: Pa
     shard = filled(tmp_path / "0")
     key = keyspace.number_key(0) + META_SUFFIX
     description = unframed(shard._replica.store.get(keyspace.COLUMNS, key), "it")
-    assert b'"kind":"hashes"' in description
-    newer = framed(description.replace(b'"kind":"hashes"', b'"kind":"newest"'))
+    assert b'"hashes"' in description
+    newer = framed(description.replace(b'"hashes"', b'"newest"'))
     put(shard, keyspace.COLUMNS, key, newer)
     shard.close()
     with pytest.raises(AlderError, match=r"newest.* run the version that wrote it") as raised:

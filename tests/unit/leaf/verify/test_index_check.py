@@ -22,6 +22,7 @@ from alder_common.sql import text_search
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.format import keyspace
 from leaf.format.frame import framed, unframed
+from leaf.format.meta_block import decode_meta, encode_meta
 from leaf.format.postings import TermPostings, hash_entries, term_offsets, term_rows
 from leaf.format.segment_meta import (
     HASH_PAGE,
@@ -30,9 +31,9 @@ from leaf.format.segment_meta import (
     TERM_PAGE,
     TERM_POSTINGS,
     SegmentMeta,
-    decode_meta,
-    encode_meta,
+    column_meta,
     suffix,
+    zone_blocks,
 )
 from leaf.format.zonemap import Zone
 from leaf.indexes import sorted_values
@@ -128,9 +129,12 @@ def replace_block(
 def replace_zones(shard: Shard, column: str, change: Callable[[Zone], Zone]) -> None:
     meta = meta_of(shard)
     columns = dict(meta.columns)
-    zones = tuple(change(zone) for zone in columns[column].zones)
-    columns[column] = replace(columns[column], zones=zones)
+    old = columns[column]
+    zones = [change(zone) for zone in shard.view.segments[0].blocks.zones(column, old)]
+    columns[column] = column_meta(old.number, old.page_rows, zones, old.indexes, old.coded)
     batch = shard._replica.store.batch()
+    for block in zone_blocks(old.number, zones):
+        batch.put(block.family, keyspace.number_key(0) + block.suffix, block.value)
     key = keyspace.number_key(0) + META_SUFFIX
     batch.put(keyspace.COLUMNS, key, encode_meta(replace(meta, columns=columns)))
     shard._replica.store.write(batch)
@@ -190,7 +194,7 @@ def replace_postings(shard: Shard, column: str, change: Change) -> None:
     offsets = term_offsets(stored(TERM_POSTINGS, 0), "it")
     pages = [stored(TERM_PAGE, page) for page in range(meta.indexes[0].details["pages"])]
     rows = [term_rows(data, offsets, page, "it") for page, data in enumerate(pages)]
-    top, pages = change(TermPostings(offsets, np.concatenate(rows))).encode()
+    (top,), pages = change(TermPostings(offsets, np.concatenate(rows))).encode()
     batch = store.batch()
     batch.put(keyspace.POSTINGS, begin + suffix(meta.number, TERM_POSTINGS), top)
     for page, data in enumerate(pages):

@@ -23,7 +23,7 @@ from shard_model import seal_now, shard_at
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from leaf.format import keyspace
-from leaf.query.shard_read import horizon_of
+from leaf.query.shard_read import visibility_of
 from leaf.rows.digests import combined, group_sums, pair_hashes
 from leaf.rows.push_acceptance import PushHeader
 from leaf.shard.shard import Shard
@@ -137,7 +137,7 @@ def test_a_replica_built_up_to_a_cut_matches_one_that_has_moved_past_it(
         if kept.history_us or kept.retain_us:
             if model.refuses(tuple(serving.positions), tuple(cut)):
                 continue
-            horizon_of(serving.shard.view, at)
+            visibility_of(serving.shard.view, at)
         scratch = Replica(tmp_path / f"b{place}", model, chance)
         while scratch.positions != cut:
             scratch.push_up_to(cut)

@@ -1,0 +1,196 @@
+"""Decides which rows of a shard are visible at a cut (invariant I4).
+
+A row is visible if the cut includes it, and it is neither deleted nor expired at that cut.
+
+A cut that includes all archived tombstones, as the cut of a current query does, takes each
+segment's bitmap as it is, and adds the rows of the recent tombstones. An earlier cut reads the
+archive and builds bitmaps of its own.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Final, NamedTuple, cast
+
+import numpy as np
+from numpy.typing import NDArray
+from pyroaring import FrozenBitMap
+
+from leaf.rows.row_ids import RowIds
+from leaf.rows.tombstones import DeletedRows, Mask, TombstoneBlock, before, is_member
+from leaf.segment.dead_rows import NO_ROWS, DeadRows, bitmap_of_ids, united
+from leaf.segment.page_cache import ENTRY_BYTES
+from leaf.segment.reader import Segment
+from leaf.segment.segment_list import Segments
+from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.selection import SelectedRows
+from leaf.snapshot.view import ShardView
+
+_IDS_AT_ONCE: Final = 1 << 20
+_LAST_KEY: Final = b"dead"
+_NO_ROWS: Final = np.empty(0, np.int64)
+
+
+class _Last(NamedTuple):
+    """The dead rows of a segment in the last query, and what they were made of."""
+
+    archived: FrozenBitMap
+    recent: Mapping[int, FrozenBitMap]
+    dead: DeadRows
+
+
+class Visibility:
+    """The rows of a snapshot at one cut. Methods may raise AlderError(CORRUPT).
+
+    ``ends`` has, for each source partition, the first row id after the cut. ``oldest_us`` is the
+    oldest event time that has not expired, or None if rows never expire.
+    """
+
+    def __init__(self, view: ShardView, ends: RowIds, oldest_us: int | None) -> None:
+        self.view: Final = view
+        self.ends: Final = ends
+        self.oldest_us: Final = oldest_us
+        self.needed: Mask | None = None
+        """The segments that will be asked for, if known. An earlier cut reads only these."""
+        self._archive = archive = view.tombstones.archive
+        self._is_current = not archive.runs or bool(before(archive.last_deleters, ends).all())
+        self._recent = [one for one in self._recent_rows() if len(one.row_ids)]
+
+    @cached_property
+    def rows_max(self) -> NDArray[np.int64]:
+        """For each segment, an upper bound of its visible rows. Reads no block."""
+        segments, dead = self.view.segments, self._archive.dead
+        found = segments.rows
+        if dead and self._is_current:
+            counts = (len(dead.get(one.number, ())) for one in segments)
+            found = found - segments.derived(
+                self._archive.identity, lambda: np.fromiter(counts, np.int64)
+            )
+        if not segments:
+            return found
+        if self.oldest_us is not None:
+            found = found * (segments.bounds("_time").highs >= self.oldest_us)
+        return found * segments.any_before(self.ends)
+
+    def rows_count(self) -> int:
+        """The number of visible rows. Reads only the segments that are partly visible."""
+        segments, partly = self.view.segments, self.view.segments.any_after(self.ends)
+        for one in self._recent:
+            partly = partly | segments.may_have(one.row_ids)
+        if self.oldest_us is not None:
+            partly = partly | (segments.bounds("_time").lows < self.oldest_us)
+        partly = (partly | (not self._is_current)) & (self.rows_max > 0)
+        parts: list[Segment | MemtableChunk] = [*segments.chosen(partly), *self.view.tail]
+        return int(self.rows_max[~partly].sum()) + sum(self.of(one).rows_count for one in parts)
+
+    def of(self, part: MemtableChunk | Segment) -> SelectedRows:
+        """Selects the visible rows of a segment or of a chunk of the live tail."""
+        oldest_us, mask = self.oldest_us, None
+        if oldest_us is not None and part.time_high_us < oldest_us:
+            return SelectedRows(part, _NO_ROWS)
+        if not before(part.last_row_ids, self.ends).all():
+            mask = before(part.row_ids(), self.ends)
+        if oldest_us is not None and part.time_low_us < oldest_us:
+            mask = (part.times() >= oldest_us) & (True if mask is None else mask)
+        dead = None
+        if isinstance(part, Segment):
+            dead = self.dead_in(part)
+        elif self._recent:
+            mask = ~self._dead_in_tail(part.row_ids()) & (True if mask is None else mask)
+        rows = None if mask is None or mask.all() else np.flatnonzero(mask)
+        return SelectedRows(part, None, dead).narrowed(rows)
+
+    def dead_in(self, segment: Segment) -> DeadRows | None:
+        """The rows of a segment that are deleted at the cut; None if there are none."""
+        archived = self._archive.dead.get(segment.number, NO_ROWS)
+        if archived and not self._is_current:
+            archived = self._archived_earlier(segment)
+        if not (archived or self._recent):
+            return None
+        last = cast("_Last | None", segment.blocks.peek_cached(_LAST_KEY))
+        known = {} if last is None else last.recent
+        recent = {
+            one.digest: known[one.digest]
+            if one.digest in known
+            else bitmap_of_ids(segment, one.row_ids)
+            for one in self._recent
+        }
+        if last is None or last.archived is not archived or known.keys() != recent.keys():
+            added = [one for one in recent.values() if one]
+            bitmap = united([archived, *added]) if added else archived
+            last = _Last(archived, recent, DeadRows(bitmap))
+            size_bytes = sum(map(_size_bytes, [bitmap, *added]))
+            segment.blocks.replace_cached(_LAST_KEY, last, size_bytes)
+        return last.dead if last.dead.bitmap else None
+
+    def _recent_rows(self) -> Iterator[DeletedRows]:
+        """The rows that the tombstones in memory delete. Erased rows are deleted at every cut."""
+        for block in self.view.tombstones.recent:
+            if before(block.last_deleters, self.ends).all():
+                yield block.deleted_rows
+            else:
+                yield DeletedRows.of(block.deleted[before(block.deleted_by, self.ends)])
+        if len(erased := self.view.erasures.hidden):
+            yield DeletedRows.of(erased)
+
+    def _dead_in_tail(self, row_ids: RowIds) -> Mask:
+        low, high = row_ids.min(initial=1 << 62), row_ids.max(initial=0)
+        near = [
+            one.row_ids[slice(*one.row_ids.searchsorted([low, high + 1]))] for one in self._recent
+        ]
+        return is_member(row_ids, np.sort(np.concatenate(near), kind="stable"))
+
+    def _archived_earlier(self, segment: Segment) -> FrozenBitMap:
+        """The rows that the archived tombstones before the cut delete."""
+        key = self._archive.identity + self.ends.tobytes()
+        found = cast("FrozenBitMap | None", segment.blocks.peek_cached(key))
+        if found is None:
+            if segment.number not in self._earlier:
+                self._read_archive(segment)
+            found = self._earlier[segment.number]
+            segment.blocks.keep(key, found, _size_bytes(found))
+        return found
+
+    @cached_property
+    def _earlier(self) -> dict[int, FrozenBitMap]:
+        return {}
+
+    def _read_archive(self, segment: Segment) -> None:
+        """Builds the bitmaps of all needed segments in one pass."""
+        needed = self.rows_max > 0 if self.needed is None else self.needed
+        others = self.view.segments.chosen(needed)
+        wanted = {one.number: one for one in [segment, *others] if one.number in self._archive.dead}
+        segments, pages = Segments(wanted.values()), self._archive.pages
+        low = min(one.row_id_floors[0] for one in segments)
+        high = max(one.last_row_ids[-1] for one in segments)
+        is_near = (pages["last_deleted"] >= low) & (pages["first_deleted"] <= high)
+        blocks = self._archive.read(is_near & before(pages["first_deleter"], self.ends))
+        self._earlier.update(dict.fromkeys(wanted, NO_ROWS))
+        for row_ids in _deleted_before(blocks, self.ends):
+            self._earlier.update(with_dead(self._earlier, segments, row_ids))
+
+
+def with_dead(
+    dead: Mapping[int, FrozenBitMap], segments: Segments, row_ids: RowIds
+) -> dict[int, FrozenBitMap]:
+    """Those bitmaps of segments that change if these sorted, distinct rows are added to them."""
+    changed = {}
+    for segment in segments.chosen(segments.may_have(row_ids)):
+        if added := bitmap_of_ids(segment, row_ids):
+            changed[segment.number] = united([dead.get(segment.number, NO_ROWS), added])
+    return changed
+
+
+def _deleted_before(blocks: Iterable[TombstoneBlock], ends: RowIds) -> Iterator[RowIds]:
+    """Yields the sorted ids of the deleted rows, a bounded number at a time."""
+    parts, count = [], 0
+    for block in blocks:
+        parts.append(block.deleted[before(block.deleted_by, ends)])
+        if (count := count + len(parts[-1])) >= _IDS_AT_ONCE:
+            yield DeletedRows.of(np.sort(np.concatenate(parts))).row_ids
+            parts, count = [], 0
+    if count:
+        yield DeletedRows.of(np.sort(np.concatenate(parts))).row_ids
+
+
+def _size_bytes(bitmap: FrozenBitMap) -> int:
+    return ENTRY_BYTES + bitmap.__sizeof__()
