@@ -62,7 +62,14 @@ _CODES: Final = {
     "s12": "planning",
 }
 """The rows, under the codes of earlier releases, which ``--only`` still accepts."""
-ROWS: Final = (*_CODES.values(), "sparse-fields", "rare-words")
+ROWS: Final = (
+    *_CODES.values(),
+    "sparse-fields",
+    "rare-words",
+    "many-segments",
+    "replaced-rows",
+    "narrow-events",
+)
 
 
 def _size(default: T, meaning: str) -> T:
@@ -145,6 +152,9 @@ class Options:
     list_documents: int = _size(1_000_000, "carts, and traces, in `lists` and `load-lists`")
     rollup_events: int = _size(20_000_000, "events in `rollups`")
     explore_events: int = _size(10_000_000, "log lines in `explore` and `rare-words`")
+    segments: int = _size(10_000, "the most segments in `many-segments`")
+    replaced_keys: int = _size(200_000, "keys in `replaced-rows`")
+    narrow_events: int = _size(50_000_000, "events in `narrow-events`")
     sparse_events: int = _size(
         20_000, "events in `sparse-fields`, which also loads ten times as many"
     )
@@ -192,6 +202,9 @@ SHORT: Final = Options(
     list_documents=10_000,
     rollup_events=200_000,
     explore_events=50_000,
+    segments=200,
+    replaced_keys=2_000,
+    narrow_events=100_000,
     sparse_events=1_000,
     scan_tpch_scale=0.01,
 )

@@ -32,6 +32,7 @@ from bench.rows import (
     loads,
     lookup,
     mixed,
+    narrow,
     parquet,
     planning,
     protocol,
@@ -39,6 +40,7 @@ from bench.rows import (
     rollups,
     scans,
     search,
+    segments,
     shippers,
     sparse,
     ssb,
@@ -100,6 +102,9 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "explore": explore.explore,
     "sparse-fields": sparse.sparse_fields,
     "rare-words": words.rare_words,
+    "many-segments": segments.many_segments,
+    "replaced-rows": segments.replaced_rows,
+    "narrow-events": narrow.narrow_events,
 }
 """The rows in run order. Rows that modify the shared collections follow those that only read."""
 

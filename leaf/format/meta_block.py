@@ -7,10 +7,11 @@ cost of opening a segment hardly depends on its width.
 Releases up to 0.2 wrote a single JSON object, which also has the zone maps.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 import orjson
 
@@ -26,7 +27,9 @@ from leaf.format.segment_meta import (
 )
 from leaf.format.zonemap import Bound, Zone, Zones
 
-_UNKNOWN = (orjson.JSONDecodeError, AttributeError, TypeError, LookupError, ValueError)
+_JSON_LINE: Final = re.compile(rb'\n"json:[^\n]*')
+_KINDS: Final = frozenset(Index)
+_UNKNOWN: Final = (orjson.JSONDecodeError, AttributeError, TypeError, LookupError, ValueError)
 
 
 class ColumnLines(Mapping[str, ColumnMeta]):
@@ -68,11 +71,11 @@ class ColumnLines(Mapping[str, ColumnMeta]):
     def __len__(self) -> int:
         return self._lines.count(b"\n") - 1
 
-    def mentioning(self, *texts: bytes) -> "ColumnLines":
-        """The columns in whose lines one of these texts occurs."""
-        lines = self._lines.split(b"\n") if any(text in self._lines for text in texts) else []
-        found = dict.fromkeys(line for text in texts for line in lines if text in line)
-        return ColumnLines(b"\n".join([b"", *found, b""]), self._what)
+    def json_and_texts(self) -> "ColumnLines":
+        """At least the columns of JSON, and those with a text index."""
+        if b'["text",' in self._lines:
+            return self
+        return ColumnLines(b"".join([*_JSON_LINE.findall(self._lines), b"\n"]), self._what)
 
 
 def encode_meta(meta: SegmentMeta) -> bytes:
@@ -90,8 +93,8 @@ def encode_meta(meta: SegmentMeta) -> bytes:
     return framed(b"\n".join([orjson.dumps(head), *lines, b""]), FRAME_FORMAT)
 
 
-def decode_meta(data: bytes, what: str) -> SegmentMeta:
-    """Decodes a segment's stored metadata.
+def decode_meta(data: bytes, what: str, with_lists: bool = True) -> SegmentMeta:
+    """Decodes a segment's stored metadata. Leaving out the ``lists`` halves the time.
 
     Raises AlderError(CORRUPT) if the checksum is wrong. Raises AlderError(UNSUPPORTED) if the block
     is intact but has content that this version of Alder does not know, such as a new kind of index.
@@ -99,14 +102,15 @@ def decode_meta(data: bytes, what: str) -> SegmentMeta:
     head, newline, lines = unframed(data, what).partition(b"\n")
     with _interpreting(what):
         fields = orjson.loads(head)
-        for kind in fields.get("kinds", ()):
-            Index(kind)
+        if unknown := {*fields.get("kinds", ())} - _KINDS:
+            raise ValueError(f"unknown kinds of index: {unknown}")
+        lists = fields.get("lists", {}) if with_lists or not newline else {}
         meta = SegmentMeta(
             _count(fields["rows"]),
             tuple(map(_count, fields["last_births"])),
             ColumnLines(newline + lines, what),
             tuple(fields["cluster_by"]),
-            {path: _lists(entry) for path, entry in fields.get("lists", {}).items()},
+            {path: _lists(entry) for path, entry in lists.items()},
             {tag: _counts(entry) for tag, entry in fields.get("sparse", {}).items()},
             tuple(map(_count, fields.get("first_births", ()))),
         )

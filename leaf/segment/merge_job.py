@@ -77,7 +77,7 @@ class MergePlan:
 
     Rows are sorted by the paths in ``cluster_by``. ``indexes`` are the collection's index settings.
     ``dropped`` lists, for each input segment, the rows to leave out; it is empty if all rows are
-    kept.
+    kept. ``history`` is a second output of the same inputs, which has their dead rows.
     """
 
     segment: int
@@ -85,6 +85,12 @@ class MergePlan:
     cluster_by: tuple[str, ...] = ()
     dropped: tuple[NDArray[np.int64], ...] = ()
     indexes: tuple[IndexSetting, ...] = ()
+    history: "MergePlan | None" = None
+
+    @property
+    def outputs(self) -> list["MergePlan"]:
+        """The plan of each new segment."""
+        return [self] if self.history is None else [self.history, self]
 
 
 def merge_stored(
@@ -373,18 +379,14 @@ class _Merge:
 
 
 def merged_entries(
-    entries: Sequence[SegmentEntry], inputs: Sequence[int], merged: SegmentEntry | None
+    entries: Sequence[SegmentEntry], inputs: Sequence[int], merged: Sequence[SegmentEntry]
 ) -> tuple[SegmentEntry, ...]:
-    """Returns a shard's segment list after a merge: the merged segment replaces its inputs.
-
-    The merged segment takes the position of the first input segment. If ``merged`` is None, the
-    input segments are just removed.
-    """
+    """Returns a shard's segment list after a merge, with its outputs where the first input was."""
     replaced = set(inputs)
     found: list[SegmentEntry] = []
     for entry in entries:
         if entry.segment not in replaced:
             found.append(entry)
-        elif entry.segment == inputs[0] and merged is not None:
-            found.append(merged)
+        elif entry.segment == inputs[0]:
+            found += merged
     return tuple(found)

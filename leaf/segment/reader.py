@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -57,6 +57,16 @@ _CODED_BYTES: Final = 16
 _ZONES_FEW: Final = 16
 """If the wanted row ids span more zones than this, the whole row id column is read."""
 Rows = NDArray[np.int64]
+
+
+class MergeFacts(NamedTuple):
+    """``elements`` is the largest number of stored elements at one path, or of entries of one type.
+
+    ``needs_rebuild``: the segment must be rewritten before queries can use all its indexes.
+    """
+
+    elements: int
+    needs_rebuild: bool
 
 
 class _Opened:
@@ -112,16 +122,11 @@ class Segment:
         self.scope: Final = blocks.scope
         """A number that is unique to this opened segment, used as the prefix of its cache keys."""
         data, self.checksum = blocks.head()
-        meta = decode_meta(data, blocks.what("the metadata"))
+        meta = decode_meta(data, blocks.what("the metadata"), with_lists=False)
         blocks.is_legacy = meta.is_legacy
         self._stored_meta = encode_meta(meta) if meta.is_legacy else data
         self.rows: Final = meta.rows
         """The number of rows, including deleted and replaced ones."""
-        self.needs_rebuild: Final = _needs_rebuild(meta)
-        """True if the segment must be rewritten before queries can use all its indexes."""
-        elements = [one.rows[path] for one in meta.lists.values() for path in one.starts]
-        self.elements: Final = max([0, *elements, *(sum(n.values()) for n in meta.sparse.values())])
-        """The largest number of stored elements at one path, or of entries of one type."""
         times = meta.columns["_time"].bounds if "_time" in meta.columns else Zone(0, 0)
         self.time_low_us, self.time_high_us = int(times.low or 0), int(times.high or 0)
         """The oldest and the newest event time in the segment, in microseconds."""
@@ -135,14 +140,25 @@ class Segment:
         size_bytes = _OPENED_BYTES + _OPENED_FACTOR * payload_bytes(self._stored_meta)
         if size_bytes <= self.blocks.cache_bytes:
             self.blocks.replace_cached(_OPENED_KEY, _Lease(self), size_bytes)
-        return _Opened(self.blocks, self._metadata())
+        return _Opened(self.blocks, self._metadata(with_lists=True))
 
-    def _metadata(self) -> SegmentMeta:
+    def _metadata(self, with_lists: bool = False) -> SegmentMeta:
         """The metadata without sparse columns. It is not kept, unless the segment is in use."""
         opened: _Opened | None = vars(self).get("_opened")
         if opened is not None:
             return opened.stored
-        return decode_meta(self._stored_meta, self.blocks.what("the metadata"))
+        return decode_meta(self._stored_meta, self.blocks.what("the metadata"), with_lists)
+
+    @cached_property
+    def merge_facts(self) -> MergeFacts:
+        """What the merge policy must know beyond the segment's size."""
+        meta = self._metadata(with_lists=True)
+        elements = [one.rows[path] for one in meta.lists.values() for path in one.starts]
+        elements += [sum(counts.values()) for counts in meta.sparse.values()]
+        if isinstance(meta.columns, ColumnLines):
+            meta = replace(meta, columns=meta.columns.json_and_texts())
+        is_outdated = len(large_fields([meta])) > len(meta.lists) or registry.needs_rebuild(meta)
+        return MergeFacts(max(elements, default=0), is_outdated)
 
     @property
     def ordinary(self) -> list[str]:
@@ -437,12 +453,6 @@ class Segment:
         if meta is None or meta.page_rows == meta.zone_rows or name.startswith("decimal"):
             return _CODED_BYTES if meta is not None and meta.coded else _NUMBER_BYTES
         return max(_NUMBER_BYTES, PAGE_BYTES_TARGET // meta.page_rows)
-
-
-def _needs_rebuild(meta: SegmentMeta) -> bool:
-    if isinstance(meta.columns, ColumnLines):
-        meta = replace(meta, columns=meta.columns.mentioning(b'"json:', b'["text",'))
-    return len(large_fields([meta])) > len(meta.lists) or registry.needs_rebuild(meta)
 
 
 def _row_id_floors(meta: SegmentMeta) -> Rows:

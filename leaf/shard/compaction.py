@@ -1,11 +1,7 @@
-"""Compaction of a shard: merges its segments, and purges data that no query can see.
+"""Compaction of a shard: merges segments, archives tombstones, and purges what no query can see.
 
-A segment with erased rows is rewritten alone, before any merge. So is one with an outdated index,
-when no merge is needed.
-
-A merge or a purge takes effect with a single commit of the new segment list. Queries that are
-already running keep reading the old segments. The blocks of an old segment are deleted when its
-last reader has finished.
+Each of these takes effect with a single commit. Queries that are already running keep reading the
+old segments. The blocks of an old segment are deleted when its last reader has finished.
 """
 
 import time
@@ -22,15 +18,14 @@ from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
 from leaf.format.keyspace import SegmentEntry
 from leaf.rows.row_ids import cut_ends
-from leaf.segment.dead_rows import bitmap_of_ids, rows_of, united
-from leaf.segment.member_choice import MERGED_ELEMENTS_MAX
+from leaf.segment.dead_rows import NO_ROWS, bitmap_of, bitmap_of_ids, rows_of, united
 from leaf.segment.merge_columns import Compute
 from leaf.segment.merge_job import MergePlan, merge_stored, merged_entries
 from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
 from leaf.shard.expiry import ExpiryTracker, are_obsolete, oldest_cut, rows_dropped
-from leaf.shard.merge_policy import MergePolicy, choose_merges, choose_old_merge
+from leaf.shard.merge_choice import MergeState, next_merge, splits
 from leaf.shard.state import ReplicaState
 from leaf.shard.tombstone_changes import TombstoneChange, archived, without
 from leaf.snapshot.view import ShardView
@@ -55,39 +50,36 @@ class Compaction:
     ) -> None:
         """``name`` is the shard's name in errors.
 
-        ``collection`` provides the collection's settings.
-
         ``clock`` returns the time in seconds, and ``since_load_s`` the time since the last push of
         a bulk load. They affect only the timing of merges.
         """
         self._replica = replica
         self._name = name
         self._collection = collection
-        self._policy = MergePolicy(
-            settings.merge_factor, settings.segment_rows_max, settings.segment_bytes_max
-        )
+        self._settings = settings
+        self._clock = clock
+        self._since_load_s = since_load_s
         self._expiry = ExpiryTracker()
         self._merge: MergePlan | None = None
-        self._settings = settings
+        self._rows_born = replica.view.counters.rows_born
+        self._last_row_s = clock()
         self._archive_at: tuple[PositionVector, float] | None = None
         """The cut up to which tombstones will be archived, and when it was the newest."""
         self._archived: tuple[object, ...] | None = None
         """The last state of the shard in which all was archived that could be."""
-        self._clock = clock
-        self._since_load_s = since_load_s
-        self._rows_born = replica.view.counters.rows_born
-        self._last_row_s = clock()
         self.with_erased: frozenset[int] = frozenset()
         """The segments that have erased rows."""
-        self._choice: tuple[tuple[object, ...], list[tuple[SegmentEntry, ...]]] | None = None
+        self._choice: tuple[tuple[object, ...], Sequence[SegmentEntry]] = (), ()
+        self._chosen()  # The first choice examines every segment, and `due` must not block.
 
     @property
     def due(self) -> bool:
         """True if a purge, an archiving or a segment merge is needed, and no merge is running."""
         if self._merge is not None:
             return False
-        has_merges = bool(self._chosen())
-        return self._is_archiving_due() or self._expiry.due(self._replica.view) or has_merges
+        return (
+            self._is_archiving_due() or self._expiry.due(self._replica.view) or bool(self._chosen())
+        )
 
     def purge(self) -> None:
         """Drops the segments whose rows have all expired, and drops obsolete tombstones.
@@ -164,22 +156,38 @@ class Compaction:
         A plan must be followed by :meth:`end`, whether or not the merge was published. Raises
         AlderError(CORRUPT) for a damaged block.
         """
-        replica = self._replica
+        replica, collection = self._replica, self._collection
         view, chosen = replica.view, self._chosen()
-        if not chosen:
+        inputs = tuple(entry.segment for entry in chosen)
+        if not inputs or not {one.number for one in view.segments}.issuperset(inputs):
             return None
-        inputs = tuple(entry.segment for entry in chosen[0])
         dropped = rows_dropped(view, inputs)
+        plan = MergePlan(0, inputs, collection.cluster_by_paths, dropped, collection.indexes)
+        plan = self._with_history(plan, chosen, view)
         with replica.lock:
-            here = {entry.segment for entry in replica.manifest.segments}
-            if self._merge is not None or not here.issuperset(inputs):
+            if self._merge is not None or not replica.manifest.numbers.issuperset(inputs):
                 return None
-            number, cluster_by = replica.segments.new_number(), self._collection.cluster_by_paths
-            self._merge = MergePlan(number, inputs, cluster_by, dropped, self._collection.indexes)
+            self._merge = replace(plan, segment=replica.segments.new_number())
             return self._merge
 
+    def _with_history(
+        self, plan: MergePlan, inputs: Sequence[SegmentEntry], view: ShardView
+    ) -> MergePlan:
+        """Adds a second output for the dead rows, if most of the rows that stay are dead."""
+        gone = list(map(bitmap_of, plan.dropped)) or [NO_ROWS] * len(inputs)
+        archived_rows = (view.tombstones.archive.dead.get(one, NO_ROWS) for one in plan.inputs)
+        dead = list(map(FrozenBitMap.__sub__, archived_rows, gone))
+        rows = sum(one.rows for one in inputs) - sum(map(len, gone))
+        if not splits(rows, sum(map(len, dead)), self._settings):
+            return plan
+        not_dead = (rows_of(own.flip(0, one.rows)) for own, one in zip(dead, inputs, strict=True))
+        number = self._replica.segments.new_number()
+        history = replace(plan, segment=number, dropped=tuple(not_dead))
+        not_current = map(rows_of, map(FrozenBitMap.__or__, dead, gone))
+        return replace(plan, dropped=tuple(not_current), history=history)
+
     def merge(self, plan: MergePlan, compute: Compute, workers: int = 1) -> None:
-        """Merges the planned segments and replaces them with the merged segment.
+        """Merges the planned segments and replaces them with the result.
 
         If all their rows can be removed, the planned segments are dropped without a replacement.
         ``workers`` is the number of calls that ``compute`` can run at the same time.
@@ -187,20 +195,22 @@ class Compaction:
         Raises AlderError, leaving the shard unchanged: CORRUPT for a damaged block, UNAVAILABLE if
         the store can't be written, and any error of ``compute``.
         """
-        replica = self._replica
-        writer = replica.segments.writer(plan.segment)
-        entry = merge_stored(replica.store, self._name, plan, writer, compute, workers)
-        segment = None if entry is None else replica.segments.open(plan.segment)
-        archive = replica.view.tombstones.archive
-        dead = _moved_dead_rows(replica.view, plan, segment)
+        replica, files, written = self._replica, self._replica.segments, []
+        for output in plan.outputs:
+            writer = files.writer(output.segment)
+            if entry := merge_stored(replica.store, self._name, output, writer, compute, workers):
+                written.append(entry)
+        merged = [files.open(entry.segment) for entry in written]
+        before = replica.view
+        dead = _moved_dead_rows(before, plan, merged)
         with replica.lock:
             view = replica.view
-            if view.tombstones.archive is not archive:
-                dead = _moved_dead_rows(view, plan, segment)
-            entries = merged_entries(replica.manifest.segments, plan.inputs, entry)
+            if view.tombstones.archive is not before.tombstones.archive:
+                dead = _moved_dead_rows(view, plan, merged)
+            entries = merged_entries(replica.manifest.segments, plan.inputs, written)
             number_next = max(replica.manifest.segment_next, plan.segment + 1)
             manifest = replace(replica.manifest, segment_next=number_next, segments=entries)
-            opened = {one.number: one for one in (*view.segments, *filter(None, [segment]))}
+            opened = {one.number: one for one in (*view.segments, *merged)}
             segments = Segments((opened[entry.segment] for entry in entries), view.segments)
             view = replace(view, segments=segments, tombstones=view.tombstones.with_dead(dead))
             replica.publish(replica.store.batch(), manifest, view)
@@ -211,44 +221,29 @@ class Compaction:
         with self._replica.lock:
             if self._merge is plan:
                 self._merge = None
-                self._replica.segments.discard(plan.segment)
+                for output in plan.outputs:
+                    self._replica.segments.discard(output.segment)
 
     def note_load_ended(self) -> None:
         """Lets the shard count as idle at once, until it receives rows again."""
         self._rows_born, self._last_row_s = self._replica.view.counters.rows_born, -inf
 
-    def _chosen(self) -> list[tuple[SegmentEntry, ...]]:
-        """The groups to merge. The choice is kept until something that it depends on changes."""
-        manifest, view = self._replica.manifest, self._replica.view
-        scopes = view.segments.scope_set  # The two are replaced one after the other.
-        state = manifest, scopes, self._expiry.droppable, self.with_erased, self._pace()
-        if self._choice is None or self._choice[0] != state:
-            self._choice = state, self._choose(manifest.segments, view.segments)
+    def _chosen(self) -> Sequence[SegmentEntry]:
+        """The segments to merge. The choice is kept until something that it depends on changes."""
+        entries, view = self._replica.manifest.segments, self._replica.view
+        archive, is_loading = (
+            view.tombstones.archive,
+            self._since_load_s() < self._settings.merge_rest_s,
+        )
+        rest = self._expiry.droppable, self.with_erased, self._is_at_rest(), is_loading
+        # The key holds no segment and no run, which would keep their blocks on disk.
+        key = entries, view.segments.scope_set, archive.identity, rest
+        if key != self._choice[0]:
+            if [one.segment for one in entries] != [one.number for one in view.segments]:
+                return ()  # A commit has replaced the manifest, and is about to replace the view.
+            state = MergeState(entries, view.segments, archive, *rest)
+            self._choice = key, next_merge(state, self._settings)
         return self._choice[1]
-
-    def _choose(
-        self, entries: Sequence[SegmentEntry], segments: Segments
-    ) -> list[tuple[SegmentEntry, ...]]:
-        if erased := [one for one in entries if one.segment in self.with_erased]:
-            return [(one,) for one in erased]
-        settings, policy, (is_at_rest, is_loading) = self._settings, self._policy, self._pace()
-        weighed = _weighed(entries, segments, policy)
-        if chosen := choose_merges(weighed, policy, self._expiry.droppable, is_at_rest):
-            return chosen
-        if outdated := {one.number for one in segments if one.needs_rebuild}:
-            return [(entry,) for entry in entries if entry.segment in outdated]
-        if is_loading or policy.factor < 2:
-            return []
-        factor, times = settings.old_segment_factor, {s.number: s.time_low_us for s in segments}
-        larger = MergePolicy(factor, policy.rows_max * factor, policy.bytes_max * factor)
-        full = [one for one in weighed if policy.is_full(one) and one.segment in times]
-        by_time = sorted(_weighed(full, segments, larger), key=lambda one: times[one.segment])
-        group = choose_old_merge(by_time, larger, settings.young_segments)
-        return [group] if group else []
-
-    def _pace(self) -> tuple[bool, bool]:
-        """Whether the shard is idle, and whether it is in a bulk load."""
-        return self._is_at_rest(), self._since_load_s() < self._settings.merge_rest_s
 
     def _is_at_rest(self) -> bool:
         """True if the shard is idle, meaning that it has received no rows for a while.
@@ -262,31 +257,14 @@ class Compaction:
         return self._clock() - self._last_row_s >= self._settings.merge_rest_s
 
 
-def _weighed(
-    entries: Sequence[SegmentEntry], segments: Segments, policy: MergePolicy
-) -> list[SegmentEntry]:
-    """Elements compress well, but a merge needs memory for each, so they count as bytes."""
-    least = {
-        one.number: one.elements * policy.bytes_max // MERGED_ELEMENTS_MAX
-        for one in segments
-        if one.elements
-    }
-    return [
-        replace(one, size_bytes=size)
-        if (size := least.get(one.segment, 0)) > one.size_bytes
-        else one
-        for one in entries
-    ]
-
-
 def _moved_dead_rows(
-    view: ShardView, plan: MergePlan, merged: Segment | None
+    view: ShardView, plan: MergePlan, merged: Sequence[Segment]
 ) -> dict[int, FrozenBitMap | None]:
-    """The bitmaps that change when a merged segment replaces its inputs. Raises CORRUPT."""
+    """The bitmaps that change when merged segments replace their inputs. Raises CORRUPT."""
     dead = view.tombstones.archive.dead
     changed = dict[int, FrozenBitMap | None].fromkeys(plan.inputs)
-    inputs = [one for one in view.segments if one.number in changed and one.number in dead]
-    if inputs and merged is not None:
-        row_ids = [np.asarray(one.uncached("_birth"))[rows_of(dead[one.number])] for one in inputs]
-        changed[merged.number] = united([bitmap_of_ids(merged, np.sort(np.concatenate(row_ids)))])
+    if inputs := [one for one in view.segments if one.number in changed and one.number in dead]:
+        own = [np.asarray(one.uncached("_birth"))[rows_of(dead[one.number])] for one in inputs]
+        row_ids = np.sort(np.concatenate(own))
+        changed |= {one.number: united([bitmap_of_ids(one, row_ids)]) for one in merged}
     return changed

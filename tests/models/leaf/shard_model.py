@@ -20,6 +20,7 @@ from leaf.segment import tombstone_runs
 from leaf.segment.builder import seal
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
+from leaf.shard import merge_choice
 from leaf.shard.shard import Shard
 from leaf.snapshot.partial_cache import PartialCache
 
@@ -116,11 +117,13 @@ def merge_now(shard: Shard) -> bool:
     """Runs the next merge in this process; False if none is due.
 
     Tombstones are archived before, during or not at all, so that every model meets each case.
+    Even a few dead rows get a segment of their own.
     """
     turn = len(shard.view.tombstones) % 3
     if turn == 1:
         archive_now(shard)
-    plan = shard.compaction.begin()
+    with patch.object(merge_choice, "_SPLIT_SHARE", 1 << 14):
+        plan = shard.compaction.begin()
     if turn == 2:
         archive_now(shard)
     if plan is None:

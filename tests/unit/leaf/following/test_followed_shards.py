@@ -3,21 +3,27 @@
 import asyncio
 import errno
 import os
+import pickle
 import shutil
 import socket
+from itertools import chain
 
 import pyarrow as pa
 import pytest
-from shard_model import add, documents, merge_now, opened, seal_now
+from asked_shard import calls_of
+from shard_model import add, archive_now, documents, merge_now, opened, seal_now
 from waiting import until
 
 from alder.catalog.model import Collection, Snapshot
+from alder.catalog.positions import PositionVector
 from leaf.following import wire
 from leaf.following.followed_shards import FollowedShards
-from leaf.following.linked_segments import LINKS, LinkedSegments
+from leaf.following.linked_segments import LINKS, SMALL_SET, LinkedSegments
 from leaf.following.publisher import Publisher
 from leaf.following.subscriber import Subscriber
 from leaf.following.updates import Published, SnapshotVersion, UpdateRequest, update_for
+from leaf.query.shard_read import visibility_of
+from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
 from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
 
@@ -211,3 +217,65 @@ def test_messages_arrive_whole_or_not_at_all():
                 await wire.receive(there)
 
     asyncio.run(play())
+
+
+def linked_files(tmp_path):
+    return {path for path in (tmp_path / LINKS).rglob("*") if path.suffix in (".sst", ".blob")}
+
+
+def test_a_seal_links_and_reads_only_the_newest_segments(tmp_path, monkeypatch):
+    copy = Copy()
+    with opened(tmp_path) as shard:
+        for at in range(60):
+            seal(shard, at, at + 1)
+        copy.follow(shard)
+        heads, made = calls_of(monkeypatch, SegmentBlocks, "head"), []
+        for at in range(60, 80):
+            seal(shard, at, at + 1)
+            before, update = linked_files(tmp_path), copy.update(shard)
+            assert len(update.shards[KEY].change.segments.rest) == 1
+            heads.clear()
+            copy.shards.take(update)
+            assert len(heads) <= 2 * (SMALL_SET + 1)
+            made.append(len(linked_files(tmp_path) - before))
+        assert max(made) <= 4 * (SMALL_SET + 1)
+        assert len(copy.shards.get(KEY).links.sets) == 3
+        assert numbers(copy.follow(shard)) == list(range(80))
+
+
+@pytest.mark.parametrize("is_erasure", [False, True])
+def test_a_large_set_of_links_goes_after_an_erasure_or_many_merges(tmp_path, is_erasure):
+    copy = Copy()
+    with opened(tmp_path, merge_factor=2) as shard:
+        for at in range(160):
+            seal(shard, at, at + 1)
+        copy.follow(shard)
+        first = linked_files(tmp_path)
+        assert merge_now(shard)
+        assert numbers(copy.follow(shard)) == list(range(160))
+        assert first <= linked_files(tmp_path)
+        if is_erasure:
+            shard.purging.rounds += 1
+        else:
+            assert all(merge_now(shard) for _ in range(4))
+        assert numbers(copy.follow(shard)) == list(range(160))
+        assert first.isdisjoint(linked_files(tmp_path))
+
+
+def test_a_copy_gets_the_changed_bitmaps_and_reads_the_archive_through_its_links(tmp_path):
+    copy = Copy()
+    with opened(tmp_path, keyed=True, merge_factor=3) as shard:
+        for end in range(10, 200, 10):
+            add(shard, documents(end - 10, end), end - 10, keyed=True)
+            seal_now(shard)
+            archive_now(shard)
+            update = copy.update(shard)
+            assert len(update.shards[KEY].change.dead) <= 6
+            copy.shards.take(pickle.loads(pickle.dumps(update)))
+            merge_now(shard)
+            shard.collect()
+            view = copy.shards.get(KEY).view
+            for cut in (end // 2, end):
+                at = visibility_of(view, PositionVector({("log", 0): cut}))
+                found = [stored_column(at.of(part), "int:a").to_pylist() for part in view.segments]
+                assert sorted(chain(*found)) == list(range(max(0, cut - 17), cut))

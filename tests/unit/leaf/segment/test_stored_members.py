@@ -26,7 +26,7 @@ from leaf.format.shredding import extract, path_of
 from leaf.format.skeletons import placeholder
 from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
 from leaf.segment.read_counts import counting_reads
-from leaf.shard import compaction
+from leaf.shard import merge_choice
 from leaf.snapshot import tail_members
 from leaf.snapshot.memtable import MemtableChunk, appended
 
@@ -138,7 +138,7 @@ def test_all_parts_agree_with_the_model(seed, segments, monkeypatch):
         texts, inputs = [whole[row] for row in merged.row_ids()], [merged]
         check_members(merged, texts, random, dropped=share > 0)
         check_json(merged, texts)
-        assert not merged.needs_rebuild
+        assert not merged.merge_facts.needs_rebuild
 
 
 @pytest.mark.parametrize("seed", range(size(2, 16)))
@@ -153,7 +153,7 @@ def test_any_text_is_restored(seed, segments):
 def test_an_old_segment_is_converted_and_then_nothing_is_parsed(segments, parsed):
     texts = carts(9000)
     old = segments.sealed(texts, old=True)
-    assert old.needs_rebuild
+    assert old.merge_facts.needs_rebuild
     for name in (SKU, f"int:{E}.qty", f"int:{E}.absent"):
         old.members("f").column(name, range(18000))
     assert sum(parsed) == len(texts)
@@ -169,7 +169,7 @@ def test_an_old_segment_is_converted_and_then_nothing_is_parsed(segments, parsed
     expected = [row for row, text in enumerate(texts) if '"s7"' in text]
     assert members.rows_of(f"{E}.sku", elements).tolist() == expected
     assert not parsed
-    assert not merged.needs_rebuild
+    assert not merged.merge_facts.needs_rebuild
     members.column(f"text:{E}", elements)
     assert parsed == [len(expected)]
     assert [bool(one.members("f").stored) for one in (old, merged)] == [False, True]
@@ -186,7 +186,7 @@ def test_a_shard_converts_old_segments_once_and_limits_merged_elements(tmp_path,
         assert all(SKU in one.members("f").stored for one in shard.view.segments)
     for limit, merges in ((47_000, False), (48_000, True)):
         with opened(tmp_path, merge_factor=2) as shard:
-            monkeypatch.setattr(compaction, "MERGED_ELEMENTS_MAX", limit)
+            monkeypatch.setattr(merge_choice, "MERGED_ELEMENTS_MAX", limit)
             assert merge_now(shard) == merges
 
 

@@ -1,0 +1,91 @@
+"""Chooses the next merge of a shard, in the order of urgency. No I/O.
+
+1. A segment with erased rows is rewritten alone.
+2. Segments are merged by size (:mod:`leaf.shard.merge_policy`).
+3. A segment is rewritten if it has an outdated index, or to move its many dead rows to another.
+4. Old segments are merged with their neighbours in time, unless a bulk load is running.
+
+Segments in which every row is dead are merged only with each other, so that current queries never
+read them.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from leaf.format.keyspace import SegmentEntry
+from leaf.rows.tombstones import Archive
+from leaf.segment.member_choice import MERGED_ELEMENTS_MAX
+from leaf.segment.segment_list import Segments
+from leaf.settings import LeafSettings
+from leaf.shard.merge_policy import MergePolicy, choose_merges, choose_old_merge
+
+_SPLIT_SHARE: Final = 4
+"""Dead rows get a segment of their own if they are at least 1/N of a usual seal."""
+
+
+@dataclass(frozen=True, slots=True)
+class MergeState:
+    """All that the choice depends on. ``droppable`` has the removable rows by segment."""
+
+    entries: Sequence[SegmentEntry]
+    segments: Segments
+    archive: Archive
+    droppable: Mapping[int, int]
+    with_erased: frozenset[int]
+    is_at_rest: bool
+    is_loading: bool
+
+
+def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEntry]:
+    """The segments to merge next; none if no merge is needed."""
+    if erased := [one for one in state.entries if one.segment in state.with_erased]:
+        return erased[:1]
+    policy = MergePolicy(
+        settings.merge_factor, settings.segment_rows_max, settings.segment_bytes_max
+    )
+    dead = {number: len(rows) for number, rows in state.archive.dead.items()}
+    weighed = _weighed(state.entries, state.segments, policy)
+    current = [one for one in weighed if dead.get(one.segment, 0) < one.rows]
+    history = [one for one in weighed if dead.get(one.segment, 0) == one.rows]
+    for entries in (current, history):
+        if chosen := choose_merges(entries, policy, state.droppable, state.is_at_rest):
+            return chosen[0]
+    outdated = {one.number for one in state.segments if one.merge_facts.needs_rebuild}
+    for one in weighed:
+        if one.segment in outdated or splits(one.rows, dead.get(one.segment, 0), settings):
+            return [one]
+    if state.is_loading or policy.factor < 2:
+        return ()
+    return _old(current, state, policy, settings) or _old(history, state, policy, settings)
+
+
+def splits(rows: int, dead: int, settings: LeafSettings) -> bool:
+    """True if a merge of so many rows should put the dead ones into a segment of their own."""
+    dead_min = max(rows / 2, settings.seal_rows // _SPLIT_SHARE)
+    return settings.merge_factor >= 2 and dead_min <= dead < rows
+
+
+def _old(
+    entries: Sequence[SegmentEntry], state: MergeState, policy: MergePolicy, settings: LeafSettings
+) -> Sequence[SegmentEntry]:
+    factor = settings.old_segment_factor
+    larger = MergePolicy(factor, policy.rows_max * factor, policy.bytes_max * factor)
+    times = {one.number: one.time_low_us for one in state.segments}
+    full = _weighed(list(filter(policy.is_full, entries)), state.segments, larger)
+    by_time = sorted(full, key=lambda one: times[one.segment])
+    return choose_old_merge(by_time, larger, settings.young_segments)
+
+
+def _weighed(
+    entries: Sequence[SegmentEntry], segments: Segments, policy: MergePolicy
+) -> list[SegmentEntry]:
+    """Elements compress well, but a merge needs memory for each, so they count as bytes."""
+    least = {
+        one.number: one.merge_facts.elements * policy.bytes_max // MERGED_ELEMENTS_MAX
+        for one in segments
+    }
+    return [
+        one if least[one.segment] <= one.size_bytes else replace(one, size_bytes=least[one.segment])
+        for one in entries
+    ]
