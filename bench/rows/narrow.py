@@ -66,7 +66,7 @@ def narrow_events(world: World) -> Row:
             with Peak(alder.pid) as peak:
                 merged_s = await_settled(alder.plain, COLLECTION, SEAL_ROWS, SETTLED_S)
             note("load", "events/s", version, events / load.visible_s)
-            note("peak memory of the load", "MB", version, load.rss_bytes / 1e6)
+            note("peak memory of the load", "MB", version, load.rss_bytes_max / 1e6)
             note("merges after the load", "s", version, merged_s)
             note("peak memory of those merges", "MB", version, peak.rss_bytes / 1e6)
             note("disk", "MB", version, alder.leaf_bytes(COLLECTION) / 1e6)

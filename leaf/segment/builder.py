@@ -169,7 +169,7 @@ def seal_lists(
     # Readers estimate the size of the restored JSON from its rows per page.
     page_rows = page_rows_of(json)
     zones, blocks = plain_pages(number, "json", split.skeletons, page_rows)
-    columns = {f"json:{field}": column_meta(number, page_rows, zones)}
+    columns = {f"json:{field}": column_meta(number, page_rows, zones, zone_rows=PAGE_ROWS)}
     blocks += zone_blocks(number, zones)
     for name, values in split.columns():
         columns[name], own = seal_column(
@@ -232,7 +232,7 @@ def coded_column(
     )
     indexes, blocks = indexed(Column(number, "string", encoded), wanted)
     spellings = _spellings(terms, len(encoded.codes))
-    meta = column_meta(number, PAGE_ROWS, zones, indexes, True, spellings)
+    meta = column_meta(number, PAGE_ROWS, zones, indexes, True, spellings, zone_rows=PAGE_ROWS)
     stored = dictionary_blocks(number, dictionary.encode_dictionary(terms))
     return meta, (*stored, *blocks, *pages, *zone_blocks(number, zones))
 
@@ -247,7 +247,7 @@ def template_column(
     zones, pages = _pages(number, encoded.codes, PAGE_ROWS, 0, _zone_without_bounds)
     terms = dictionary.encode_terms(encoded.terms, frame_version(encoded.terms))
     blocks = (*dictionary_blocks(number, [terms]), *pages, *zone_blocks(number, zones))
-    return column_meta(number, PAGE_ROWS, zones, coded=True), blocks
+    return column_meta(number, PAGE_ROWS, zones, coded=True, zone_rows=PAGE_ROWS), blocks
 
 
 def plain_column(
@@ -272,7 +272,7 @@ def plain_column(
         indexes, blocks = index()
     strings = values.flatten() if tag == "list<string>" else values
     spellings = _spellings(strings, len(values)) if tag in ("string", "list<string>") else None
-    meta = column_meta(number, page_rows, zones, indexes, False, spellings)
+    meta = column_meta(number, page_rows, zones, indexes, False, spellings, zone_rows=PAGE_ROWS)
     return meta, (*blocks, *pages, *zone_blocks(number, zones))
 
 

@@ -66,11 +66,11 @@ class StoredRun:
             return self.blocks.cached(b"%d" % page, load, lambda one: len(one) * _CACHED_BYTES)
         what = self.blocks.what("a page of tombstones")
         data = self.blocks.block(keyspace.COLUMNS, suffix(0, PAGE, page))
-        payload, count = memoryview(unframed(data, what)), self.pages["count"][page]
+        payload, count = memoryview(unframed(data, what)), self.pages["count"].item(page)
         with decoding(what):
             bounds = np.cumsum([_SIZES.size, *_SIZES.unpack_from(payload)]).tolist()
             parts = [payload[begin:end] for begin, end in pairwise(bounds)]
-            columns = [decode_values(one, pa.int64(), PAGE_TOMBSTONES) for one in parts]
+            columns = [decode_values(one, pa.int64(), count) for one in parts]
             if any(len(one) != count or one.null_count for one in columns):
                 raise ValueError("it has the wrong number of tombstones")
             return TombstoneBlock(*map(np.asarray, columns))

@@ -365,7 +365,8 @@ def test_damage_is_repaired_whichever_operation_finds_it(
 
 
 def keyed_rows(begin: int, end: int) -> bytes:
-    documents = {n: {"a": n, "s": f"s{n % 3}"} for n in range(begin, end)}
+    """One offset has no row, because the row ids of a segment without a gap are never read."""
+    documents = {n: {"a": n, "s": f"s{n % 3}"} for n in range(begin, end) if n != 3}
     return rows_bytes(documents, {n: f"k{n % 7}" for n in documents})
 
 

@@ -53,13 +53,17 @@ def touched(monkeypatch):
     return lambda: {own.pop()[0].number for own in reads for _ in range(len(own))}
 
 
-def test_a_statement_on_few_rows_makes_as_many_calls_with_many_segments(tmp_path):
+def test_a_statement_on_few_rows_makes_as_many_calls_with_many_segments(tmp_path, monkeypatch):
+    monkeypatch.setattr("alder_common.fragments.physical_plan.TOP_N_ROWS_MIN", 0)
     counts = []
     for segments in (3, 40):
         with asked_shard(tmp_path / str(segments)) as asked:
             fill(asked, segments)
             newest = (segments - 1) * ROWS
-            every = [*(one.format(newest=newest) for one in ON_THE_NEWEST), "from c limit 2"]
+            every = [
+                *(one.format(newest=newest) for one in ON_THE_NEWEST),
+                "select n from c limit 2",
+            ]
             for _ in range(2):
                 own = [python_calls(lambda sql=sql: asked.ask(sql)) for sql in every]
             counts.append(np.asarray(own))

@@ -66,7 +66,8 @@ def test_the_first_rows_are_those_of_all_in_order(
             monkeypatch.setattr("alder_common.fragments.physical_plan.TOP_N_ROWS_MIN", 0)
             found, few = await asker.read(plan, lookup=False)
             assert rows_of(found) == rows_of(expected), sql
-            assert total(few) == total(every)
+            # A segment that is not read also counts its 60 rows with recent tombstones.
+            assert 0 <= total(few) - total(every) <= 60 * keyed
             fewer += scanned(few) < scanned(every)
         assert fewer > STATEMENTS / 20
 

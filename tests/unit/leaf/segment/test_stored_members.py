@@ -185,8 +185,8 @@ def test_a_shard_converts_old_segments_once_and_limits_merged_elements(tmp_path,
         assert [merge_now(shard) for _ in range(3)] == [True, True, False]
         assert all(SKU in one.members("f").stored for one in shard.view.segments)
     for limit, merges in ((47_000, False), (48_000, True)):
+        monkeypatch.setattr(merge_choice, "MERGED_ELEMENTS_MAX", limit)
         with opened(tmp_path, merge_factor=2) as shard:
-            monkeypatch.setattr(merge_choice, "MERGED_ELEMENTS_MAX", limit)
             assert merge_now(shard) == merges
 
 

@@ -119,9 +119,10 @@ def test_documents_and_digests_survive_batching_seals_merges_and_splits(tmp_path
                 batched.append(0, piece)
             batched.feed(merged).compact()
             assert content(merged.shard.view) == expected, seed
-            (segment,) = merged.shard.view.segments
-            some = np.arange(0, segment.rows, 3)
-            assert segment.column("_doc", some) == segment.column("_doc", None).take(some), seed
+            assert len(merged.shard.view.segments) in (1, 2), "dead rows may have their own"
+            for segment in merged.shard.view.segments:
+                some = np.arange(0, segment.rows, 3)
+                assert segment.column("_doc", some) == segment.column("_doc", None).take(some), seed
             low = new.child(LOW, merged)
             assert content(low.shard.view) == content(old.from_start(LOW).shard.view), seed
             joined = new.child(ALL, low, new.child(HIGH, live))

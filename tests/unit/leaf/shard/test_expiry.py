@@ -13,7 +13,7 @@ from lifecycle_model import SETTINGS, Model, Replica, content, rows_of
 from shard_model import merge_now, seal_now
 
 from alder.catalog.model import CollectionSettings
-from leaf.shard import expiry
+from leaf.shard import tombstone_changes
 from leaf.shard.shard import Shard
 from leaf.snapshot.selection import parts_of
 from leaf.snapshot.view import ShardView
@@ -39,7 +39,7 @@ def rows_stored(shard: Shard) -> int:
 def test_replicas_match_the_model_whenever_rows_are_removed(
     tmp_path: Path, kept: CollectionSettings, keyed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(expiry, "TOMBSTONES_PER_BLOCK", 7)
+    monkeypatch.setattr(tombstone_changes, "TOMBSTONES_PER_BLOCK", 7)
     chance = random.Random(f"{SETTINGS.index(kept)}{keyed}")
     model = Model(rows_of(chance, 2, ROWS, keyed), kept, keyed)
     replicas = [Replica(tmp_path / name, model, chance) for name in "ab"]
