@@ -109,6 +109,9 @@ def leaf_defaults(
         "scan_threads": budget.cores,
         "seal_workers": max(1, workers // 2),
         "merge_workers": workers,
+        "old_segment_factor": max(
+            1, min(4, 4 * budget.size_bytes // leaves // _BUDGET_PER_WORKER_BYTES)
+        ),
         "apply_threads": max(2, workers // 2),
         "query_memory_bytes": query_bytes,
         "scan_bytes_max": fragments_bytes,

@@ -161,7 +161,7 @@ class StoredDictionary:
     def __init__(self, blocks: DictionaryBlocks) -> None:
         self._blocks = blocks
         self.count, self._first, self.pages = blocks.cached(
-            0, self._head, lambda one: one[1].nbytes
+            0, self._head, lambda one: _size_bytes(one[1])
         )
         """``pages`` is 0 for a dictionary in one block."""
 
@@ -215,7 +215,9 @@ class StoredDictionary:
 
     def _read(self, pages: Sequence[int]) -> pa.Array:
         what = self._blocks.what()
-        payloads = all_unframed(self._blocks.read([page + 1 for page in pages]), what)
+        stored = self._blocks.read([page + 1 for page in pages])
+        is_one = len(stored) == 1
+        payloads = [memoryview(unframed(stored[0], what))] if is_one else all_unframed(stored, what)
         found = [_untagged(payload, what) for payload in payloads]
         for page, terms in zip(pages, found, strict=True):
             size = min(TERMS_PER_PAGE, self.count - page * TERMS_PER_PAGE)
@@ -225,7 +227,7 @@ class StoredDictionary:
 
 
 def _size_bytes(terms: pa.Array) -> int:
-    return int(terms.nbytes)
+    return int(terms.get_total_buffer_size())
 
 
 def _tagged(terms: pa.Array) -> bytes:

@@ -221,6 +221,10 @@ class TermOffsets:
         if not self.pages:
             offsets = self._block(0)
             return offsets[firsts].astype(np.int64), offsets[lasts].astype(np.int64)
+        if len(firsts) == 1 and lasts.item() == firsts.item() + 1:
+            page, at = divmod(firsts.item(), TERMS_PER_PAGE)
+            ends = self._block(page + 1)[at : at + 2].astype(np.int64) + self._block(0).item(page)
+            return ends[:1], ends[1:]
         return self._at(firsts, 0), self._at(lasts - 1, 1)
 
     def around(self, page: int) -> NDArray[np.uint32]:

@@ -283,7 +283,10 @@ class Maintenance:
         if plan is None:
             return
         rows = sum(one.rows for one in shard.view.segments if one.number in plan.inputs)
-        is_shared = rows >= SHARED_MERGE_ROWS_MIN and not self._seals
+        # Merges of old segments are not urgent, and each of their workers needs more memory.
+        is_shared = (
+            SHARED_MERGE_ROWS_MIN <= rows <= self._settings.segment_rows_max and not self._seals
+        )
         workers = self._settings.merge_workers if is_shared else 1
         try:
             with (

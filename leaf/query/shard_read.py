@@ -152,6 +152,7 @@ class ShardAtCut:
     def scan(self, operators: Sequence[str] = ()) -> leaf_pb2.ShardScan:
         """The statistics of what has been read so far."""
         of_words = {path: None for scope, path in self._word_paths.copy() if scope in self._scopes}
+        tasks = self._segment_tasks.values() if self._tasks is None else self._tasks
         return leaf_pb2.ShardScan(
             shard=self.number,
             operators=operators,
@@ -162,8 +163,8 @@ class ShardAtCut:
             segments_total=len(self.view.segments),
             segments_pruned=self._segments_excluded + self.segments_pruned,
             partials_stored=sum(not task.cache_hit for task in self.kept),
-            partials_hits=sum(task.cache_hit for task in (*self.tasks, *self.kept)),
-            partials_misses=sum(task.cache_missed for task in self.tasks),
+            partials_hits=sum(task.cache_hit for task in (*tasks, *self.kept)),
+            partials_misses=sum(task.cache_missed for task in tasks),
             access_paths=list(self.access_paths | of_words),
             pages_read=self._pages_read,
             pages_cached=self._pages_cached,
