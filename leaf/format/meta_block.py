@@ -16,6 +16,7 @@ from typing import Any, Final
 import orjson
 
 from alder.common_errors import unsupported
+from alder.errors import AlderError
 from leaf.format.frame import FRAME_FORMAT, framed, unframed
 from leaf.format.segment_meta import (
     ColumnMeta,
@@ -50,8 +51,10 @@ class ColumnLines(Mapping[str, ColumnMeta]):
         key, found = b"\n" + orjson.dumps(name) + b"\t", None
         if (begin := self._lines.find(key)) >= 0:
             begin += len(key)
-            with _interpreting(self._what):
+            try:
                 found = _column(orjson.loads(self._lines[begin : self._lines.index(b"\n", begin)]))
+            except _UNKNOWN as error:
+                raise _unknown(self._what, error) from error
         self._known[name] = found
         return found
 
@@ -118,6 +121,11 @@ def decode_meta(data: bytes, what: str, with_lists: bool = True) -> SegmentMeta:
             return meta
         columns = {name: _legacy_column(entry) for name, entry in fields["columns"].items()}
         return replace(meta, columns=columns)
+
+
+def decode_column(data: bytes, name: str, what: str) -> ColumnMeta | None:
+    """Decodes only one column of a block from :func:`encode_meta`; None if it is not listed."""
+    return ColumnLines(unframed(data, what), what).get(name)
 
 
 def legacy_zones(data: bytes, what: str) -> dict[int, Zones]:
@@ -199,7 +207,11 @@ def _interpreting(what: str) -> Iterator[None]:
     try:
         yield
     except _UNKNOWN as error:
-        raise unsupported(
-            f"{what} is intact, but this version of Alder can't interpret it ({error}); run the "
-            "version that wrote it"
-        ) from error
+        raise _unknown(what, error) from error
+
+
+def _unknown(what: str, error: Exception) -> AlderError:
+    return unsupported(
+        f"{what} is intact, but this version of Alder can't interpret it ({error}); run the "
+        "version that wrote it"
+    )

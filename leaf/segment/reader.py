@@ -21,9 +21,9 @@ from alder_common.arrays.json_tokens import ranges
 from alder_common.sql.inner_strings import spellings_inside
 from alder_common.sql.spellings import Spellings, spellings_of
 from leaf.format.frame import payload_bytes
-from leaf.format.meta_block import ColumnLines, decode_meta, encode_meta
+from leaf.format.meta_block import ColumnLines, decode_column, decode_meta, encode_meta
 from leaf.format.pages import PAGE_BYTES_TARGET
-from leaf.format.segment_meta import TEMPLATES, Index, SegmentMeta
+from leaf.format.segment_meta import TEMPLATES, ColumnMeta, Index, SegmentMeta
 from leaf.format.zonemap import Zone, Zones
 from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
@@ -125,6 +125,7 @@ class Segment:
         meta = decode_meta(data, blocks.what("the metadata"), with_lists=False)
         blocks.is_legacy = meta.is_legacy
         self._stored_meta = encode_meta(meta) if meta.is_legacy else data
+        self._has_sparse = bool(meta.sparse)
         self.rows: Final = meta.rows
         """The number of rows, including deleted and replaced ones."""
         times = meta.columns["_time"].bounds if "_time" in meta.columns else Zone(0, 0)
@@ -179,11 +180,17 @@ class Segment:
 
     def summary(self, column: str) -> Zone:
         """Like :meth:`bounds` for any column, but reads nothing: a sparse one has no bounds."""
-        meta = self._metadata()
-        if (found := meta.columns.get(column)) is not None:
+        if (found := self._column_meta(column)) is not None:
             return found.bounds
         tag, _, path = column.partition(":")
-        return Zone(self.rows, self.rows - meta.sparse.get(tag, {}).get(path, 0))
+        sparse = self._metadata().sparse if self._has_sparse else {}
+        return Zone(self.rows, self.rows - sparse.get(tag, {}).get(path, 0))
+
+    def _column_meta(self, column: str) -> ColumnMeta | None:
+        """The metadata of a column that is not sparse. This does not put the segment to use."""
+        if "_opened" in vars(self):
+            return self._opened.stored.columns.get(column)
+        return decode_column(self._stored_meta, column, self.blocks.what("the metadata"))
 
     def row_ids(self) -> Rows:
         """Reads the row id of every row. Raises AlderError(CORRUPT).
@@ -274,7 +281,7 @@ class Segment:
 
         If the segment has no note of them, the first call reads the dictionary or the column.
         """
-        if (meta := self._metadata().columns.get(column)) and meta.spellings is not None:
+        if (meta := self._column_meta(column)) and meta.spellings is not None:
             return frozenset(meta.spellings)
         known, meta = self._opened.spellings, self._opened.columns[column]
         if column not in known:

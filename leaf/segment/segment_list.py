@@ -91,6 +91,8 @@ class Segments(tuple[Segment, ...]):
         kind = _BOUND_TYPES.get(column.partition(":")[0], int)
 
         def entry(segment: Segment) -> tuple[int, bool, Any, Any]:
+            if column == "_time":
+                return 0, True, segment.time_low_us, segment.time_high_us
             zone = segment.summary(column)
             if type(zone.low) is type(zone.high) is kind:
                 return zone.nulls, True, zone.low, zone.high

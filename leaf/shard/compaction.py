@@ -32,6 +32,7 @@ from leaf.snapshot.view import ShardView
 
 _ROWS_PER_RECENT: Final = 512
 """A large shard keeps up to one recent tombstone for this many rows."""
+_SEGMENTS_FEW: Final = 100
 _AT_REST_DIVISOR: Final = 64
 """An idle shard archives its tombstones at 1/N of the usual number."""
 
@@ -70,13 +71,14 @@ class Compaction:
         self.with_erased: frozenset[int] = frozenset()
         """The segments that have erased rows."""
         self._choice: tuple[tuple[object, ...], Sequence[SegmentEntry]] = (), ()
-        self._chosen()  # The first choice examines every segment, and `due` must not block.
 
     @property
     def due(self) -> bool:
         """True if a purge, an archiving or a segment merge is needed, and no merge is running."""
         if self._merge is not None:
             return False
+        if not self._choice[0] and len(self._replica.view.segments) > _SEGMENTS_FEW:
+            return True  # The first choice examines every segment, which is left to `begin`.
         return (
             self._is_archiving_due() or self._expiry.due(self._replica.view) or bool(self._chosen())
         )

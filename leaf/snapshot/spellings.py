@@ -83,8 +83,7 @@ class StoredSpellings:
 
     def _widths(self, view: ShardView, key: str) -> Iterator[Spellings]:
         for column in integer_widths.columns_of(key):
-            width = partial(self._width, column=column)
-            yield from _of_segments(view, (column, _WIDTH), [column], width)
+            yield from self._widths_of_segments(view, column)
             yield from (one.spellings for one in self._of_tail(view, column, _WIDTH))
         path = integer_widths.numbers_path(key)
         if "json" in view.schema.fields.get(path, ()):
@@ -92,10 +91,17 @@ class StoredSpellings:
             if any(column_name(members.OTHER, path) in one for one in structures):
                 yield integer_widths.LONG
 
+    def _widths_of_segments(self, view: ShardView, column: str) -> Iterable[Spellings]:
+        if column.startswith("int:"):
+            bounds = view.segments.bounds(column)
+            if (bounds.known | (bounds.nulls == bounds.sizes)).all():
+                low, high = bounds.lows.min(initial=0), bounds.highs.max(initial=0)
+                return [integer_widths.of_bounds(int(low), int(high))]
+        return _of_segments(view, (column, _WIDTH), [column], partial(self._width, column=column))
+
     def _width(self, segment: Segment, column: str) -> Spellings:
         if column.startswith("int:"):
-            bounds = segment.summary(column)
-            bounds = segment.bounds(column) if bounds.low is None else bounds
+            bounds = segment.bounds(column)
             return integer_widths.of_bounds(int(bounds.low or 0), int(bounds.high or 0))
         if column.startswith("string:") and not has_numbers(segment.spellings(column)):
             return NONE
