@@ -7,6 +7,7 @@ from alder.v1 import leaf_pb2
 from leaf.calls.readiness import Readiness
 from leaf.node.open_shards import Shards
 from leaf.node.threads import uninterrupted
+from leaf.query.shard_read import visibility_of
 
 
 async def keep_partials(
@@ -31,6 +32,8 @@ async def keep_partials(
             await uninterrupted(threads, call)
             if request.shards and number not in request.shards:
                 continue
-            done, wanted = shard.partial_store.progress(request.view, shard.view.segments)
+            view = shard.view
+            current = view.segments.chosen(visibility_of(view, None).rows_max > 0)
+            done, wanted = shard.partial_store.progress(request.view, current)
             ready, total = ready + done, total + wanted
     return leaf_pb2.KeepPartialsResponse(segments_ready=ready, segments_total=total)

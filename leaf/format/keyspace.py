@@ -53,7 +53,7 @@ SEGMENT_FAMILIES: Final = (COLUMNS, POSTINGS)
 
 LEAF_FORMAT: Final = b"6"
 """The newest format version. A replica gets it when it first archives tombstones."""
-BASE_FORMAT: Final = b"5"
+LEAF_BASE_VERSION: Final = b"5"
 FORMAT_KEY: Final = b"format"
 COUNTERS_KEY: Final = b"counters"
 SCHEMA_KEY: Final = b"schema"
@@ -271,7 +271,7 @@ def decode_counters(data: bytes) -> Counters:
 def encode_manifest(manifest: Manifest) -> bytes:
     """Serializes a shard's segment manifest."""
     names = [one.name for one in fields(manifest)]
-    stored = names if manifest.runs else names[: names.index("runs")]  # As in BASE_FORMAT.
+    stored = names if manifest.runs else names[: names.index("runs")]  # As in LEAF_BASE_VERSION.
     return orjson.dumps({name: getattr(manifest, name) for name in stored})
 
 

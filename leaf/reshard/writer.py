@@ -94,7 +94,7 @@ class ChildWriter:
         own = {
             keyspace.COUNTERS_KEY: keyspace.encode_counters(counters),
             keyspace.MANIFEST_KEY: keyspace.encode_manifest(manifest),
-            keyspace.FORMAT_KEY: keyspace.BASE_FORMAT,
+            keyspace.FORMAT_KEY: keyspace.LEAF_BASE_VERSION,
         }
         self.put(keyspace.META, {**records, **own})
 

@@ -1,9 +1,10 @@
 """The deleted and replaced rows of a segment, as a Roaring bitmap of their positions."""
 
+import weakref
 from array import array
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import cached_property
-from typing import Final, cast
+from typing import Final
 
 import numpy as np
 import xxhash
@@ -24,6 +25,7 @@ class DeadRows:
 
     def __init__(self, bitmap: FrozenBitMap) -> None:
         self.bitmap: Final = bitmap
+        self._others: Callable[[], Rows | None] = lambda: None
 
     @cached_property
     def digest(self) -> bytes:
@@ -35,12 +37,15 @@ class DeadRows:
         return rows_of(bitmap_of(rows) - self.bitmap)
 
     def others(self, segment: Segment) -> Rows:
-        """All other rows of the segment. The last result is cached, since queries are repeated."""
-        known = cast("tuple[bytes, Rows] | None", segment.blocks.get_cached(_OTHERS_KEY))
-        if known is None or known[0] != self.digest:
-            known = self.digest, rows_of(self.bitmap.flip(0, segment.rows))
-            segment.blocks.replace_cached(_OTHERS_KEY, known, known[1].nbytes)
-        return known[1]
+        """All other rows of the segment.
+
+        Only the page cache keeps the array, so a scan of many segments does not hold all of theirs.
+        """
+        if (rows := self._others()) is None:
+            rows = rows_of(self.bitmap.flip(0, segment.rows))
+            self._others = weakref.ref(rows)
+            segment.blocks.replace_cached(_OTHERS_KEY, rows, rows.nbytes)
+        return rows
 
 
 def bitmap_of(rows: NDArray[np.integer]) -> FrozenBitMap:

@@ -5,8 +5,8 @@
 3. A segment is rewritten if it has an outdated index, or to move its many dead rows to another.
 4. Old segments are merged with their neighbours in time, unless a bulk load is running.
 
-Segments in which every row is dead are merged only with each other, so that current queries never
-read them.
+Segments in which every row is dead are merged only with each other, unless they are small, so that
+current queries never read them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -46,8 +46,10 @@ def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEnt
     )
     dead = {number: len(rows) for number, rows in state.archive.dead.items()}
     weighed = _weighed(state.entries, state.segments, policy)
-    current = [one for one in weighed if dead.get(one.segment, 0) < one.rows]
-    history = [one for one in weighed if dead.get(one.segment, 0) == one.rows]
+    current, history = list[SegmentEntry](), list[SegmentEntry]()
+    for one in weighed:
+        is_history = dead.get(one.segment, 0) == one.rows >= _history_rows_min(settings)
+        (history if is_history else current).append(one)
     for entries in (current, history):
         if chosen := choose_merges(entries, policy, state.droppable, state.is_at_rest):
             return chosen[0]
@@ -62,8 +64,11 @@ def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEnt
 
 def splits(rows: int, dead: int, settings: LeafSettings) -> bool:
     """True if a merge of so many rows should put the dead ones into a segment of their own."""
-    dead_min = max(rows / 2, settings.seal_rows // _SPLIT_SHARE)
-    return settings.merge_factor >= 2 and dead_min <= dead < rows
+    return settings.merge_factor >= 2 and max(rows / 2, _history_rows_min(settings)) <= dead < rows
+
+
+def _history_rows_min(settings: LeafSettings) -> int:
+    return settings.seal_rows // _SPLIT_SHARE
 
 
 def _old(

@@ -211,7 +211,7 @@ def _initialised(store: Store) -> Recovered:
             raise corrupt("the shard's store has data, but no format version")
     empty = Recovered((), Counters(), Manifest(), Schema(), Segments(), (), Tombstones())
     batch = store.batch()
-    batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.BASE_FORMAT)
+    batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.LEAF_BASE_VERSION)
     batch.put(keyspace.META, keyspace.COUNTERS_KEY, keyspace.encode_counters(empty.counters))
     batch.put(keyspace.META, keyspace.MANIFEST_KEY, keyspace.encode_manifest(empty.manifest))
     store.write(batch, sync=True)
@@ -221,7 +221,7 @@ def _initialised(store: Store) -> Recovered:
 def checked_format(store: Store) -> str:
     """The store's format version. Raises AlderError(UNSUPPORTED) for one that is unknown."""
     found = required_record(store, keyspace.FORMAT_KEY)
-    if found not in (keyspace.BASE_FORMAT, keyspace.LEAF_FORMAT):
+    if found not in (keyspace.LEAF_BASE_VERSION, keyspace.LEAF_FORMAT):
         raise unsupported(
             f"the shard is stored in format {found.decode(errors='replace')}, but this version of "
             f"Alder supports format {keyspace.LEAF_FORMAT.decode()}; run the version that wrote it"

@@ -124,8 +124,8 @@ class SelectedRows:
     @property
     def rows(self) -> Rows | None:
         """The ascending row numbers; None if all rows are selected."""
-        if self._rows is None and self.dead is not None and isinstance(self.part, Segment):
-            self._rows = self.dead.others(self.part)
+        if self.dead is not None and isinstance(self.part, Segment):
+            return self.dead.others(self.part)
         return self._rows
 
     @property

@@ -117,7 +117,8 @@ class Visibility:
         if last is None or last.archived is not archived or known.keys() != recent.keys():
             added = [one for one in recent.values() if one]
             bitmap = united([archived, *added]) if added else archived
-            last = _Last(archived, recent, DeadRows(bitmap))
+            dead = last.dead if last and last.dead.bitmap == bitmap else DeadRows(bitmap)
+            last = _Last(archived, recent, dead)
             size_bytes = sum(map(_size_bytes, [bitmap, *added]))
             segment.blocks.replace_cached(_LAST_KEY, last, size_bytes)
         return last.dead if last.dead.bitmap else None

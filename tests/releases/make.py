@@ -58,6 +58,10 @@ from controller.election.encoding import encode_state
 
 CUT_OFF, NO_OBJECT = '{"kind": "cut o', "[1, 2]"
 """Two records that are quarantined. One is then dropped, and the other stays."""
+ON_VISITORS = (
+    "SELECT n FROM visitors WHERE name IN ('v00007', 'v04500') ORDER BY n",
+    "SELECT name FROM visitors WHERE n >= 9998",
+)
 Step = Callable[[Connection, Path], None]
 
 
@@ -89,6 +93,10 @@ def merged(connection: Connection, root: Path) -> None:
 def sealed(connection: Connection, root: Path) -> None:
     """Adds segments that are not merged, and redrives or drops quarantined records."""
     _grow(connection, range(200, 300))
+    # Enough rows for a zone map, and enough values for a dictionary in pages.
+    connection.create_collection("visitors")
+    connection.append("visitors", [{"n": n, "name": f"v{n // 2:05}"} for n in range(10_000)], 0)
+    eventually(lambda: connection.status().rows("visitors") == 10_000, "the appending of rows")
     waiting = {record.value: record.position for record in connection.quarantine("events")}
     (redriven,) = connection.redrive("events", [waiting[deep_event(1000).encode()]])
     assert not redriven.reason, redriven
@@ -122,9 +130,10 @@ def live(connection: Connection, root: Path) -> None:
     connection.change_sources(PARQUET, paused=True)
 
 
+ARCHIVES = "leaf.archive_tombstones = 1\nleaf.archive_wait_s = 0.0"
 STAGES: tuple[tuple[Step, str], ...] = (
     (merged, f"{SEALS_AT_ONCE}leaf.merge_factor = 2\ntailer.decode.depth_max = 4"),
-    (sealed, f"{SEALS_AT_ONCE}leaf.merge_factor = 0\nleaf.accelerate_every_s = 0.2"),
+    (sealed, f"{SEALS_AT_ONCE}leaf.merge_factor = 0\nleaf.accelerate_every_s = 0.2\n{ARCHIVES}"),
     (replicated, "leaf.merge_factor = 0"),
     (granted, "leaf.merge_factor = 0"),
     (live, "leaf.merge_factor = 0"),
@@ -163,7 +172,8 @@ def every_setting() -> str:
             lines.append(f"[{line[4:]}]")
         elif found := re.match(r"\| `([\w.]+)` \| (\S+) \|", line):
             name, value = found.groups()
-            lines.append(f"{name} = {value if value[0].isdigit() else json.dumps(value)}")
+            if value != "None":
+                lines.append(f"{name} = {value if value[0].isdigit() else json.dumps(value)}")
     return "\n".join(lines) + "\n"
 
 
@@ -191,7 +201,7 @@ def make(folder: Path, root: Path) -> None:
     appended = _appended(range(320, 340))
     with serving(root, folder / CONFIG) as connection:
         kept = quarantines(connection)
-        before = answers(connection, QUESTIONS)
+        before = answers(connection, [*QUESTIONS, *ON_VISITORS])
         after = answers(connection, QUESTIONS, append(connection, appended))
     found = {"quarantines": kept, "before": before, "appended": appended, "after": after}
     (folder / ANSWERS).write_text(json.dumps(found, ensure_ascii=False, indent=1) + "\n")

@@ -60,12 +60,6 @@ def server(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def admin(server):
-    with server.connect() as connection:
-        yield connection
-
-
-@pytest.fixture(scope="module")
 def http(server, admin) -> Http:
     admin.access.grant("shipper", ["append", "define"], on="*")
     return Http(server.http_port, admin.access.create_token("shipper", roles=["shipper"]).secret)

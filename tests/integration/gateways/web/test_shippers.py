@@ -59,12 +59,6 @@ def server(audit):
 
 
 @pytest.fixture(scope="module")
-def admin(server):
-    with server.connect() as connection:
-        yield connection
-
-
-@pytest.fixture(scope="module")
 def user(server, admin):
     def made(name: str, rights: str, on: str = "*") -> Http:
         admin.access.grant(name, rights.split(), on=on)
