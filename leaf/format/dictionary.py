@@ -24,8 +24,8 @@ from leaf.format.pages import decode_values, encode_values
 T = TypeVar("T")
 
 TERMS_MAX: Final = 1 << 18
-"""The limit on the terms of a dictionary, unless they occur _REPEATS_LARGE times on average."""
-_REPEATS_LARGE: Final = 4
+_ROWS_PER_TERM: Final = 4
+"""A dictionary has at most TERMS_MAX terms or, in a larger segment, one for this many rows."""
 TERMS_PER_PAGE: Final = 4096
 _PAGED: Final = b"p"
 _COUNT: Final = struct.Struct(">I")
@@ -59,14 +59,14 @@ def encode(values: pa.Array) -> Encoded:
 def encode_if_it_pays(values: pa.Array, repeats_min: float = REPEATS_MIN) -> Encoded | None:
     """Dictionary-encodes a column; None if that would not save space."""
     encoded = values.dictionary_encode()
-    if not pays(len(values) - values.null_count, len(encoded.dictionary), repeats_min):
+    if not pays(len(values) - values.null_count, len(encoded.dictionary), len(values), repeats_min):
         return None
     return _sorted(encoded)
 
 
-def pays(values_count: int, terms_count: int, repeats_min: float = REPEATS_MIN) -> bool:
-    """True if dictionary encoding would save space, given the total and distinct value counts."""
-    fits = terms_count <= max(TERMS_MAX, values_count // _REPEATS_LARGE)
+def pays(values_count: int, terms_count: int, rows: int, repeats_min: float = REPEATS_MIN) -> bool:
+    """True if dictionary encoding would save space, given the counts of values, terms and rows."""
+    fits = terms_count <= max(TERMS_MAX, rows // _ROWS_PER_TERM)
     return fits and values_count >= repeats_min * terms_count
 
 

@@ -264,7 +264,7 @@ def _of_integers(values: pa.Array, repeats_min: int) -> _Inverted | None:
     """Inverts a column by one sort, without hashing. None if its values repeat too little."""
     keys, rows = sorted_pairs(np.asarray(values.drop_null().cast(pa.int64())))
     starts = run_starts(keys)
-    if not dictionary.pays(len(keys), len(starts), repeats_min):
+    if not dictionary.pays(len(keys), len(starts), len(values), repeats_min):
         return None
     offsets = np.append(starts, len(keys)).astype(np.uint32)
     rows = valid_rows(values).take(rows) if values.null_count else rows

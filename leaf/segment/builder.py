@@ -219,7 +219,8 @@ def _hashes_if_distinct(values: pa.Array) -> postings.HashedRows | None:
     if not dictionary.repeats_little(present):
         return None
     pairs = postings.hashed_rows(hash_strings(present), valid_rows(values))
-    return None if dictionary.pays(len(pairs), postings.distinct_hashes(pairs)) else pairs
+    terms_count = postings.distinct_hashes(pairs)
+    return None if dictionary.pays(len(pairs), terms_count, len(values)) else pairs
 
 
 def coded_column(

@@ -186,7 +186,8 @@ def merge_column(
     encoded = _used(_encoded(name, parts, order, what))
     if not len(encoded.terms):
         return None
-    if dictionary.pays(len(encoded.codes) - encoded.codes.null_count, len(encoded.terms)):
+    rows = len(encoded.codes)
+    if dictionary.pays(rows - encoded.codes.null_count, len(encoded.terms), rows):
         return coded_column(number, encoded, wanted)
     return plain_column(number, tag_of(name), encoded.terms.take(encoded.codes), wanted)
 

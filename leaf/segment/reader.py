@@ -39,7 +39,7 @@ from leaf.segment.blocks import IndexBlocks, SegmentBlocks
 from leaf.segment.columns import ColumnPages, span_rows
 from leaf.segment.documents import DOCUMENTS, DocumentReader
 from leaf.segment.list_pages import ListPages
-from leaf.segment.member_choice import large_fields
+from leaf.segment.member_choice import large_fields, text_bytes
 from leaf.segment.page_cache import PageCache
 from leaf.segment.sparse_pages import SparseColumns, SparsePages
 from leaf.segment.stored_members import SegmentMembers
@@ -160,6 +160,12 @@ class Segment:
             meta = replace(meta, columns=meta.columns.json_and_texts())
         is_outdated = len(large_fields([meta])) > len(meta.lists) or registry.needs_rebuild(meta)
         return MergeFacts(max(elements, default=0), is_outdated)
+
+    @cached_property
+    def widest_bytes(self) -> int:
+        """Estimates the decoded size of the largest column."""
+        columns = self._metadata().columns.values()
+        return max(text_bytes(one.rows, one.page_rows) for one in columns)
 
     @property
     def ordinary(self) -> list[str]:

@@ -20,6 +20,8 @@ from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
 from leaf.shard.merge_policy import MergePolicy, choose_merges, choose_old_merge
 
+OLD_COLUMN_BYTES_MAX: Final = 512 << 20
+"""Some readers decode a whole column, so old segments are not merged beyond this size of one."""
 _SPLIT_SHARE: Final = 4
 """Dead rows get a segment of their own if they are at least 1/N of a usual seal."""
 
@@ -76,10 +78,14 @@ def _old(
 ) -> Sequence[SegmentEntry]:
     factor = settings.old_segment_factor
     larger = MergePolicy(factor, policy.rows_max * factor, policy.bytes_max * factor)
-    times = {one.number: one.time_low_us for one in state.segments}
+    segments = {one.number: one for one in state.segments}
     full = _weighed(list(filter(policy.is_full, entries)), state.segments, larger)
-    by_time = sorted(full, key=lambda one: times[one.segment])
-    return choose_old_merge(by_time, larger, settings.young_segments)
+    for at, one in enumerate(full):
+        if not larger.is_full(one):
+            least = segments[one.segment].widest_bytes * larger.bytes_max // OLD_COLUMN_BYTES_MAX
+            full[at] = replace(one, size_bytes=max(one.size_bytes, least))
+    full.sort(key=lambda one: segments[one.segment].time_low_us)
+    return choose_old_merge(full, larger, settings.young_segments)
 
 
 def _weighed(

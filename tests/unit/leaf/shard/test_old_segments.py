@@ -7,6 +7,7 @@ import pytest
 from shard_model import merge_now, opened, put, seal_now
 
 from leaf.format.keyspace import SegmentEntry
+from leaf.shard import merge_choice
 from leaf.shard.merge_policy import MergePolicy, choose_old_merge
 
 SMALL = {"segment_rows_max": 10, "young_segments": 2}
@@ -48,3 +49,13 @@ def test_old_segments_are_merged_in_the_order_of_their_times(tmp_path, monkeypat
             pass
         groups = sorted(sorted(map(times.get, one.last_row_ids)) for one in shard.view.segments)
         assert groups == [list(range(*ends)) for ends in pairwise([0, 4, 8, 12, 13, 14])]
+
+
+@pytest.mark.parametrize(("length", "merges"), [(10, True), (5000, False)])
+def test_old_segments_with_long_values_stay_small(tmp_path, monkeypatch, length, merges):
+    monkeypatch.setattr(merge_choice, "OLD_COLUMN_BYTES_MAX", 10_000)
+    with opened(tmp_path, **SMALL) as shard:
+        for at in range(0, 80, 10):
+            put(shard, {n: {"s": f"{n:0{length}}"} for n in range(at, at + 10)}, at, at + 10)
+            seal_now(shard)
+        assert merge_now(shard) == merges
