@@ -7,10 +7,12 @@ A small dictionary is stored as block 0. A large one is stored in pages, from bl
 0 has the first term of each page. So finding a term, or the term of a code, reads one page.
 """
 
+import itertools
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 import numpy as np
@@ -31,6 +33,9 @@ _PAGED: Final = b"p"
 _COUNT: Final = struct.Struct(">I")
 _WHOLE: Final = -1
 """In place of a block number: all pages as one array."""
+_MISSES: Final = -2
+"""In place of a block number: a counter of the pages that were read one by one."""
+_MISSES_MAX: Final = 4
 _WHOLE_SHARE: Final = 4
 """If more than 1/N of the pages are needed, the whole dictionary is decoded and cached."""
 REPEATS_MIN: Final = 1.5
@@ -126,6 +131,10 @@ class DictionaryBlocks(Protocol):
         """True if a value is cached under this number."""
         ...
 
+    def has_room(self, size_bytes: int) -> bool:
+        """True if the cache can take this much and still has space to spare."""
+        ...
+
     def what(self) -> str:
         """The name of the dictionary in error messages."""
         ...
@@ -147,6 +156,10 @@ class BlocksInMemory:
         return load()
 
     def is_cached(self, number: int) -> bool:
+        """Always False."""
+        return False
+
+    def has_room(self, size_bytes: int) -> bool:
         """Always False."""
         return False
 
@@ -211,7 +224,15 @@ class StoredDictionary:
         return count, firsts, len(firsts)
 
     def _page(self, page: int) -> pa.Array:
-        return self._blocks.cached(page + 1, lambda: self._read([page]), _size_bytes)
+        return self._blocks.cached(page + 1, partial(self._load_page, page), _size_bytes)
+
+    def _load_page(self, page: int) -> pa.Array:
+        """Pages cost half as much together, so a dictionary that is in demand is decoded whole."""
+        terms = self._read([page])
+        misses = next(self._blocks.cached(_MISSES, itertools.count, lambda _: 0)) + 1
+        if misses >= _MISSES_MAX and self._blocks.has_room(_size_bytes(terms) * self.pages):
+            self.whole()
+        return terms
 
     def _read(self, pages: Sequence[int]) -> pa.Array:
         what = self._blocks.what()

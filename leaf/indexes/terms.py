@@ -123,7 +123,10 @@ class _TermIndex:
             return None
         if operator == "prefix" and not isinstance(values[0], str):
             return None
-        firsts, lasts = _term_ranges(self._blocks.dictionary(), operator, SearchValues.of(values))
+        terms = self._blocks.dictionary()
+        firsts, lasts = _term_ranges(terms, operator, SearchValues.of(values))
+        if terms.pages and terms.prefers_whole(1):
+            self._offsets.read_ahead()
         return self._of_terms(firsts, lasts)
 
     def _with_words(self, phrases: Sequence[Scalar]) -> Candidates | None:
@@ -205,6 +208,7 @@ class TermOffsets:
         self._blocks = blocks
         details = next(one.details for one in blocks.meta.indexes if one.kind is Index.TERMS)
         self._count = details.get(_TERMS, 0)
+        self._has_read_ahead = False
         self.pages: Final = -(-self._count // TERMS_PER_PAGE)
         """The pages of row counts; 0 if they are all in one block."""
 
@@ -215,6 +219,12 @@ class TermOffsets:
     def whole(self) -> NDArray[np.uint32]:
         """The offsets of all terms."""
         return self._joined(range(self.pages)) if self.pages else self._block(0)
+
+    def read_ahead(self) -> None:
+        """Caches all pages of counts, the first time that the whole dictionary is in use."""
+        if not self._has_read_ahead:
+            self._has_read_ahead = True
+            self.whole()
 
     def of_ranges(self, firsts: Bounds, lasts: Bounds) -> tuple[Bounds, Bounds]:
         """Converts ascending ranges of terms to ranges of the postings."""

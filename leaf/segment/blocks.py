@@ -55,6 +55,11 @@ class SegmentBlocks:
         """The size limit of the cache."""
         return self._cache.size_max
 
+    @property
+    def free_cache_bytes(self) -> int:
+        """How much the cache can take without evicting anything."""
+        return self._cache.size_max - self._cache.size
+
     def reopened(self, cache: PageCache) -> "SegmentBlocks":
         """Creates a second reader of this segment's blocks, which uses the given cache."""
         return SegmentBlocks(self._store, self._name, self.number, cache)
@@ -218,6 +223,9 @@ class _DictionaryBlocks:
 
     def is_cached(self, number: int) -> bool:
         return self.blocks.is_cached(b"terms %d %d" % (self.column, number))
+
+    def has_room(self, size_bytes: int) -> bool:
+        return size_bytes + self.blocks.cache_bytes // 4 <= self.blocks.free_cache_bytes
 
     def what(self) -> str:
         return self.blocks.what(f"the dictionary of column {self.name!r}")

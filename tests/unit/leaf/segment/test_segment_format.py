@@ -153,3 +153,12 @@ def test_a_segment_of_an_earlier_release_has_its_zone_maps_and_is_converted(segm
         wanted = np.unique(second_partition[[0, 99, 100, 9000]] + [[5], [6]])
         assert segment.rows_with_ids(wanted).rows().tolist() == [0, 99, 100, 9000]
         check_lookups(segment, table, 4)
+
+
+@pytest.mark.parametrize(("cache_bytes", "later_reads"), [(1 << 24, 0), (1 << 19, 2)])
+def test_a_dictionary_in_demand_is_read_whole_if_there_is_room(segments, cache_bytes, later_reads):
+    index = segments.sealed([table_of(1)]).reopened(PageCache(cache_bytes)).indexes("string:s")[0]
+    for page in range(5):
+        with counting_reads() as counts:
+            assert index.find("=", [f"ü{page * 8400 + 100:06d}"]).count
+    assert counts.read.total() == later_reads
