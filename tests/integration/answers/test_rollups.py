@@ -79,7 +79,9 @@ class Events:
 
     def rows_read(self, sql):
         report = self.report(f"EXPLAIN ANALYZE {sql}")
-        assert self.is_served(sql), report
+        pruned = re.findall(r"(\d+) of (\d+) segments? pruned", report)
+        is_excluded = pruned and all(count == total for count, total in pruned)
+        assert self.is_served(sql) or is_excluded, report
         return sum(map(int, re.findall(r"(\d+) read;", report)))
 
 
