@@ -169,7 +169,7 @@ class Options:
     restart_each: bool = _size(
         False, "restart before each statement of the ad-hoc rows, not only once"
     )
-    serve_arguments: str = _size("", "more arguments for `alder serve` in the ad-hoc rows")
+    serve_arguments: str = _size("", "more arguments for the servers that rows start themselves")
 
 
 SHORT: Final = Options(

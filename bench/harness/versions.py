@@ -1,5 +1,6 @@
 """Starts the servers for the live-load rows, which can compare two checkouts."""
 
+import shlex
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -27,12 +28,12 @@ def checkouts(world: World) -> dict[str, Path | None]:
 def versions(world: World) -> Iterator[Mapping[str, Alder]]:
     """Yields empty servers by name: this checkout's, and the ``--beside`` checkout's if given."""
     world.release_all()
-    folder = world.scratch / "live"
+    folder, arguments = world.scratch / "live", shlex.split(world.options.serve_arguments)
     running: dict[str, Alder] = {}
     try:
-        running[OURS] = world.new_alder(folder / "ours")
+        running[OURS] = world.new_alder(folder / "ours", *arguments)
         if world.beside:
-            running[OTHER] = Alder(folder / "other", world.beside)
+            running[OTHER] = Alder(folder / "other", world.beside, arguments)
         yield running
     finally:
         for alder in running.values():

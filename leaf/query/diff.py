@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from leaf.rows.row_ids import RowIds, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock, before, is_member
 from leaf.segment.reader import Segment
+from leaf.segment.row_lookup import rows_with_ids
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import Rows, SelectedRows
 from leaf.snapshot.visibility import Visibility
@@ -96,5 +97,5 @@ class Changes:
 def _born(part: MemtableChunk | Segment, row_ids: RowIds) -> Rows:
     """The ascending numbers of a part's rows that have these ascending row ids."""
     if isinstance(part, Segment):
-        return part.rows_with_ids(row_ids).rows().astype(np.int64)
+        return rows_with_ids(part, row_ids).rows().astype(np.int64)
     return np.flatnonzero(is_member(part.row_ids(), row_ids))

@@ -37,6 +37,7 @@ from leaf.scan.conditions import (
 )
 from leaf.segment.members import Members
 from leaf.segment.reader import Segment
+from leaf.segment.row_lookup import rows_with_ids
 
 ABSENT: Final = "absence"
 """The access path where no row of the segment has the field, or such a value."""
@@ -233,7 +234,7 @@ def _match_condition(
         row_ids = scope.row_ids_of(condition)
         if row_ids is None:
             return None
-        rows = segment.rows_with_ids(row_ids)
+        rows = rows_with_ids(segment, row_ids)
         return _ConditionMatch((f"{BIRTHS}({path})",), rows.count, True, 0, lambda: rows)
     columns = columns_of(path, scope)
     if not columns:

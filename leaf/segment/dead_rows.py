@@ -13,6 +13,7 @@ from pyroaring import BitMap, FrozenBitMap
 
 from leaf.rows.row_ids import RowIds
 from leaf.segment.reader import Segment
+from leaf.segment.row_lookup import rows_with_ids
 
 Rows = NDArray[np.int64]
 
@@ -70,5 +71,5 @@ def united(bitmaps: Iterable[FrozenBitMap]) -> FrozenBitMap:
 
 def bitmap_of_ids(segment: Segment, row_ids: RowIds) -> FrozenBitMap:
     """The rows of a segment that have one of these sorted, distinct ids. Raises CORRUPT."""
-    found = segment.rows_with_ids(row_ids)
+    found = rows_with_ids(segment, row_ids)
     return bitmap_of(found.rows()) if found.count else NO_ROWS

@@ -8,8 +8,7 @@ import weakref
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
-from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -17,32 +16,26 @@ from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
 from alder_common.arrays.buffers import numbers_of, validity
-from alder_common.arrays.json_tokens import ranges
 from alder_common.sql.inner_strings import spellings_inside
 from alder_common.sql.spellings import Spellings, spellings_of
 from leaf.format.frame import payload_bytes
-from leaf.format.meta_block import ColumnLines, decode_column, decode_meta, encode_meta
 from leaf.format.pages import PAGE_BYTES_TARGET
-from leaf.format.segment_meta import TEMPLATES, ColumnMeta, Index, SegmentMeta
+from leaf.format.segment_meta import TEMPLATES, Index, SegmentMeta
 from leaf.format.zonemap import Zone, Zones
-from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
-from leaf.indexes.paged import by_page
-from leaf.indexes.row_sets import RowSet, no_rows, of_numbers
 from leaf.indexes.sparse import SparseIndex
 from leaf.indexes.terms import TermOffsets
 from leaf.indexes.zones import ZoneMap
 from leaf.rows.pushed_rows import column_type
-from leaf.rows.row_ids import PLACE_MAX, first_row_ids
-from leaf.rows.tombstones import is_member
+from leaf.rows.row_ids import first_row_ids
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
 from leaf.segment.columns import ColumnPages, span_rows
 from leaf.segment.documents import DOCUMENTS, DocumentReader
 from leaf.segment.list_pages import ListPages
-from leaf.segment.member_choice import large_fields, text_bytes
 from leaf.segment.page_cache import PageCache
 from leaf.segment.sparse_pages import SparseColumns, SparsePages
 from leaf.segment.stored_members import SegmentMembers
+from leaf.segment.summary import SegmentSummary
 
 _ROW_IDS_KEY = b"row ids"
 _TIMES_KEY = b"times"
@@ -50,23 +43,10 @@ _OPENED_KEY = b"opened"
 _OPENED_BYTES: Final = 8 << 10
 _OPENED_FACTOR: Final = 4
 """Decoded, the columns that queries use take about this many times the size of the metadata."""
-_HASHED_IDS_MAX: Final = 1 << 10
 _NUMBER_COLUMNS: Final = ("int:", "float:", "timestamp:", "date:", "_time")
 _NUMBER_BYTES: Final = 8
 _CODED_BYTES: Final = 16
-_ZONES_FEW: Final = 16
-"""If the wanted row ids span more zones than this, the whole row id column is read."""
 Rows = NDArray[np.int64]
-
-
-class MergeFacts(NamedTuple):
-    """``elements`` is the largest number of stored elements at one path, or of entries of one type.
-
-    ``needs_rebuild``: the segment must be rewritten before queries can use all its indexes.
-    """
-
-    elements: int
-    needs_rebuild: bool
 
 
 class _Opened:
@@ -104,37 +84,13 @@ class _Lease:
             vars(segment).pop("_opened", None)
 
 
-class Segment:
+class Segment(SegmentSummary):
     """A sealed segment. Thread-safe; calls may block on I/O.
 
-    A segment that no query reads takes a few kilobytes: its attributes, and its metadata in the
-    stored, compressed form. All else is made on demand, and counts towards the page cache.
+    All that its summary lacks is made on demand, and counts towards the page cache.
 
     Methods that take a column name require that the segment has that column (see :meth:`has`).
     """
-
-    def __init__(self, blocks: SegmentBlocks) -> None:
-        """Reads the segment's metadata. Raises AlderError(CORRUPT) if it is damaged or missing."""
-        self.blocks: Final = blocks
-        """The reader of the segment's blocks, which also gives access to its cache entries."""
-        self.number: Final = blocks.number
-        """The segment's number, which is unique within the shard and never reused."""
-        self.scope: Final = blocks.scope
-        """A number that is unique to this opened segment, used as the prefix of its cache keys."""
-        data, self.checksum = blocks.head()
-        meta = decode_meta(data, blocks.what("the metadata"), with_lists=False)
-        blocks.is_legacy = meta.is_legacy
-        self._stored_meta = encode_meta(meta) if meta.is_legacy else data
-        self._has_sparse = bool(meta.sparse)
-        self.rows: Final = meta.rows
-        """The number of rows, including deleted and replaced ones."""
-        times = meta.columns["_time"].bounds if "_time" in meta.columns else Zone(0, 0)
-        self.time_low_us, self.time_high_us = int(times.low or 0), int(times.high or 0)
-        """The oldest and the newest event time in the segment, in microseconds."""
-        self.last_row_ids: Final[Rows] = np.asarray(meta.last_row_ids, np.int64)
-        """The segment's largest row id from each source partition."""
-        self.row_id_floors: Final[Rows] = _row_id_floors(meta)
-        """For each of the ``last_row_ids``, a lower bound of that partition's row ids."""
 
     @cached_property
     def _opened(self) -> _Opened:
@@ -143,29 +99,14 @@ class Segment:
             self.blocks.replace_cached(_OPENED_KEY, _Lease(self), size_bytes)
         return _Opened(self.blocks, self._metadata(with_lists=True))
 
-    def _metadata(self, with_lists: bool = False) -> SegmentMeta:
-        """The metadata without sparse columns. It is not kept, unless the segment is in use."""
+    def _decoded(self) -> SegmentMeta | None:
         opened: _Opened | None = vars(self).get("_opened")
-        if opened is not None:
-            return opened.stored
-        return decode_meta(self._stored_meta, self.blocks.what("the metadata"), with_lists)
+        return None if opened is None else opened.stored
 
-    @cached_property
-    def merge_facts(self) -> MergeFacts:
-        """What the merge policy must know beyond the segment's size."""
-        meta = self._metadata(with_lists=True)
-        elements = [one.rows[path] for one in meta.lists.values() for path in one.starts]
-        elements += [sum(counts.values()) for counts in meta.sparse.values()]
-        if isinstance(meta.columns, ColumnLines):
-            meta = replace(meta, columns=meta.columns.json_and_texts())
-        is_outdated = len(large_fields([meta])) > len(meta.lists) or registry.needs_rebuild(meta)
-        return MergeFacts(max(elements, default=0), is_outdated)
-
-    @cached_property
-    def widest_bytes(self) -> int:
-        """Estimates the decoded size of the largest column."""
-        columns = self._metadata().columns.values()
-        return max(text_bytes(one.rows, one.page_rows) for one in columns)
+    @property
+    def is_clustered(self) -> bool:
+        """True if the rows are sorted by ``cluster_by`` paths, and not by row id."""
+        return bool(self._opened.meta.cluster_by)
 
     @property
     def ordinary(self) -> list[str]:
@@ -183,20 +124,6 @@ class Segment:
         if self.blocks.is_legacy and len(self.last_row_ids) > 1:
             return first_row_ids(np.asarray(self.uncached("_birth")))
         return self.row_id_floors
-
-    def summary(self, column: str) -> Zone:
-        """Like :meth:`bounds` for any column, but reads nothing: a sparse one has no bounds."""
-        if (found := self._column_meta(column)) is not None:
-            return found.bounds
-        tag, _, path = column.partition(":")
-        sparse = self._metadata().sparse if self._has_sparse else {}
-        return Zone(self.rows, self.rows - sparse.get(tag, {}).get(path, 0))
-
-    def _column_meta(self, column: str) -> ColumnMeta | None:
-        """The metadata of a column that is not sparse. This does not put the segment to use."""
-        if "_opened" in vars(self):
-            return self._opened.stored.columns.get(column)
-        return decode_column(self._stored_meta, column, self.blocks.what("the metadata"))
 
     def row_ids(self) -> Rows:
         """Reads the row id of every row. Raises AlderError(CORRUPT).
@@ -216,42 +143,6 @@ class Segment:
             lambda: np.asarray(self.column("_time", None).cast(pa.int64())),
             lambda array: array.nbytes,
         )
-
-    def rows_with_ids(self, row_ids: Rows) -> RowSet:
-        """Finds the rows that have the given row ids, which must be ascending and distinct.
-
-        Where possible, only the pages that may hold these ids are read. Raises AlderError(CORRUPT).
-        """
-        first, last = self.row_id_floors, self.last_row_ids
-        if not len(row_ids := _in_ranges(row_ids, first, last)):
-            return no_rows()
-        meta = self._opened.meta
-        if meta.cluster_by:
-            return of_numbers(self._rows_with_ids_unordered(row_ids).astype(np.uint32))
-        if (last - first + 1).sum() == self.rows:
-            # There is no gap, so the row ids follow from the ranges.
-            at = last.searchsorted(row_ids)
-            starts = np.cumsum(last - first + 1) - last - 1
-            return of_numbers((row_ids + starts[at]).astype(np.uint32))
-        zones, zone_rows = self.zones("_birth"), meta.columns["_birth"].zone_rows
-        wanted = list(
-            islice(by_page(zones.lows.searchsorted(row_ids, "right") - 1), _ZONES_FEW + 1)
-        )
-        if len(wanted) > _ZONES_FEW:
-            return of_numbers(_places_in(self.row_ids(), row_ids).astype(np.uint32))
-        found = [np.empty(0, dtype=np.int64)]
-        for zone, own in (one for one in wanted if one[0] >= 0):
-            stored = np.asarray(self._opened.pages.zone("_birth", zone))
-            found.append(_places_in(stored, row_ids[own]) + zone * zone_rows)
-        return of_numbers(np.concatenate(found).astype(np.uint32))
-
-    def _rows_with_ids_unordered(self, row_ids: Rows) -> Rows:
-        """Finds rows by row id in a segment that is not sorted by row id; few by a hash index."""
-        if len(row_ids) > _HASHED_IDS_MAX or not self.has_index("_birth", Index.HASHES):
-            return np.flatnonzero(is_member(self.row_ids(), row_ids))
-        answers = (index.find("in", row_ids.tolist()) for index in self.indexes("_birth"))
-        rows = next(answer for answer in answers if answer is not None).rows().rows()
-        return rows[np.isin(np.asarray(self.column("_birth", rows)), row_ids)]
 
     def has(self, column: str) -> bool:
         """True if at least one row of the segment has a value in the given column."""
@@ -432,6 +323,10 @@ class Segment:
             found[own] = firsts[numbers]
         return found
 
+    def zone_rows(self, name: str) -> int:
+        """How many rows of a column one entry of its zone map covers."""
+        return self._opened.columns[name].zone_rows
+
     def span_rows(self, name: str) -> int:
         """How many rows of a column a scan decodes and caches together."""
         return span_rows(self._opened.columns[name])
@@ -468,34 +363,8 @@ class Segment:
         return max(_NUMBER_BYTES, PAGE_BYTES_TARGET // meta.page_rows)
 
 
-def _row_id_floors(meta: SegmentMeta) -> Rows:
-    if not meta.is_legacy:
-        return np.asarray(meta.first_row_ids, np.int64)
-    partitions = np.asarray(meta.last_row_ids, np.int64) & ~PLACE_MAX
-    return partitions.clip(min=int(meta.columns["_birth"].bounds.low or 0))
-
-
-def _in_ranges(row_ids: Rows, firsts: Rows, lasts: Rows) -> Rows:
-    """Those of some sorted ids that lie in any of these ascending ranges."""
-    begins, ends = row_ids.searchsorted(firsts), row_ids.searchsorted(lasts, "right")
-    if len(firsts) == 1:
-        return row_ids[begins.item() : ends.item()]
-    return row_ids.take(ranges(begins, ends - begins))
-
-
 def _code_type(terms_count: int) -> type[np.integer]:
     """The narrowest integer type that can hold dictionary codes from 0 to ``terms_count``."""
     if terms_count < 1 << 16:
         return np.uint8 if terms_count < 1 << 8 else np.uint16
     return np.int32
-
-
-def _places_in(values: Rows, wanted: Rows) -> Rows:
-    """Finds the index in ``values`` of each element of ``wanted``. Skips absent elements.
-
-    Both arrays must be sorted.
-    """
-    places = np.searchsorted(values, wanted)
-    there = places < len(values)
-    there[there] = values[places[there]] == wanted[there]
-    return places[there]

@@ -19,6 +19,7 @@ from leaf.rows.erasure_state import ErasureState, RecordRows
 from leaf.rows.key_map import ROW_ID, all_versions
 from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import chain_ends
+from leaf.segment.row_lookup import rows_with_ids
 from leaf.shard.compaction import Compaction
 from leaf.shard.digest_history import DigestHistory
 from leaf.shard.erasing import Erasing
@@ -104,7 +105,7 @@ class Purging:
         possible = view.segments.chosen(view.segments.may_have(hidden))
         for one in possible:
             if one.number not in has_erased:
-                has_erased[one.number] = bool(one.rows_with_ids(hidden).count)
+                has_erased[one.number] = bool(rows_with_ids(one, hidden).count)
         segments = frozenset(one.number for one in possible if has_erased[one.number])
         self.compaction.with_erased = segments
         return self.tail.is_urgent(view) or bool(segments)

@@ -26,6 +26,7 @@ from leaf.rows.tombstones import Mask, is_member
 from leaf.segment.columns import SPAN_ROWS_MAX
 from leaf.segment.dead_rows import DeadRows
 from leaf.segment.reader import Segment
+from leaf.segment.row_lookup import rows_with_ids
 from leaf.snapshot.derived_values import derived_values
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
@@ -244,7 +245,7 @@ def are_stored(view: ShardView, row_ids: RowIds) -> Mask:
     found = np.zeros(len(wanted), dtype=bool)
     for part in parts_with(view, wanted) if len(wanted) else ():
         if isinstance(part, Segment):
-            present = row_ids_of(SelectedRows(part, part.rows_with_ids(wanted).rows()))
+            present = row_ids_of(SelectedRows(part, rows_with_ids(part, wanted).rows()))
         else:
             present = part.row_ids()
         found[np.searchsorted(wanted, present[is_member(present, wanted)])] = True

@@ -183,7 +183,7 @@ def test_a_limit_without_an_order_takes_any_of_the_rows(tmp_path: Path, layout: 
 def test_rows_are_found_by_their_births(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, zones_few: int
 ) -> None:
-    monkeypatch.setattr("leaf.segment.reader._ZONES_FEW", zones_few)
+    monkeypatch.setattr("leaf.segment.row_lookup._ZONES_FEW", zones_few)
 
     async def body(leaf: Leaf, _: object) -> None:
         await sealed(leaf, 1)

@@ -26,6 +26,7 @@ from leaf.format.segment_meta import (
 from leaf.segment.builder import seal
 from leaf.segment.page_cache import PageCache
 from leaf.segment.read_counts import counting_reads
+from leaf.segment.row_lookup import rows_with_ids
 
 ROWS = 60_000
 TERMS = 21_000
@@ -151,7 +152,7 @@ def test_a_segment_of_an_earlier_release_has_its_zone_maps_and_is_converted(segm
         assert all(list(segment.zones(name)) == list(new.zones(name)) for name in columns)
         assert segment.first_row_ids.tolist() == new.first_row_ids.tolist()
         wanted = np.unique(second_partition[[0, 99, 100, 9000]] + [[5], [6]])
-        assert segment.rows_with_ids(wanted).rows().tolist() == [0, 99, 100, 9000]
+        assert rows_with_ids(segment, wanted).rows().tolist() == [0, 99, 100, 9000]
         check_lookups(segment, table, 4)
 
 

@@ -38,6 +38,7 @@ from leaf.segment.merge_job import MergePlan, merge_stored
 from leaf.segment.page_cache import PageCache
 from leaf.segment.read_counts import counting_reads
 from leaf.segment.reader import Segment
+from leaf.segment.row_lookup import rows_with_ids
 from leaf.settings import LeafSettings
 from leaf.shard.merge_policy import MergePolicy, choose_merges, tier_of
 from leaf.shard.shard import Shard
@@ -230,7 +231,7 @@ def same_segment(merged: Segment, whole: Segment, table: pa.Table) -> None:
     assert merged.row_ids().tolist() == whole.row_ids().tolist()
     assert merged.last_row_ids.tolist() == whole.last_row_ids.tolist()
     for row, row_id in enumerate(merged.row_ids().tolist()):
-        assert merged.rows_with_ids(np.asarray([row_id])).rows().tolist() == [row]
+        assert rows_with_ids(merged, np.asarray([row_id])).rows().tolist() == [row]
     for name in table.column_names:
         assert merged.has(name) == whole.has(name), name
         if not whole.has(name):
@@ -501,9 +502,9 @@ def test_row_ids_without_gaps_are_found_without_reading_a_page(tmp_path: Path, o
     put(shard, {offset: {"n": offset} for offset in offsets}, 0, 9)
     assert seal_now(shard)
     (segment,) = shard.view.segments
-    assert segment.rows_with_ids(np.array([2, 8])).rows().tolist() == []
+    assert rows_with_ids(segment, np.array([2, 8])).rows().tolist() == []
     with counting_reads() as counts:
-        rows = segment.rows_with_ids(np.array([2, 4, 5, 7, 8])).rows()
+        rows = rows_with_ids(segment, np.array([2, 4, 5, 7, 8])).rows()
     assert {offsets[row] for row in rows} == {4, 5, 7} & set(offsets)
     assert bool(counts.read) == (5 not in offsets)
     shard.close()
