@@ -74,7 +74,12 @@ class KafkaCluster:
         try:
             eventually(succeeds, what, (KafkaException, TimeoutError))
         except AssertionError as error:
-            raise AssertionError(f"{error}; {self._broker_says()}") from error
+            said = self._broker_says()
+            if self.broker is not None:
+                # A broker that hangs would make every later test wait and fail too.
+                self.broker.kill()
+                self.broker.start()
+            raise AssertionError(f"{error}; {said}") from error
 
     def _broker_says(self) -> str:
         if self.broker is None:
