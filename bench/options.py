@@ -69,6 +69,7 @@ ROWS: Final = (
     "many-segments",
     "replaced-rows",
     "narrow-events",
+    "selective-queries",
 )
 
 
@@ -154,7 +155,9 @@ class Options:
     explore_events: int = _size(10_000_000, "log lines in `explore` and `rare-words`")
     segments: int = _size(10_000, "the most segments in `many-segments`")
     replaced_keys: int = _size(200_000, "keys in `replaced-rows`")
-    narrow_events: int = _size(50_000_000, "events in `narrow-events`")
+    narrow_events: int = _size(
+        50_000_000, "events in `narrow-events`; `selective-queries` also loads a tenth"
+    )
     sparse_events: int = _size(
         20_000, "events in `sparse-fields`, which also loads ten times as many"
     )

@@ -41,6 +41,7 @@ from bench.rows import (
     scans,
     search,
     segments,
+    selective,
     shippers,
     sparse,
     ssb,
@@ -105,6 +106,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "many-segments": segments.many_segments,
     "replaced-rows": segments.replaced_rows,
     "narrow-events": narrow.narrow_events,
+    "selective-queries": selective.selective_queries,
 }
 """The rows in run order. Rows that modify the shared collections follow those that only read."""
 

@@ -16,7 +16,7 @@ _MIX: Final = 0x9E3779B1
 _EVENTS: Final = f"""
     SELECT printf('e%010x', n * {_MIX} % (1::BIGINT << 40)) AS event,
            make_timestamp(({FIRST_MS} + n * {STEP_MS}) * 1000) AS ts,
-           printf('user-%06d', hash(n, 1) % {USERS}) AS "user",
+           printf('user-%06d', hash(n, 1) % $users) AS "user",
            (hash(n, 2) % {TENANTS})::BIGINT AS tenant,
            ['view', 'click', 'buy', 'search', 'error'][1 + (hash(n, 3) % 5)::BIGINT] AS kind,
            printf('t%010x', n // {TRACE_EVENTS} * {_MIX} % (1::BIGINT << 40)) AS trace,
@@ -25,14 +25,13 @@ _EVENTS: Final = f"""
 """
 
 
-def write(path: Path, rows: int) -> Path:
+def write(path: Path, rows: int, users: int = USERS) -> Path:
     """Writes the events as Parquet, unless the file exists."""
     if not path.exists():
         partial = path.with_suffix(".partial")
         with duckdb.connect(config={"memory_limit": "2GB"}) as engine:
-            engine.sql(_EVENTS.replace("$rows", str(rows))).write_parquet(
-                str(partial), compression="zstd"
-            )
+            sql = _EVENTS.replace("$rows", str(rows)).replace("$users", str(users))
+            engine.sql(sql).write_parquet(str(partial), compression="zstd")
         partial.rename(path)
     return path
 
@@ -48,5 +47,5 @@ def trace(number: int) -> str:
 
 
 def user(number: int) -> str:
-    """One of the users."""
-    return f"user-{number % USERS:06d}"
+    """The user with this number."""
+    return f"user-{number:06d}"

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from time import perf_counter
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
 import orjson
 
@@ -76,6 +76,17 @@ class Postgres:
                 )
             cursor.execute("CREATE INDEX ON stream USING gin (doc jsonb_path_ops)")
             cursor.execute("CREATE TABLE upserts (id bigint PRIMARY KEY, doc jsonb)")
+
+    def connect_by_tcp(self) -> Any:
+        """Opens a connection that commits each statement. The server must have a port."""
+        return self._psycopg.connect(
+            host="127.0.0.1",
+            port=self._port,
+            user="bench",
+            password=self.password,
+            dbname="postgres",
+            autocommit=True,
+        )
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
         """Loads with COPY, then builds both indexes. COPY stops at half of ``seconds_max``."""

@@ -1,7 +1,5 @@
 """A large collection of narrow events: its load, a restart, and selective queries."""
 
-from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final
 
@@ -13,33 +11,13 @@ from bench.generators import narrow
 from bench.harness.alder import SEAL_ROWS, Alder, await_settled
 from bench.harness.memory import Peak, tree_rss_bytes
 from bench.harness.versions import OTHER, OURS, versions
+from bench.queries.narrow import COUNT, EXCLUDED, TABLE, queries
 from bench.report import Row, at_most
 from bench.world import World
 
-COLLECTION: Final = "narrow"
 RUNS: Final = 21
 SETTLED_S: Final = 15.0
 """Old segments are merged only some seconds after a load."""
-_COUNT: Final = "count of one user"
-_WARM_UP: Final = f"SELECT count(*) FROM {COLLECTION} WHERE kind = $1 AND ts < '1999-01-01'"
-_QUERIES: Final[Mapping[str, tuple[str, Callable[[int], object]]]] = {
-    "one event by a unique string": ("SELECT amount FROM {} WHERE event = $1", narrow.event),
-    _COUNT: ('SELECT count(*) FROM {} WHERE "user" = $1', narrow.user),
-    "newest 20 of one user": (
-        'SELECT ts, kind, amount FROM {} WHERE "user" = $1 ORDER BY ts DESC LIMIT 20',
-        narrow.user,
-    ),
-    "newest 100 errors of a tenant": (
-        "SELECT ts, event FROM {} WHERE tenant = $1 AND kind = 'error' ORDER BY ts DESC LIMIT 100",
-        lambda number: number % narrow.TENANTS,
-    ),
-    "a tenant's totals by kind, over the newest tenth": (
-        "SELECT kind, count(*), sum(amount) FROM {} WHERE tenant = $1 AND ts >= '{}' "
-        "GROUP BY 1 ORDER BY 1",
-        lambda number: number % narrow.TENANTS,
-    ),
-    "one trace": ("SELECT ts, event FROM {} WHERE trace = $1 ORDER BY ts", narrow.trace),
-}
 
 
 def narrow_events(world: World) -> Row:
@@ -47,7 +25,7 @@ def narrow_events(world: World) -> Row:
     events = world.options.narrow_events
     row = Row("narrow-events", f"{events:,} narrow events of {narrow.USERS:,} users")
     file = narrow.write(world.files / f"narrow-{events}.parquet", events)
-    tenth = datetime.fromtimestamp((narrow.FIRST_MS + events * 0.9 * narrow.STEP_MS) // 1e3, UTC)
+    named = queries(events, narrow.USERS)
     numbers = np.random.default_rng(1).integers(events, size=RUNS).tolist()
     found: dict[tuple[str, str], dict[str, float]] = {}
 
@@ -55,36 +33,34 @@ def narrow_events(world: World) -> Row:
         found.setdefault((what, unit), {})[version] = value
 
     def fetch(alder: Alder, what: str, number: int) -> list[Any]:
-        sql, value = _QUERIES[what]
-        sql = sql.format(COLLECTION, f"{tenth:%Y-%m-%d %H:%M:%S}")
-        return alder.plain.execute(sql, [value(number)]).fetchall()
+        return alder.plain.execute(named[what].sql, [named[what].value(number)]).fetchall()
 
     with versions(world) as servers:
         for version, alder in servers.items():
-            load = alder.load_file(file, events, COLLECTION)
+            load = alder.load_file(file, events, TABLE)
             world.say(f"{version}: loaded in {load.visible_s:.0f} s")
             with Peak(alder.pid) as peak:
-                merged_s = await_settled(alder.plain, COLLECTION, SEAL_ROWS, SETTLED_S)
+                merged_s = await_settled(alder.plain, TABLE, SEAL_ROWS, SETTLED_S)
             note("load", "events/s", version, events / load.visible_s)
             note("peak memory of the load", "MB", version, load.rss_bytes_max / 1e6)
             note("merges after the load", "s", version, merged_s)
             note("peak memory of those merges", "MB", version, peak.rss_bytes / 1e6)
-            note("disk", "MB", version, alder.leaf_bytes(COLLECTION) / 1e6)
-            shards = alder.plain.status().shards(COLLECTION)
+            note("disk", "MB", version, alder.leaf_bytes(TABLE) / 1e6)
+            shards = alder.plain.status().shards(TABLE)
             note("segments", "", version, sum(shard.segments for shard in shards))
         firsts: dict[tuple[str, str, str], list[float]] = {}
         for number in numbers[: world.options.cold_runs]:
             for version, alder in servers.items():
                 firsts.setdefault(("restart", "s", version), []).append(alder.restart())
-                alder.plain.execute(_WARM_UP, ["view"]).fetchall()
+                alder.plain.execute(EXCLUDED, ["view"]).fetchall()
                 alder.await_idle()
                 rss_mb = tree_rss_bytes(psutil.Process(alder.pid), False) / 1e6
                 firsts.setdefault(("memory after a restart", "MB", version), []).append(rss_mb)
-                taken_s, _ = figures.timed_s(partial(fetch, alder, _COUNT, number + 1))
+                taken_s, _ = figures.timed_s(partial(fetch, alder, COUNT, number + 1))
                 firsts.setdefault(("the first equality", "ms", version), []).append(taken_s * 1e3)
         for key, values in firsts.items():
             note(*key, figures.median(values))
-        for what in _QUERIES:
+        for what in named:
             systems = {version: partial(fetch, alder, what) for version, alder in servers.items()}
             runs = figures.interleaved(systems, numbers, float("inf"), warm_up=True)
             for version, run in runs.items():
